@@ -2,7 +2,7 @@
  * Recognizes file systems that several machines can use at the same time, and those whose files do not last. On the first, a
  * local socket proves nothing about the processes of other machines.
  */
-import { statfsSync } from 'node:fs';
+import { type BigIntStats, statfsSync, statSync } from 'node:fs';
 
 /** Network and cluster file systems by magic number (`statfs`). */
 const SHARED_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
@@ -92,4 +92,18 @@ export function temporaryFileSystem(
 ): string | undefined {
   // The magic numbers are those of Linux.
   return process.platform === 'linux' ? TEMPORARY_FILE_SYSTEMS.get(type >>> 0) : undefined;
+}
+
+/** Text that tells a file from its copies: the inode, and the creation time if that is known. */
+export function fileIdentity({ ino, birthtimeNs }: BigIntStats): string {
+  return `${ino} ${hasCreationTimes() ? birthtimeNs : 0n}`;
+}
+
+/**
+ * Without the system call `statx`, Node.js reports the time of the last change instead, even for `/proc`, which has no
+ * creation time.
+ */
+function hasCreationTimes(): boolean {
+  if (process.platform !== 'linux') return true;
+  return !statSync('/proc/self', { throwIfNoEntry: false })?.birthtimeMs;
 }

@@ -32,6 +32,7 @@ import { toHex, utf8 } from './bytes.ts';
 import { crc32c } from './checksum.ts';
 import { type Clock, sleep } from './clock.ts';
 import { type Deferred, deferred } from './deferred.ts';
+import { fileIdentity } from './file-system.ts';
 import {
   type LocalSocket,
   listenIn,
@@ -291,9 +292,9 @@ async function waitForRelease(
  * is missing, no process can be behind it.
  */
 function originOf(directory: string): string {
-  const { ino, birthtimeNs } = statSync(directory, { bigint: true });
+  const identity = fileIdentity(statSync(directory, { bigint: true }));
   bootId ??= readBootId();
-  return crc32c(utf8(`${bootId} ${ino} ${birthtimeNs}`))
+  return crc32c(utf8(`${bootId} ${identity}`))
     .toString(16)
     .padStart(8, '0');
 }

@@ -24,6 +24,7 @@ import { join } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { setPermissions, syncDirectorySync } from '../../base/directories.ts';
+import { fileIdentity } from '../../base/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_MAX } from '../../model/token.ts';
 import { damagedFile } from './errors.ts';
@@ -82,8 +83,8 @@ export function recordInode(directory: string): void {
 
 /** A copy has another inode, or at least another creation time, which no program can set. */
 function inodeLine(fd: number): string {
-  const { ino, birthtimeNs } = fstatSync(fd, { bigint: true });
-  return `${`file ${crc32c(utf8(`${ino} ${birthtimeNs}`))}`.padEnd(INODE_LINE_LENGTH - 1)}\n`;
+  const identity = fileIdentity(fstatSync(fd, { bigint: true }));
+  return `${`file ${crc32c(utf8(identity))}`.padEnd(INODE_LINE_LENGTH - 1)}\n`;
 }
 
 /** When the file was last written; 0 if there is none. */
