@@ -21,7 +21,6 @@ import { HoldfastError } from './model/errors.ts';
 import { checkOptions, type OptionNames } from './model/options.ts';
 import type { Token } from './model/token.ts';
 import type { FileUrlOptions } from './multi-process/open.ts';
-import type { ProcessEngine } from './multi-process/process-leases.ts';
 import { openEngine } from './open-engine.ts';
 import { type Authority, type Identity, isTransient } from './recipes/authority/authority.ts';
 import { type Refusal, RefusalReporter } from './recipes/authority/refusals.ts';
@@ -425,8 +424,7 @@ export class Client implements AsyncDisposable {
     this.#lostSessions.clear();
     // Some engines detect the end of a process, and can then free its locks immediately. This is awaited because the
     // process may end directly after its first acquire. After a failure the locks are free after the TTL.
-    const { bindLease } = this.engine as Partial<ProcessEngine>;
-    await Promise.allSettled([bindLease?.(session.id), ...endingLost]);
+    await Promise.allSettled([this.engine.bindLease?.(session.id), ...endingLost]);
     return session;
   }
 

@@ -162,6 +162,9 @@ export interface Engine extends AsyncDisposable {
    */
   readonly authorityName?: () => Promise<string | undefined>;
 
+  /** Ends a lease as soon as this process has ended. Absent if the authority cannot detect that. */
+  readonly bindLease?: (id: LeaseId) => Promise<void>;
+
   /**
    * Ends a lease after this time, even if no process uses the store until then. Call it again after each renewal. Absent if the
    * authority always runs.

@@ -18,6 +18,7 @@ import type { Engine } from '../engine/contract.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import {
   type FileEngine,
+  fileLimits,
   type InternalFileOptions,
   openFileEngine,
 } from '../engine/file/engine.ts';
@@ -26,7 +27,7 @@ import { isStopped, type Owner, ownerOf, processorWaitMs } from '../engine/file/
 import { HoldfastError } from '../model/errors.ts';
 import type { RangeRequest } from '../model/transaction.ts';
 import { serve } from '../server/serve.ts';
-import { BUSY_FACTOR, startHeartbeat } from './heartbeat.ts';
+import { BUSY_FACTOR, type HeartbeatOptions, startHeartbeat } from './heartbeat.ts';
 
 /** The reason why a membership has ended. */
 export interface Loss {
@@ -152,6 +153,7 @@ async function becomeGuest(path: string, options: JoinOptions): Promise<Membersh
   const { signal, controller, unlink } = linkAbort(options.signal);
   try {
     const opening = EtcdEngine.open({
+      ...fileLimits(options.store),
       endpoints: [{ host: 'localhost', port: 0, path: address.path }],
       clock: systemClock,
       callTimeoutMs: patienceMs,
@@ -162,10 +164,7 @@ async function becomeGuest(path: string, options: JoinOptions): Promise<Membersh
       onDisconnect: () => lost.resolve({}),
     });
     const stop = startHeartbeat({
-      clock: systemClock,
-      timeoutMs: options.unresponsiveMs,
-      isStopped: () => isStopped(owner),
-      processorWaitMs: () => processorWaitMs(owner),
+      ...heartbeatOptions(owner, options),
       ask: () => opening,
       failed: (reason) => reason === 'unresponsive' && controller.abort(),
     });
@@ -185,6 +184,18 @@ async function becomeGuest(path: string, options: JoinOptions): Promise<Membersh
   } finally {
     unlink();
   }
+}
+
+function heartbeatOptions(
+  owner: Owner,
+  { unresponsiveMs }: JoinOptions,
+): Omit<HeartbeatOptions, 'ask' | 'failed'> {
+  return {
+    clock: systemClock,
+    timeoutMs: unresponsiveMs,
+    isStopped: () => isStopped(owner),
+    processorWaitMs: () => processorWaitMs(owner),
+  };
 }
 
 /** Returns `undefined` if there is no owner, or during a takeover. */
@@ -211,10 +222,7 @@ interface Guest {
 
 function createGuest({ engine, owner, lost, release }: Guest, options: JoinOptions): Membership {
   const stop = startHeartbeat({
-    clock: systemClock,
-    timeoutMs: options.unresponsiveMs,
-    isStopped: () => isStopped(owner),
-    processorWaitMs: () => processorWaitMs(owner),
+    ...heartbeatOptions(owner, options),
     ask: () => {
       // After a takeover, watches continue from the last progress, although what came before may be compacted.
       engine.requestProgress();

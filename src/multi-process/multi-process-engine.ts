@@ -17,7 +17,7 @@ import type {
   SynchronousEngine,
 } from '../engine/contract.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
-import type { FileOptions, InternalFileOptions } from '../engine/file/engine.ts';
+import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
@@ -32,7 +32,7 @@ import type {
 import { mayWrite } from '../model/txn-contents.ts';
 import type { Watch, WatchRequest } from '../model/watch.ts';
 import { type JoinOptions, joinDirectory, type Loss, type Membership } from './membership.ts';
-import { type ProcessEngine, ProcessLeases } from './process-leases.ts';
+import { ProcessLeases } from './process-leases.ts';
 import { openResumingWatch } from './resuming-watch.ts';
 
 export interface MultiProcessOptions extends FileOptions {
@@ -60,7 +60,7 @@ interface Failed {
   readonly error: unknown;
 }
 
-export class MultiProcessEngine implements ProcessEngine {
+export class MultiProcessEngine implements Engine {
   readonly capabilities: Capabilities;
   readonly #path: string;
   readonly #options: InternalOptions;
@@ -69,6 +69,8 @@ export class MultiProcessEngine implements ProcessEngine {
   #joining: Promise<Membership> | undefined;
   /** The current membership; `undefined` while this process is joining. */
   #member: Membership | undefined;
+  /** Another store is in the directory. To join again would take it from its own processes. */
+  #isStoreReplaced = false;
   readonly #leases: ProcessLeases;
   readonly #closed = new AbortController();
   #closing: Promise<void> | undefined;
@@ -86,10 +88,11 @@ export class MultiProcessEngine implements ProcessEngine {
     this.#path = path;
     this.#storeId = first.storeId;
     this.#options = options;
+    this.#member = first;
     this.#joining = this.#joined(Promise.resolve(first));
-    this.#leases = new ProcessLeases(path, this);
+    this.#leases = new ProcessLeases(path, this, () => this.#member?.role === 'owner');
     this.capabilities = {
-      ...first.engine.capabilities,
+      ...fileLimits(options),
       name: 'file',
       // The protocol between owner and guests has whole seconds, and any process may become a guest.
       leaseTtlMsMin: 1_000,
@@ -262,7 +265,7 @@ export class MultiProcessEngine implements ProcessEngine {
   ): Promise<T> {
     const giveUpAt = takeoverDeadline(this.#options);
     for (let failed = former; ; ) {
-      if (failed) this.#leave(failed, repeat, signal, giveUpAt);
+      if (failed) this.#rejoinOrThrow(failed, repeat, signal, giveUpAt);
       const member = await this.#membership(signal);
       try {
         return await run(member.engine);
@@ -273,7 +276,7 @@ export class MultiProcessEngine implements ProcessEngine {
   }
 
   /** Leaves a lost owner. Throws the error unless the call may be repeated on the next one. */
-  #leave(
+  #rejoinOrThrow(
     { member, error }: Failed,
     repeat: Repeat,
     signal: AbortSignal | undefined,
@@ -306,6 +309,7 @@ export class MultiProcessEngine implements ProcessEngine {
   }
 
   async #join(unresponsiveSocket?: string): Promise<Membership> {
+    if (this.#isStoreReplaced) throw storeReplaced(this.#path);
     const { signal } = this.#closed;
     const joining = joinOptions(this.#options, unresponsiveSocket);
     // A store that was deleted is not replaced by a new one, whose tokens would be lower.
@@ -313,6 +317,7 @@ export class MultiProcessEngine implements ProcessEngine {
     const member = await joinDirectory(this.#path, { ...joining, store, signal });
     if (member.storeId === this.#storeId) return member;
     // The tokens of the new store may be lower than those that this process has already shown to guards.
+    this.#isStoreReplaced = true;
     await member.close().catch(() => {});
     throw storeReplaced(this.#path);
   }

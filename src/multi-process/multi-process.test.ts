@@ -82,6 +82,18 @@ describe('two engines on one directory', () => {
     expect(await keys(second)).toEqual(['a', 'b']);
   });
 
+  test('the guest has the same limits as the owner', async () => {
+    const limits = { requestBytesMax: 8 * 2 ** 20, operationsMax: 1_000 };
+    const [owner, guest] = [await member(limits), await member(limits)];
+    expect(guest.capabilities).toEqual(owner.capabilities);
+    const value = new Uint8Array(5 * 2 ** 20).fill(1);
+    await guest.txn({ success: [{ type: 'put', key: utf8('large'), value }] });
+    const many = Array.from({ length: 500 }, (_, i) => utf8(`k${i}`));
+    await guest.txn({ success: many.map((key) => ({ type: 'put', key })) });
+    expect((await guest.range({ key: utf8('large') })).kvs[0]?.value.length).toBe(value.length);
+    await expect(put(guest, 'k'.repeat(70_000))).rejects.toMatchObject({ code: 'key-too-large' });
+  });
+
   // `status` takes half a second, and many owners of a busy directory have left by then.
   test('a guest joins without asking for the status', async () => {
     const asked = vi.spyOn(EtcdEngine.prototype, 'status');

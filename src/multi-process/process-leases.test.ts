@@ -177,8 +177,8 @@ async function addForeign(proc: string, pid: number, stat: string): Promise<void
   await writeFile(join(proc, `${pid}`, 'stat'), `${pid} (a (b) c) ${stat}`);
 }
 
-function statOf(startTicks: number, { state = 'S', flags = 0x400000 } = {}): string {
-  return `${state} 1 1 1 0 -1 ${flags} 0 0 0 0 0 0 0 0 20 0 1 0 ${startTicks} 0 0`;
+function statOf(startTicks: number, { state = 'S', flags = 0x400000, parent = 1 } = {}): string {
+  return `${state} ${parent} 1 1 0 -1 ${flags} 0 0 0 0 0 0 0 0 20 0 1 0 ${startTicks} 0 0`;
 }
 
 it('takes a process whose environment is unreadable for a child only if it started later', async () => {
@@ -194,6 +194,23 @@ it('takes a process whose environment is unreadable for a child only if it start
   expect(await mayHaveChildren(holder, proc)).toBe(false);
   await addForeign(proc, 23, statOf(600));
   expect(await mayHaveChildren(holder, proc)).toBe(true);
+});
+
+it('takes no job of an unrelated older process for a child, but an orphan that an ancestor has adopted', async () => {
+  const proc = await directory();
+  const withoutAncestors = 'process-1.sock pid:[1] 500';
+  const identity = `${withoutAncestors} 30 1`;
+  await mkdir(join(proc, 'self', 'ns'), { recursive: true });
+  await symlink('pid:[1]', join(proc, 'self', 'ns', 'pid'));
+  await addForeign(proc, 1, statOf(0, { parent: 0 }));
+  await addForeign(proc, 20, statOf(100));
+  await addForeign(proc, 30, statOf(100));
+  await addForeign(proc, 40, statOf(600, { parent: 20 }));
+  await addForeign(proc, 41, statOf(700, { parent: 40 }));
+  expect(await mayHaveChildren(identity, proc)).toBe(false);
+  expect(await mayHaveChildren(withoutAncestors, proc)).toBe(true);
+  await addForeign(proc, 42, statOf(600, { parent: 30 }));
+  expect(await mayHaveChildren(identity, proc)).toBe(true);
 });
 
 it('a detached lock is free after its TTL, also if no process has used the store since', async () => {

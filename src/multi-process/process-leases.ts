@@ -8,8 +8,8 @@
  * Child processes may still work under a lock of their parent. They inherit an environment variable with the
  * name of the socket, so on Linux `/proc` shows whether one of them is alive. The variable is set when the
  * engine opens, because a pool of children may be older than the first lease. In some cases this cannot be
- * determined: on other systems, from another container, and for children that run as another user. Then the
- * lease ends with its TTL.
+ * determined: on other systems, from another container, and while a younger process of another user
+ * may be a child. Then the lease ends with its TTL.
  */
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { type Bytes, text, toHex, utf8 } from '../base/bytes.ts';
@@ -21,13 +21,6 @@ import { statFields } from '../engine/file/owner.ts';
 import { leaseHex } from '../model/lease.ts';
 import { prefixEnd, prefixRange } from '../model/range.ts';
 import type { LeaseId } from '../model/transaction.ts';
-
-/** An engine that can end a lease with its process. */
-export interface ProcessEngine extends Engine {
-  role(): Promise<'owner' | 'guest'>;
-  /** Ends the lease when this process ends. */
-  bindLease(lease: LeaseId): Promise<void>;
-}
 
 /** The end of a lease that belongs to no process; see `hasPassed`. */
 interface Limit {
@@ -51,27 +44,29 @@ const KERNEL_THREAD = 0x00200000;
 
 export class ProcessLeases {
   readonly #path: string;
-  readonly #engine: ProcessEngine;
+  readonly #engine: Engine;
+  readonly #isOwner: () => boolean;
   /** Resolves when this process listens, and the leases of processes that had ended before are revoked. */
   readonly ready: Promise<unknown>;
   readonly #socket: Promise<LocalSocket>;
   /** The value of all keys of this process; see `mayHaveChildren`. */
-  readonly #holder: Promise<Bytes>;
+  readonly #identity: Promise<Bytes>;
   #cancel = (): void => {};
   #closed = false;
 
-  constructor(path: string, engine: ProcessEngine) {
+  constructor(path: string, engine: Engine, isOwner: () => boolean) {
     this.#path = path;
     this.#engine = engine;
+    this.#isOwner = isOwner;
     this.#socket = this.#listen();
-    this.#holder = this.#socket.then(describeHolder);
+    this.#identity = this.#socket.then(describeProcess);
     // If this process cannot listen, `bind` reports it. All that needs no lease works.
-    this.ready = Promise.allSettled([this.#holder, this.#sweep()]);
+    this.ready = Promise.allSettled([this.#identity, this.#sweep()]);
   }
 
   async bind(lease: LeaseId): Promise<void> {
     const { name } = await this.#socket;
-    const value = await this.#holder;
+    const value = await this.#identity;
     const key = utf8(`${PREFIX}${name}/${leaseHex(lease)}`);
     await this.#engine.txn({ success: [{ type: 'put', key, value, lease }] });
   }
@@ -108,7 +103,7 @@ export class ProcessLeases {
   async #sweep(): Promise<void> {
     let processes = 0;
     try {
-      if ((await this.#engine.role()) === 'owner') {
+      if (this.#isOwner()) {
         [processes] = await Promise.all([this.#revokeLeasesOfEnded(), this.#revokePastLimit()]);
       }
     } catch {
@@ -171,9 +166,19 @@ export function hasPassed(
   return ranMs >= ttlMs && clock.wall() - fromWallMs >= ttlMs;
 }
 
-async function describeHolder({ name }: LocalSocket): Promise<Bytes> {
-  const startTicks = (await readStat('/proc/self'))?.startTicks ?? 0;
-  return utf8(`${name} ${await pidNamespace('/proc')} ${startTicks}`);
+async function describeProcess({ name }: LocalSocket): Promise<Bytes> {
+  const own = await readStat('/proc/self');
+  const ancestors = (await readAncestors('/proc', own?.parent ?? 0)) ?? [];
+  const startTicks = own?.startTicks ?? 0;
+  return utf8([name, await pidNamespace('/proc'), startTicks, ...ancestors].join(' '));
+}
+
+/** The ids of a process and of all its ancestors; `undefined` if one of them is unknown. */
+async function readAncestors(proc: string, pid: number): Promise<number[] | undefined> {
+  if (pid === 0) return [];
+  const stat = await readStat(`${proc}/${pid}`);
+  const above = stat?.isRunning ? await readAncestors(proc, stat.parent) : undefined;
+  return above && [pid, ...above];
 }
 
 /** The namespace to which process ids belong; empty if the system does not have it. */
@@ -182,11 +187,12 @@ async function pidNamespace(proc: string): Promise<string> {
 }
 
 /**
- * Whether a child process may be alive. `holder` has the socket, the namespace and the start time of its
- * parent.
+ * Whether a child of an ended process may be alive. `identity` has the socket, the namespace, the start time and the
+ * ancestors of that process.
  */
-export async function mayHaveChildren(holder: string, proc = '/proc'): Promise<boolean> {
-  const [name = '', namespace = '', startTicks = '0'] = holder.split(' ');
+export async function mayHaveChildren(identity: string, proc = '/proc'): Promise<boolean> {
+  const [name = '', namespace = '', startTicks = '0', ...ancestors] = identity.split(' ');
+  const ended = { startTicks: Number(startTicks), ancestors: ancestors.map(Number) };
   if (namespace === '' || namespace !== (await pidNamespace(proc))) return true;
   const pids = (await readdir(proc)).filter((entry) => /^\d+$/.test(entry));
   // Mounted with `hidepid`, /proc does not list the processes of other users.
@@ -194,23 +200,38 @@ export async function mayHaveChildren(holder: string, proc = '/proc'): Promise<b
   for (const pid of pids) {
     const environment = await readIfAlive(`${proc}/${pid}/environ`);
     if (environment?.includes(name)) return true;
-    if (environment === undefined && (await mayDescend(`${proc}/${pid}`, Number(startTicks)))) {
-      return true;
-    }
+    if (environment === undefined && (await mayDescend(proc, Number(pid), ended))) return true;
   }
   return false;
 }
 
-/** Whether a process with an unreadable environment may be a child of one that started at `startTicks`. */
-async function mayDescend(directory: string, startTicks: number): Promise<boolean> {
-  const stat = await readStat(directory);
-  if (!stat) return true;
-  return stat.isRunning && stat.startTicks >= startTicks;
+interface EndedProcess {
+  readonly startTicks: number;
+  /** Empty if they are unknown. */
+  readonly ancestors: readonly number[];
+}
+
+/**
+ * Whether a process with an unreadable environment may descend from an ended one. Linux passes orphans to an ancestor
+ * of their parent. So a job of another old process, such as the cron daemon, is no descendant.
+ */
+async function mayDescend(proc: string, pid: number, ended: EndedProcess): Promise<boolean> {
+  let stat = await readStat(`${proc}/${pid}`);
+  if (stat && (!stat.isRunning || stat.startTicks < ended.startTicks)) return false;
+  while (stat?.isRunning && ended.ancestors.length > 0) {
+    const { parent } = stat;
+    if (ended.ancestors.includes(parent)) return true;
+    stat = await readStat(`${proc}/${parent}`);
+    if (stat?.isRunning && stat.startTicks < ended.startTicks) return false;
+  }
+  return true;
 }
 
 interface Stat {
   /** False for zombies and kernel threads. */
   readonly isRunning: boolean;
+  /** The id of the parent; 0 if there is none in this namespace. */
+  readonly parent: number;
   /** The start time in clock ticks since the machine started. */
   readonly startTicks: number;
 }
@@ -222,7 +243,7 @@ async function readStat(directory: string): Promise<Stat | undefined> {
   const fields = statFields(stat);
   const isKernelThread = (Number(fields[6]) & KERNEL_THREAD) !== 0;
   const isRunning = stat !== '' && fields[0] !== 'Z' && !isKernelThread;
-  return { isRunning, startTicks: Number(fields[19] ?? 0) };
+  return { isRunning, parent: Number(fields[1] ?? 0), startTicks: Number(fields[19] ?? 0) };
 }
 
 /** Returns an empty text if the process has ended, and `undefined` if this process may not read the file. */

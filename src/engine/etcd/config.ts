@@ -86,6 +86,8 @@ export interface EtcdConfig extends EtcdOptions {
   readonly endpoints: readonly Endpoint[];
   /** How long a new connection may take until the server has answered. @default 1,500 */
   readonly connectTimeoutMs?: number | undefined;
+  /** The limit of the server for the length of a key. @default that of a request */
+  readonly keyBytesMax?: number | undefined;
   /** Called when a request that was refused is sent again. */
   readonly onRetry?: OnRetry | undefined;
 }

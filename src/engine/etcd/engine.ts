@@ -158,7 +158,7 @@ export class EtcdEngine implements Engine {
       // etcd raises shorter leases to two seconds with its default election timeout.
       leaseTtlMsMin: history.keepsEra ? 1_000 : 2_000,
       leaseTtlMsStep: 1_000,
-      keyBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
+      keyBytesMax: config.keyBytesMax ?? config.requestBytesMax ?? REQUEST_BYTES_MAX,
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
       // The comparison of the era may need one more level of nesting (`era-guard.ts`).
       operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.keepsEra ? 0 : 1),

@@ -11,7 +11,12 @@ export function open(url: string, options: EtcdOptions = {}, onRetry?: OnRetry):
 }
 
 export async function openEtcdEngine(config: EtcdConfig): Promise<Engine> {
-  const own = { endpoints: true, connectTimeoutMs: 'number', onRetry: 'function' } as const;
+  const own = {
+    endpoints: true,
+    connectTimeoutMs: 'number',
+    keyBytesMax: 'number',
+    onRetry: 'function',
+  } as const;
   checkOptions(config, { ...ETCD_OPTIONS, ...own });
   return EtcdEngine.open(config);
 }

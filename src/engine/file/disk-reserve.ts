@@ -5,7 +5,7 @@
 import type { Clock } from '../../base/clock.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Checkpoints } from './checkpoints.ts';
-import { isNoSpace, isPassing } from './errors.ts';
+import { isNoSpace, isOutOfResources } from './errors.ts';
 import type { Journal } from './journal.ts';
 
 /** A batch takes no more commits when it has reached this size. */
@@ -33,7 +33,7 @@ export class DiskReserve {
   readonly #options: DiskReserveOptions;
   /** The largest possible batch: a full one, and one more request. */
   readonly #batchBytesMax: number;
-  /** Space could not be reserved. Until this time, the store makes do with what it has. */
+  /** Space could not be reserved. Until this time, the store uses only the space that it has. */
   #retryAtMs = 0;
 
   constructor(options: DiskReserveOptions) {
@@ -46,14 +46,14 @@ export class DiskReserve {
    * because another attempt would fail, too.
    */
   get isReady(): boolean {
-    if (this.#makesDo) return true;
+    if (this.#isBackingOff) return true;
     const { journal } = this.#options;
     return journal.roomBytes >= this.#batchBytesMax && this.#covers(this.#batchBytesMax);
   }
 
   /** The reserve does not cover another batch and cannot be extended. */
   get isLow(): boolean {
-    return this.#makesDo && !this.#covers(this.#batchBytesMax);
+    return this.#isBackingOff && !this.#covers(this.#batchBytesMax);
   }
 
   /** The reserve does not cover another request. */
@@ -78,7 +78,7 @@ export class DiskReserve {
     if (!isCovered || !hasSegment) this.#retryAtMs = clock.now() + RETRY_MS;
   }
 
-  get #makesDo(): boolean {
+  get #isBackingOff(): boolean {
     // Every put asks, and the clock takes longer than the rest.
     return this.#retryAtMs > 0 && this.#options.clock.now() < this.#retryAtMs;
   }
@@ -110,7 +110,7 @@ export class DiskReserve {
       return true;
     } catch (error) {
       const canGrow = this.#options.journal.roomBytes > -SEGMENT_GROWTH_MAX;
-      if (isNoSpace(error) || (isPassing(error) && canGrow)) return false;
+      if (isNoSpace(error) || (isOutOfResources(error) && canGrow)) return false;
       throw error;
     }
   }

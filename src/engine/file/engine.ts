@@ -1,6 +1,7 @@
 /** The embedded engine on files: `mvcc` on a durable store that this process owns. */
 import { totalmem } from 'node:os';
 import { HoldfastError } from '../../model/errors.ts';
+import type { Limits } from '../../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../../mvcc/layout.ts';
 import { type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
@@ -28,6 +29,7 @@ export interface FileEngine extends EmbeddedEngine {
 }
 
 const DEFAULT_QUOTA_BYTES_MAX = 2 ** 31;
+const USER_KEY_BYTES_MAX = KEY_BYTES_MAX - ATTACHMENT_HEAD;
 
 /** Half of the memory of this machine or container, and at most 2 GiB. */
 export function defaultQuotaBytes(): number {
@@ -36,12 +38,17 @@ export function defaultQuotaBytes(): number {
   return Math.min(Math.floor(bytes / 2), DEFAULT_QUOTA_BYTES_MAX);
 }
 
+/** The limits of requests to a store with these options. */
+export function fileLimits(options: FileOptions): Limits {
+  return embeddedOptions(options, USER_KEY_BYTES_MAX).limits;
+}
+
 export async function openFileEngine(
   path: string,
   options: InternalFileOptions = {},
 ): Promise<FileEngine> {
   const { quotaBytes = defaultQuotaBytes() } = options;
-  const rules = embeddedOptions({ ...options, quotaBytes }, KEY_BYTES_MAX - ATTACHMENT_HEAD);
+  const rules = embeddedOptions({ ...options, quotaBytes }, USER_KEY_BYTES_MAX);
   const { requestBytesMax } = rules.limits;
   const limits = { quotaBytes: rules.quotaBytes, requestBytesMax };
   const { store, term, socket } = await openStore(path, { ...options, ...limits });

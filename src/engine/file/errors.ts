@@ -76,7 +76,7 @@ export function isNoSpace(error: unknown): boolean {
 }
 
 /** The process lacks file descriptors or memory for the moment. */
-export function isPassing(error: unknown): boolean {
+export function isOutOfResources(error: unknown): boolean {
   const { code } = (error ?? {}) as { code?: unknown };
   return ['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN', 'EINTR'].includes(String(code));
 }

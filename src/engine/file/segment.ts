@@ -83,7 +83,7 @@ async function writeDraft(directory: string, name: SegmentName, bytes: number): 
   return draft;
 }
 
-/** The same without more disk space, from a superfluous segment that no process has open. */
+/** Turns a superfluous segment that no process has open into the reserved one. Needs no disk space. */
 export async function reserveOldSegment(directory: string, old: SegmentName): Promise<void> {
   await rename(await clear(directory, old), join(directory, SPARE_JOURNAL));
 }

@@ -51,7 +51,7 @@ export async function takeDirectory(
     const term = nextTerm(directory);
     const former = ownerOf(directory);
     const isFormerKnown = former
-      ? await isReachable(directory, former, options.unresponsiveSocket)
+      ? await checkReplaceable(directory, former, options.unresponsiveSocket)
       : !hasStore(directory);
     const role = options.isServer ? 'server' : options.shared ? 'shared' : 'exclusive';
     return await takeOver(directory, { term, isFormerKnown, role });
@@ -78,7 +78,7 @@ export function isServer({ socket }: Owner): boolean {
  * Throws `store-in-use` if the owner lives. It is replaceable if its socket refuses connections, does not answer, or
  * was deleted. Returns false in the last case: then its end can never be proven.
  */
-async function isReachable(
+async function checkReplaceable(
   directory: string,
   owner: Owner,
   unresponsiveSocket: string | undefined,
@@ -92,7 +92,7 @@ async function isReachable(
   } catch (cause) {
     // The owner has ended in this moment.
     if ((cause as NodeJS.ErrnoException).code === 'ENOENT')
-      return await isReachable(directory, owner, unresponsiveSocket);
+      return await checkReplaceable(directory, owner, unresponsiveSocket);
     const text = `cannot ask whether ${ownerText(owner)} still uses ${directory}: ${diskAdvice(cause)}`;
     throw new HoldfastError('storage-failed', text, { cause });
   }

@@ -37,7 +37,7 @@ export const KEY_BYTES_MAX: number = 2 ** 16 - 1;
 
 /** Free chunks that are kept for reuse. */
 const SPARE_CHUNKS = 16;
-/** Replaced index blocks that are kept for reuse: 8 MiB. */
+/** Replaced index blocks that are kept for reuse: 16 MiB. */
 const SPARE_BLOCKS = 8_192;
 /** Each new record frees this many records of released snapshots, so that no single call is slow. */
 const RECLAIMED_PER_RECORD = 8;
@@ -120,7 +120,7 @@ export class RecordHeap {
   readonly #chunks: Chunk[] = [];
   readonly #freeNumbers: number[] = [];
   readonly #spare: Bytes[] = [];
-  /** Free slots by size in units. An entry is `generation · 2^32 + address`. */
+  /** Free slots by `slotKind`. An entry is `generation · 2^32 + address`. */
   readonly #freeSlots = new Map<number, number[]>();
   /**
    * The chunk from which new slots are taken, by the first byte of the key. So the records of the log, which are removed

@@ -33,7 +33,7 @@ interface Block extends IndexBlock {
 /** Where the abbreviated keys begin in the entries of a block. */
 const KEYS = BLOCK_ENTRIES;
 
-export interface Position {
+export interface Cursor {
   readonly block: number;
   readonly at: number;
 }
@@ -212,7 +212,7 @@ export class SortedIndex {
   }
 
   /** Removes all records between two positions. `visit` gets each of them first. */
-  cut(from: Position, to: Position, visit: (address: number) => void): void {
+  cut(from: Cursor, to: Cursor, visit: (address: number) => void): void {
     this.#key = undefined;
     this.visit(from, to, (address) => {
       this.bytes -= this.#records.bytesAt(address);
@@ -230,17 +230,14 @@ export class SortedIndex {
   }
 
   /** The positions of the first record of an interval, and of the first one after it. */
-  interval(
-    start: Bytes,
-    end: Bytes | undefined,
-  ): { readonly from: Position; readonly to: Position } {
+  interval(start: Bytes, end: Bytes | undefined): { readonly from: Cursor; readonly to: Cursor } {
     const from = this.position(start);
     // Most intervals that writes compare are empty, and one comparison is cheaper than a second search.
     return { from, to: this.#isAtEnd(from, end) ? from : this.position(end) };
   }
 
   /** Whether no record from this position on comes before `end`. */
-  #isAtEnd({ block, at }: Position, end: Bytes | undefined): boolean {
+  #isAtEnd({ block, at }: Cursor, end: Bytes | undefined): boolean {
     const blocks = this.#blocks;
     const { entries, count } = blocks[block] ?? EMPTY_BLOCK;
     const next = at < count ? entries[at] : blocks[block + 1]?.entries[0];
@@ -248,7 +245,7 @@ export class SortedIndex {
   }
 
   /** The position of the key, or where it would be inserted; the end if there is no key. */
-  position(key: Bytes | undefined): Position {
+  position(key: Bytes | undefined): Cursor {
     if (key) {
       this.seek(key);
       return { block: this.#block, at: this.#at };
@@ -257,14 +254,14 @@ export class SortedIndex {
     return { block, at: this.#blocks[block]?.count ?? 0 };
   }
 
-  count(from: Position, to: Position): number {
+  count(from: Cursor, to: Cursor): number {
     let count = to.at - from.at;
     for (let block = from.block; block < to.block; block++) count += this.#blocks[block]!.count;
     return count;
   }
 
   /** Visits the records between two positions until `visit` returns false. Returns whether it visited all. */
-  visit(from: Position, to: Position, visit: (address: number) => boolean): boolean {
+  visit(from: Cursor, to: Cursor, visit: (address: number) => boolean): boolean {
     for (let { block, at } = from; block <= to.block; block++, at = 0) {
       const { entries, count } = this.#blocks[block] ?? EMPTY_BLOCK;
       const end = block === to.block ? to.at : count;
@@ -273,7 +270,7 @@ export class SortedIndex {
     return true;
   }
 
-  visitBackwards(from: Position, to: Position, visit: (address: number) => boolean): boolean {
+  visitBackwards(from: Cursor, to: Cursor, visit: (address: number) => boolean): boolean {
     for (let { block } = to; block >= from.block; block--) {
       const { entries, count } = this.#blocks[block] ?? EMPTY_BLOCK;
       const begin = block === from.block ? from.at : 0;
