@@ -10,8 +10,12 @@ import { tickId } from './tick.ts';
 /** Normally, a tick starts within a second or two. */
 const START_MS = 5_000;
 
-/** Called when the tick was added, with its moment and the new state. */
-export type OnAdded = (atMs: number, state: ScheduleState | undefined) => void;
+export interface RunHooks {
+  /** Runs before the tick is added, within the limits of the call. */
+  prepare(limits: WaitOptions): Promise<void>;
+  /** Called when the tick was added, with its moment and the new state. */
+  onAdded(atMs: number, state: ScheduleState | undefined): void;
+}
 
 /**
  * Errors: `invalid-argument`; `job-failed`. After the end of the time limit, the tick goes on, and the outcome is
@@ -21,18 +25,18 @@ export function runNow(
   context: ClientContext,
   name: string,
   options: WaitOptions = {},
-  onAdded?: OnAdded,
+  hooks?: RunHooks,
 ): Promise<TickReport> {
   return withLimits(context, options, async (interruption) => {
     const { clock } = context.authority;
-    const end = new AbortController();
-    interruption.onInterrupt((error) => end.abort(error));
-    const { atMs, state } = await addTick(context, name, { signal: end.signal });
-    onAdded?.(atMs, state);
+    const signal = interruption.toSignal();
+    await hooks?.prepare({ signal });
+    const { atMs, state } = await addTick(context, name, { signal });
+    hooks?.onAdded(atMs, state);
     const id = tickId(name, atMs);
     const warn = (): void => void warnUnlessStarted(context, name, atMs).catch(() => {});
     const cancelWarning = clock.wakeAt(clock.now() + START_MS, warn, true);
-    const report = await waitForReport(context, name, atMs, end.signal).finally(cancelWarning);
+    const report = await waitForReport(context, name, atMs, signal).finally(cancelWarning);
     if (report?.state === 'done') return report;
     if (report) throw new HoldfastError('job-failed', `${id} ${report.state}: ${report.why}`);
     if (!interruption.timedOut) throw withOutcome(interruption.error, 'unknown');

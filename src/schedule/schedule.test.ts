@@ -761,3 +761,18 @@ test.each([
   const make = a.schedule.bind(a) as (...args: readonly unknown[]) => unknown;
   expect(() => make(...given)).toThrow(message);
 });
+
+test('a call with a time limit ends within it, also if its first request is slow', async () => {
+  const slow = new (class extends EngineWrapper {
+    override async txn(...[request, call]: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
+      await sleep(world.clock, 1_000);
+      return await super.txn(request, call);
+    }
+  })(world.engine);
+  const client = new Client(slow, { clock: world.clock, log: () => {} });
+  const schedule = client.schedule('s', '0 0 1 1 *', jobOf(100));
+  const sinceMs = world.clock.now();
+  await expect(finish(schedule.run({ wait: '20s' }))).rejects.toMatchObject({ outcome: 'unknown' });
+  expect(world.clock.now() - sinceMs).toBeLessThanOrEqual(20_100);
+  await finish(client.close());
+});

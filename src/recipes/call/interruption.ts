@@ -136,6 +136,13 @@ export class Interruption {
     return () => this.#listeners.delete(fail);
   };
 
+  /** A signal that aborts on interruption, so that the calls within this one share its limits. */
+  toSignal(): AbortSignal {
+    const controller = new AbortController();
+    this.onInterrupt((error) => controller.abort(error));
+    return controller.signal;
+  }
+
   interrupt(error: unknown): void {
     if (this.#interrupted) return;
     this.#interrupted = true;

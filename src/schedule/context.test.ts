@@ -1,0 +1,15 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { expect, test } from 'vitest';
+import { connect } from '../client.ts';
+
+test('a job inherits neither the locks nor the async context of the call that asked for its tick', async () => {
+  await using hf = await connect('memory:');
+  const tenant = new AsyncLocalStorage<string>();
+  const lock = hf.lock('db', { reentrant: true });
+  const schedule = hf.schedule('s', '0 0 1 1 *', async () => ({
+    tenant: tenant.getStore() ?? 'none',
+    hasEntered: (await lock.tryAcquire()) !== undefined,
+  }));
+  const { result } = await tenant.run('ann', () => lock.run(() => schedule.run()));
+  expect(JSON.parse(result!)).toEqual({ tenant: 'none', hasEntered: false });
+});

@@ -1,0 +1,496 @@
+/**
+ * One schedule in this process: waits until its next tick is due, takes the lock with the name of the schedule, and
+ * runs the job under it.
+ *
+ * Every process that has the schedule follows its state. The one that made the last step leads: it triggers the next
+ * tick at once, and the others only if it has not done so after `STANDBY_MS`. The lock and the stored state ensure
+ * that a tick is never started twice at a time, whichever process triggers it.
+ */
+import { AsyncResource } from 'node:async_hooks';
+import { abortable } from '../base/abort.ts';
+import { sleep } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
+import { HoldfastError } from '../model/errors.ts';
+import { isTransient } from '../recipes/authority/authority.ts';
+import { type ClientContext, withLimits } from '../recipes/call/context.ts';
+import type { WaitOptions } from '../recipes/call/interruption.ts';
+import type { LogLevel } from '../recipes/call/log.ts';
+import type { Grant } from '../recipes/grant.ts';
+import type { TickEnd } from '../recipes/instrumentation.ts';
+import { isInWorkOf, runWithGrant } from '../recipes/line/call-grants.ts';
+import { Lock } from '../recipes/lock.ts';
+import type { Transaction } from '../recipes/transact.ts';
+import { type Definition, storeExpression, wasClockSet } from './definition.ts';
+import type { Expression } from './expression.ts';
+import type { StoredSchedule } from './records.ts';
+import { Requests } from './requests.ts';
+import { RESULT_LENGTH_MAX, runJob, wasReleased } from './run-job.ts';
+import { type RunHooks, runNow } from './run-now.ts';
+import type { Schedule } from './schedule.ts';
+import {
+  finish,
+  LATE_MS_MAX,
+  leave,
+  MISSED,
+  mayStart,
+  type OpenTick,
+  type Outcome,
+  type Rules,
+  type ScheduleState,
+  start,
+  type TickReport,
+} from './state.ts';
+import {
+  addPeriod,
+  type Change,
+  changeState,
+  deleteRunning,
+  isRunning,
+  noteRefusal,
+  storeRunning,
+} from './store.ts';
+import { type Job, Tick, tickId } from './tick.ts';
+
+/** The settings of a schedule, checked and with defaults. */
+export interface Settings extends Rules, Expression {
+  readonly timeLimitMs: number | undefined;
+}
+
+interface RunningAttempt {
+  readonly grant: Grant;
+  readonly isBackfill: boolean;
+  readonly stop: AbortController;
+  readonly ended: Promise<void>;
+}
+
+/** How often `stop` looks whether the requested ticks have started. */
+const REQUESTS_CHECK_MS = 100;
+/** Others trigger a tick after this time if the leader does not. */
+const STANDBY_MS = 1_000;
+/** The pause after a failure, or while the lock is taken. */
+export const RETRY_MS = 1_000;
+/** Later ticks get their timer in one of the next rounds, because the wall clock may change until then. */
+export const ROUND_MS = 30_000;
+
+/**
+ * The async context of all ticks. A timer has the context of the call that has set it, so later ticks would inherit the
+ * grants and the `AsyncLocalStorage` of a request that called `run`.
+ */
+const TICK_CONTEXT = new AsyncResource('HoldfastTick');
+
+export class ScheduleRunner implements Schedule {
+  readonly name: string;
+  readonly #context: ClientContext;
+  readonly #settings: Settings;
+  readonly #job: Job;
+  /** The attempts of this process, by tick. */
+  readonly #attempts = new Map<number, RunningAttempt>();
+  /** The ticks that any process runs. */
+  readonly #running = new Set<number>();
+  #state: ScheduleState | undefined;
+  readonly #requests = new Requests();
+  #isStopping = false;
+  #isStarting = false;
+  /** The expression of this process was stored. Later, that of another process may have replaced it. */
+  #definition: Definition | undefined;
+  /** The last call of `#onDue`. It never rejects. */
+  #starting: Promise<void> | undefined;
+  #isStopped = false;
+  /** No further start before this time, on the clock that never jumps. */
+  #pausedUntilMs = 0;
+  #cancelTimer = (): void => {};
+
+  constructor(name: string, settings: Settings, job: Job, context: ClientContext) {
+    this.name = name;
+    this.#settings = settings;
+    this.#job = job;
+    this.#context = context;
+  }
+
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    this.setTimer();
+    if (!this.#requests.areStarted(this.#state)) await this.#startRequested();
+    this.#isStopped = true;
+    this.#cancelTimer();
+    await this.#starting;
+    // A job may stop its own schedule.
+    const others = [...this.#attempts.values()].filter(({ grant }) => !isInWorkOf(grant));
+    await Promise.all(others.map(({ ended }) => ended));
+  }
+
+  /** During an outage, the ticks are left to the next process. */
+  async #startRequested(): Promise<void> {
+    try {
+      const { signal } = await this.#context.session();
+      while (!this.#requests.areStarted(this.#state))
+        await sleep(this.#context.authority.clock, REQUESTS_CHECK_MS, signal);
+    } catch (error) {
+      this.#report(error, 'does not wait for its ticks');
+    }
+  }
+
+  async run(options?: WaitOptions): Promise<TickReport> {
+    const request = this.#requests.begin();
+    const hooks: RunHooks = {
+      prepare: (limits) => this.#store(limits),
+      onAdded: (atMs, state) => {
+        request.onAdded(atMs);
+        this.update(state);
+      },
+    };
+    try {
+      return await runNow(this.#context, this.name, options, hooks);
+    } finally {
+      request.end();
+    }
+  }
+
+  #mayStart(tick: OpenTick): boolean {
+    if (this.#state && !mayStart(this.#state, tick)) return false;
+    return !this.#isStopping || this.#requests.includes(tick);
+  }
+
+  async backfill(from: Date, until: Date, options: WaitOptions = {}): Promise<Date[]> {
+    return await withLimits(this.#context, options, async (interruption) => {
+      const limits = { signal: interruption.toSignal() };
+      await this.#store(limits);
+      return await addPeriod(this.#context, this.name, { from, until }, limits);
+    });
+  }
+
+  /**
+   * Stores the expression of this process, once. Afterwards it only replaces that of `ended`, a process that has ended.
+   * Returns false if the authority has refused it.
+   */
+  async define(ended?: string): Promise<boolean> {
+    try {
+      await this.#store({}, ended);
+      return true;
+    } catch (error) {
+      this.#report(error, 'cannot store the schedule, trying again');
+      return false;
+    }
+  }
+
+  async #store(options: WaitOptions = {}, ended?: string): Promise<void> {
+    const about = {
+      ...options,
+      ...(this.#definition && { earlier: this.#definition }),
+      ...(ended !== undefined && { ended }),
+    };
+    const stored = await storeExpression(this.#context, this.name, this.#settings, about);
+    this.#definition = stored.definition;
+    // The authority reports only changes.
+    this.update(stored.state);
+  }
+
+  /** The schedule has to be defined again, because the clock was set. */
+  get wasClockSet(): boolean {
+    return wasClockSet(this.#definition, this.#state, this.#context.authority.clock);
+  }
+
+  /** The process that has stored another expression than that of this process. */
+  get otherDefiner(): string | undefined {
+    const { cron, timeZone } = this.#settings;
+    const isSame = this.#state?.cron === cron && this.#state.timeZone === timeZone;
+    return isSame ? undefined : this.#state?.definedBy;
+  }
+
+  /** What the authority has of this schedule. */
+  get stored(): StoredSchedule | undefined {
+    const state = this.#state;
+    if (!state || state.isRemoved) return undefined;
+    return { name: this.name, state, runningMs: [...this.#running] };
+  }
+
+  /** Takes over a change. Those that this process has made are known before the authority reports them. */
+  update(state: ScheduleState | undefined): void {
+    if (state && this.#state && state.version < this.#state.version) return;
+    if (state && state.version !== this.#state?.version) this.#checkClocks(state);
+    this.#state = state;
+    this.setTimer();
+  }
+
+  /** Otherwise a schedule would be silent for as long as a clock was ahead, without a reason. */
+  #checkClocks({ decidedMs, by }: ScheduleState): void {
+    const { authority, log } = this.#context;
+    if (decidedMs <= authority.clock.wall() + LATE_MS_MAX) return;
+    const untilText = new Date(decidedMs).toISOString();
+    const text = `schedule "${this.name}" does not run until ${untilText}: the clock of ${by} was ahead, or that of this machine is behind. Correct it, and then remove the schedule: holdfast cron rm ${this.name}`;
+    log('error', text, { schedule: this.name });
+  }
+
+  setRunning(atMs: number, isRunning: boolean): void {
+    if (isRunning) this.#running.add(atMs);
+    else this.#running.delete(atMs);
+    this.setTimer();
+  }
+
+  /** Forgets what is known, before the authority reports everything again. */
+  reset(): void {
+    this.#running.clear();
+    this.#state = undefined;
+  }
+
+  /** Sets the timer for what is to do next. */
+  setTimer(): void {
+    this.#cancelTimer();
+    if (this.#isStarting || this.#isStopped) return;
+    const { clock } = this.#context.authority;
+    const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
+    if (inMs > 2 * ROUND_MS) return;
+    const isLeader = this.#state?.by === this.#context.identity.holder;
+    const dueMs = clock.now() + inMs + (isLeader ? 0 : STANDBY_MS);
+    const atMs = Math.max(dueMs, this.#pausedUntilMs);
+    const wake = (): void => {
+      this.#starting = TICK_CONTEXT.runInAsyncScope(() => this.#onDue());
+    };
+    this.#cancelTimer = clock.wakeAt(atMs, wake, true);
+  }
+
+  /** When there is something to do, by the wall clock. Infinity: not before the next change. */
+  #dueMs(): number {
+    if (!this.#state) return Number.POSITIVE_INFINITY;
+    const { nextMs = Number.POSITIVE_INFINITY, open } = this.#state;
+    const { overlap, delayMs } = this.#settings;
+    const nextDueMs = this.#isStopping ? Number.POSITIVE_INFINITY : nextMs + delayMs;
+    if (overlap !== 'allow' && (this.#running.size > 0 || this.#attempts.size > 0)) {
+      const canCancel = overlap === 'cancel' && !this.#state.paused && this.#cancellable.length > 0;
+      return canCancel ? nextDueMs : Number.POSITIVE_INFINITY;
+    }
+    const waiting = open.filter((tick) => !this.#isRunning(tick) && this.#mayStart(tick));
+    return Math.min(nextDueMs, ...waiting.map(({ notBeforeMs = 0 }) => notBeforeMs));
+  }
+
+  get #cancellable(): RunningAttempt[] {
+    const attempts = [...this.#attempts.values()];
+    return attempts.filter(({ stop, isBackfill }) => !isBackfill && !stop.signal.aborted);
+  }
+
+  async #onDue(): Promise<void> {
+    // The wall clock may differ a little from the clock of the timers, or may have been set.
+    if (this.#dueMs() > this.#context.authority.clock.wall()) {
+      this.setTimer();
+      return;
+    }
+    const { overlap } = this.#settings;
+    if (overlap === 'cancel' && this.#attempts.size > 0) {
+      const reason = new HoldfastError('cancelled', 'the next tick is due');
+      for (const { stop } of this.#cancellable) stop.abort(reason);
+      return;
+    }
+    this.#isStarting = true;
+    try {
+      if (!(await this.#start())) this.#pause();
+    } catch (error) {
+      this.#pause();
+      this.#report(error, 'cannot start a tick, trying again');
+    } finally {
+      this.#isStarting = false;
+      this.setTimer();
+    }
+  }
+
+  #pause(ms = RETRY_MS): void {
+    this.#pausedUntilMs = this.#context.authority.clock.now() + ms;
+  }
+
+  /** Returns false if another process runs the tick. */
+  async #start(): Promise<boolean> {
+    const context = this.#context;
+    const { clock } = context.authority;
+    if (this.wasClockSet) await this.#store({ wait: 0 });
+    const lock = this.#lockOf(this.#firstMs(clock.wall()));
+    const grant = await new Lock(lock, context).tryAcquire();
+    if (!grant) return false;
+    let chosen: OpenTick | undefined;
+    let started: OpenTick | undefined;
+    let isElsewhere = false;
+    try {
+      const isMine = (tick: OpenTick): boolean =>
+        this.#lockOf(tick.atMs) === lock && this.#mayStart(tick);
+      const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+        if (!present) return {};
+        const next = start(present, this.#settings, clock.wall(), isMine);
+        isElsewhere = next.started !== undefined && (await isRunning(at, this.name, next.started));
+        if (isElsewhere) return { state: present };
+        chosen = next.started;
+        if (chosen) storeRunning(at, this.name, chosen.atMs, grant);
+        if (next.state === present) return next;
+        const by = context.identity.holder;
+        return { ...next, state: { ...next.state, by, seenMs: clock.wall() } };
+      };
+      const change = await changeState(context, this.name, step, { grant }).catch((error) => {
+        // It may have been stored, and every process would wait for the end of the tick.
+        if (chosen) void this.#leave(grant, chosen.atMs);
+        throw error;
+      });
+      this.#notify(change);
+      const lost = change.reports?.find(({ state }) => state === 'failed');
+      if (lost) this.#log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
+      started = change.started;
+      if (started) this.#run(grant, started);
+      this.update(change.state);
+    } finally {
+      if (!started) await grant.release();
+    }
+    return !isElsewhere;
+  }
+
+  /** The tick that is probably started next. */
+  #firstMs(wallMs: number): number {
+    const { open = [], nextMs = 0 } = this.#state ?? {};
+    const isReady = (tick: OpenTick): boolean =>
+      (tick.notBeforeMs ?? 0) <= wallMs && !this.#isRunning(tick) && this.#mayStart(tick);
+    return open.find(isReady)?.atMs ?? nextMs;
+  }
+
+  #isRunning({ atMs }: OpenTick): boolean {
+    return this.#running.has(atMs) || this.#attempts.has(atMs);
+  }
+
+  /** Ticks that may overlap have different locks. */
+  #lockOf(atMs: number): string {
+    return this.#settings.overlap === 'allow' ? tickId(this.name, atMs) : this.name;
+  }
+
+  #run(grant: Grant, tick: OpenTick): void {
+    const stop = new AbortController();
+    const { promise: ended, resolve } = deferred<void>();
+    this.#attempts.set(tick.atMs, { grant, stop, ended, isBackfill: tick.isBackfill === true });
+    let hasBegun = false;
+    const work = (): Promise<void> => {
+      hasBegun = true;
+      return this.#attempt(grant, tick, stop);
+    };
+    // If it has begun, the grant was lost, which the attempt has reported.
+    const onFailure = async (): Promise<void> => {
+      if (!hasBegun) await this.#leave(grant, tick.atMs);
+    };
+    const end = (): void => {
+      this.#attempts.delete(tick.atMs);
+      resolve();
+      this.setTimer();
+    };
+    const running = runWithGrant(this.#context, () => Promise.resolve(grant), work);
+    running.catch(onFailure).then(end, end);
+  }
+
+  async #attempt(grant: Grant, tick: OpenTick, stop: AbortController): Promise<void> {
+    const { atMs } = tick;
+    const { clock } = this.#context.authority;
+    const startedMs = clock.wall();
+    const outcome = await this.#work(grant, tick, stop);
+    const endedMs = Math.max(clock.wall(), startedMs);
+    const by = grant.holder;
+    const about = { tick, startedMs, endedMs, by, token: String(grant.token) };
+    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+      const isRecorded = !(await deleteRunning(at, this.name, atMs, grant));
+      if (!present || isRecorded) return { state: present };
+      return finish(present, this.#settings, about, outcome);
+    };
+    const record = async (): Promise<void> => {
+      grant.ensureHeld();
+      const change = await changeState(this.#context, this.name, step, { grant });
+      this.#notify(change);
+      this.update(change.state);
+    };
+    try {
+      await this.#persist(record, () => grant.held);
+    } catch (error) {
+      const isRefused = !wasReleased(grant);
+      const id = tickId(this.name, atMs);
+      if (isRefused) {
+        this.#report(error, `${id} is not recorded, and runs again`);
+        this.#notifyEnd('refused');
+      } else this.#log('info', `its job has left ${id} to the next process`);
+      await this.#leave(grant, atMs, isRefused);
+      // The others start the tick meanwhile.
+      if (!isRefused) this.#pause(2 * STANDBY_MS);
+    }
+  }
+
+  /** Records that an attempt has ended, so that the tick runs again. Otherwise it counts as running until the session ends. */
+  async #leave(grant: Grant, atMs: number, isRefused = false): Promise<void> {
+    const remove = (): Promise<unknown> =>
+      changeState(this.#context, this.name, async (present, at) => {
+        const isOpen = await deleteRunning(at, this.name, atMs, grant);
+        if (isRefused) return await noteRefusal(at, this.name, { atMs, present });
+        return present && isOpen ? { state: leave(present, atMs) } : {};
+      });
+    const removing = this.#persist(remove, () => grant.session.alive);
+    // Afterwards only the refusal is missing, and `stop` does not wait for that during an outage.
+    await abortable(removing, grant.session.signal).catch(() => {});
+  }
+
+  /** Repeats a write while `isUseful`, for instance until a full store has space again. */
+  async #persist(write: () => Promise<unknown>, isUseful: () => boolean): Promise<void> {
+    for (;;) {
+      try {
+        await write();
+        return;
+      } catch (error) {
+        if (!isUseful()) throw error;
+        this.#report(error, 'cannot store a change, trying again');
+        await sleep(this.#context.authority.clock, RETRY_MS);
+      }
+    }
+  }
+
+  async #work(grant: Grant, open: OpenTick, stop: AbortController): Promise<Outcome> {
+    const { clock } = this.#context.authority;
+    const { timeLimitMs } = this.#settings;
+    const unlink = grant.abortWith(stop.signal);
+    const tick = new Tick(this.name, open, grant);
+    try {
+      const result = await runJob(this.#job, tick, { clock, stop, timeLimitMs });
+      return { state: 'done', result };
+    } catch (error) {
+      const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
+      const level = state === 'failed' ? 'error' : 'warn';
+      // The code does not count, because the error may concern another lock or server.
+      if (grant.held) this.#report(error, `${tick.id} ${state}`, level);
+      return { state, why: String(error).slice(0, RESULT_LENGTH_MAX) };
+    } finally {
+      unlink();
+    }
+  }
+
+  #notify({ started, reports = [] }: Change): void {
+    const { authority, instrumentation } = this.#context;
+    const schedule = this.name;
+    if (started) {
+      const lateMs = authority.clock.wall() - started.atMs - this.#settings.delayMs;
+      const isTakeover = started.attempts > started.failures + 1;
+      const event = { schedule, attempt: started.attempts, isTakeover, lateMs };
+      instrumentation?.notify((observer) => observer.onTickStart?.(event));
+    }
+    for (const { state, why } of reports) this.#notifyEnd(why === MISSED ? MISSED : state);
+  }
+
+  #notifyEnd(result: TickEnd['result']): void {
+    const event = { schedule: this.name, result };
+    this.#context.instrumentation?.notify((observer) => observer.onTickEnd?.(event));
+  }
+
+  /** By default, for work that is tried again. */
+  #report(error: unknown, message: string, level = levelOfRetry(error)): void {
+    if (!this.#context.closing()) this.#log(level, `${message}: ${error}`, error);
+  }
+
+  #log(level: LogLevel, message: string, error?: unknown): void {
+    const fields = { schedule: this.name, ...(error !== undefined && { error }) };
+    this.#context.log(level, `schedule "${this.name}": ${message}`, fields);
+  }
+}
+
+/** A lost process and an outage are expected. */
+function levelOfRetry(error: unknown): LogLevel {
+  const isLost = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'session-lost');
+  return isLost || isTransient(error) ? 'warn' : 'error';
+}
