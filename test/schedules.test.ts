@@ -80,7 +80,7 @@ test('the example of docs/schedules.md runs a tick, and `holdfast cron` shows an
 
 /** Starts `holdfast cron` with schedules. It works in the directory, and runs until it is stopped. */
 async function startCron(...args: string[]): Promise<ChildProcess> {
-  const program = spawn(process.execPath, [MAIN, 'cron', ...args, '--url', 'locks'], {
+  const program = spawn(process.execPath, [MAIN, 'cron', '--url', 'locks', ...args], {
     cwd: directory,
     stdio: ['ignore', 'ignore', 'pipe'],
   });
@@ -116,6 +116,18 @@ test('`holdfast cron` leaves the tick of a command that it had to end to another
   expect({ again, more }).toEqual({ again: tick, more: [] });
 });
 
+test('`holdfast cron` does not repeat a command that succeeds during the shutdown', async () => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
+  const script = 'trap "exit 0" TERM; echo started >> ticks; sleep 600 & wait';
+  // The name is the whole line, without its last slash.
+  const program = await startCron('0 0 1 1 *', '--', 'sh', '-c', script, 'a/');
+  await cronUntil(/ a {2}waiting/, 'ls');
+  const running = cron('run', `0 0 1 1 * sh -c ${script} a`);
+  while (linesOf('ticks').length < 1) await pause(100);
+  program.kill('SIGTERM');
+  expect(await running).toMatch(/Z {2}done/);
+});
+
 test.each([
   [
     ['0 25 * * *', '--', 'true'],
@@ -126,6 +138,7 @@ test.each([
   [['0 3 * * *', '--overlap', 'maybe', '--', 'true'], /overlap: expected one of/],
   [['0 3 * * *', '--', './job.sh --all'], /was not found: write the program and its arguments sep/],
   [['--file', 'package.json'], /"name" needs "cron", an expression, and "command"/],
+  [['--file', 'no-file', '--retries', '2'], /--retries does not apply to --file/],
   [['--file', 'no-file'], /no-file: ENOENT.*Expected, for example/],
 ])('`holdfast cron %j` says what is wrong', async (args, message) => {
   const failed = command.run(args);

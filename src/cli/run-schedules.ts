@@ -26,6 +26,9 @@ const OPTIONS = {
   metrics: { type: 'string' },
 } as const;
 
+/** The options of a schedule that is given on the command line. */
+const ENTRY_OPTIONS = ['name', 'time-zone', 'missed', 'overlap', 'retries', 'time-limit'] as const;
+
 /** An entry of the file: the options of `hf.schedule`, the expression and the command. */
 interface Entry extends ScheduleOptions {
   readonly cron: string;
@@ -43,6 +46,11 @@ export async function runSchedules(
     allowPositionals: true,
   });
   const { file, namespace } = values;
+  const unused = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
+  if (file !== undefined && unused) {
+    const text = `--${unused} does not apply to --file: write the options of each schedule in ${file}`;
+    throw new HoldfastError('invalid-argument', text);
+  }
   const entries =
     file === undefined
       ? entryOf(values, positionals, command)
@@ -98,7 +106,9 @@ function entryOf(
     const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh`;
     throw new HoldfastError('invalid-argument', text);
   }
-  const { name = [cron, ...command].join(' '), retries, missed, overlap } = values;
+  // A name cannot end with a slash.
+  const line = [cron, ...command].join(' ').replace(/\/+$/, '');
+  const { name = line, retries, missed, overlap } = values;
   const options = {
     timeZone: values['time-zone'],
     timeLimit: values['time-limit'],

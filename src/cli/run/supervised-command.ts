@@ -39,8 +39,7 @@ export function superviseCommand(
 ): SupervisedCommand {
   const { session } = grant;
   const ownGraceMs = Math.min(session.ttlMs * GRACE_PART, GRACE_MS_MAX);
-  // Detached processes lead a process group of their own.
-  const supervisor = fork(program, ['supervise'], { detached: true, stdio: [0, 1, 2, 'ipc'] });
+  const supervisor = startSupervisor(program);
   const result = resultOf(supervisor);
   const order = (message: Order): void => {
     // If the supervisor has ended, `result` reports it.
@@ -80,6 +79,21 @@ export function superviseCommand(
   };
 }
 
+/**
+ * The flags of the application are not for the supervisor: a preloaded module would start its servers a second time, and
+ * `--watch` would send messages. Only a loader is needed, for TypeScript sources and for the archives of Yarn.
+ */
+function startSupervisor(program: string): ChildProcess {
+  const { NODE_OPTIONS, WATCH_REPORT_DEPENDENCIES: _, ...env } = process.env;
+  return fork(program, ['supervise'], {
+    // Detached processes lead a process group of their own.
+    detached: true,
+    stdio: [0, 1, 2, 'ipc'],
+    env: process.versions.pnp ? { ...env, NODE_OPTIONS } : env,
+    ...(!program.endsWith('.ts') && { execArgv: [] }),
+  });
+}
+
 function resultOf(supervisor: ChildProcess): Promise<Result | undefined> {
   return new Promise((resolve, reject) => {
     let result: Result | undefined;
@@ -87,7 +101,10 @@ function resultOf(supervisor: ChildProcess): Promise<Result | undefined> {
       result = message;
     });
     supervisor.once('error', reject);
-    supervisor.once('close', () => resolve(result));
+    supervisor.once('close', (code) => {
+      const crash = code ? { error: `its supervisor ended with the exit code ${code}` } : undefined;
+      resolve(result ?? crash);
+    });
   });
 }
 

@@ -1,7 +1,7 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { MAIN } from '../../../test/servers/holdfast.ts';
 import { type Client, connect } from '../../client.ts';
 import type { Tick } from '../../schedule/tick.ts';
@@ -48,4 +48,30 @@ test('a command that ignores SIGTERM is dead before the next attempt starts', as
   const report = await hf.schedule('slow', '0 0 1 1 *', options, shell(script)).run();
   expect(report.attempts).toBe(2);
   expect(readFileSync(join(directory, 'alive'), 'utf8')).toBe('');
+});
+
+test('a command that was ended because a renewal was late runs again, without using a retry', async () => {
+  const job = (tick: Tick): Promise<void> => {
+    if (tick.attempt > 1) return shell('true')(tick);
+    // The supervisor learns of a deadline that is near, while the lock stays held.
+    const remainingMs = vi.spyOn(tick.grant.session, 'remainingMs', 'get').mockReturnValue(11_000);
+    return shell('sleep 600')(tick).finally(() => remainingMs.mockRestore());
+  };
+  const report = await hf.schedule('late', '0 0 1 1 *', job).run();
+  expect(report).toMatchObject({ state: 'done', attempts: 2 });
+});
+
+test('the supervisor does not get the options of Node.js, and the command does', async () => {
+  vi.stubEnv('NODE_OPTIONS', '--require ./exporter-of-the-application.cjs');
+  vi.stubEnv('WATCH_REPORT_DEPENDENCIES', '1');
+  onTestFinished(() => void vi.unstubAllEnvs());
+  await hf.schedule('flags', '0 0 1 1 *', shell('test -n "$NODE_OPTIONS"')).run();
+});
+
+test('a supervisor that crashes is reported as such', async () => {
+  const program = join(directory, 'crash.cjs');
+  writeFileSync(program, 'process.exit(7)');
+  const job = (tick: Tick): Promise<void> => runTickCommand(tick, ['true'], program);
+  const running = hf.schedule('crash', '0 0 1 1 *', job).run();
+  await expect(running).rejects.toThrow('its supervisor ended with the exit code 7');
 });

@@ -29,22 +29,29 @@ export async function runTickCommand(
   });
   try {
     const result = await running.ended;
+    // A command may finish its work after the signal, as at a shutdown.
+    if (result.code === 0 && (signal.aborted || !result.isLost)) return;
     signal.throwIfAborted();
     const [program = ''] = command;
-    const failure = failureOf(program, result);
-    if (failure) throw new Error(`${program} ${failure}`);
+    const failure = `${program} ${describeFailure(program, result)}`;
+    if (result.isLost || result.isTooLate) {
+      grant.session.log('warn', `${id} runs again: ${failure}`, {});
+      // A late renewal may have kept the lock. Then the attempt would count as a failure of the command.
+      await grant.release();
+    }
+    throw new Error(failure);
   } finally {
     unlink();
     cancelKill();
   }
 }
 
-function failureOf(
+function describeFailure(
   program: string,
   { code, signal, error, isTooLate, isLost }: Result,
-): string | undefined {
+): string {
   if (error) return describeStartError(program, error);
-  if (isTooLate || isLost) return 'was ended, because the lock was lost';
+  if (isTooLate || isLost) return 'was ended, because the lock was not renewed in time';
   if (signal) return `was ended by ${signal}`;
-  return code === 0 ? undefined : `ended with the exit code ${code}`;
+  return `ended with the exit code ${code}`;
 }
