@@ -91,7 +91,8 @@ export class Election {
   /**
    * Leads while `work` runs, and campaigns again if the leadership is lost before the work ends. The work
    * should stop when the signal of its leadership aborts. Resolves when the work ends during its leadership or
-   * after `resign`, when `signal` aborts, or when the client closes. Rejects with other errors of the work.
+   * after `resign`, when `signal` aborts, or when the client closes. Rejects with other errors of the work, or
+   * logs them if `signal` has aborted.
    */
   async lead(
     work: (leadership: Leadership) => unknown,
@@ -114,7 +115,11 @@ export class Election {
         }, options);
         return;
       } catch (error) {
-        if (hasResigned || options.signal?.aborted) return;
+        if (hasResigned) return;
+        if (options.signal?.aborted) {
+          if (failure && !failure.wasLost) this.#logUnlessAbort(error, options.signal);
+          return;
+        }
         if (!failure && HoldfastError.is(error, 'closed')) return;
         // An error after the leadership was lost is a consequence of the loss.
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
@@ -122,6 +127,15 @@ export class Election {
         this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
       }
     }
+  }
+
+  /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
+  #logUnlessAbort(error: unknown, signal: AbortSignal): void {
+    const isAbort = error === signal.reason || (error as Error | undefined)?.name === 'AbortError';
+    if (isAbort || HoldfastError.is(error, 'cancelled') || HoldfastError.is(error, 'grant-lost'))
+      return;
+    const text = `"${this.name}": the work failed while it stopped: ${error}`;
+    this.#context.log('error', text, { election: this.name, error });
   }
 
   async leader(options: WaitOptions = {}): Promise<Leader | undefined> {

@@ -114,6 +114,25 @@ describe('an election', () => {
     }
   });
 
+  it.each([
+    [new Error('flush failed'), ['"e": the work failed while it stopped: Error: flush failed']],
+    [new DOMException('aborted', 'AbortError'), []],
+  ])(
+    'logs an error of the work after the signal of `lead`, unless it is the abort: %s',
+    async (error, logged) => {
+      const lines: string[] = [];
+      const log = (level: string, line: string): unknown => level === 'error' && lines.push(line);
+      await using hf = new Client(engine, { log });
+      const stop = new AbortController();
+      const work = (): never => {
+        stop.abort();
+        throw error;
+      };
+      await hf.election('e').lead(work, { signal: stop.signal });
+      expect(lines).toEqual(logged);
+    },
+  );
+
   it('ends `lead` when the work has resigned, also with its error', async () => {
     const hf = connect('a');
     const work = vi.fn((leadership: Leadership) => leadership.resign());

@@ -17,13 +17,13 @@ export const LONG_WAIT_MS = 2_000;
 
 /**
  * The log of a client without one. The first long wait causes a warning of the process, because a forgotten
- * release or a stopped authority would otherwise look like a program that hangs. So does each error of a schedule,
- * which no call of the program returns.
+ * release or a stopped authority would otherwise look like a program that hangs. So does each error of a schedule or
+ * a leader, which no call of the program returns.
  */
 function warnOnce(): Log {
   let hasWarned = false;
-  return (level, message, { waitedMs, isStandby, schedule }) => {
-    if (level === 'error' && schedule !== undefined) {
+  return (level, message, { waitedMs, isStandby, schedule, election }) => {
+    if (level === 'error' && (schedule ?? election) !== undefined) {
       process.emitWarning(message, 'HoldfastWarning');
       return;
     }
