@@ -21,7 +21,7 @@ import { HoldfastError } from './model/errors.ts';
 import { checkOptions, type OptionNames } from './model/options.ts';
 import type { Token } from './model/token.ts';
 import type { FileUrlOptions } from './multi-process/open.ts';
-import { openEngine } from './open-engine.ts';
+import { openEngine, withoutCredentials } from './open-engine.ts';
 import { type Authority, type Identity, isTransient } from './recipes/authority/authority.ts';
 import { type Refusal, RefusalReporter } from './recipes/authority/refusals.ts';
 import { reportStale, type StaleOptions, type StaleReport } from './recipes/authority/stale.ts';
@@ -177,10 +177,6 @@ async function openPatiently(url: string, options: ClientOptions): Promise<Engin
 function notConnectedError(url: string, { code, message, cause }: HoldfastError): HoldfastError {
   const text = `cannot connect to ${withoutCredentials(url)}: ${message}`;
   return new HoldfastError(code, text, { cause });
-}
-
-function withoutCredentials(url: string): string {
-  return url.replace(/\/\/.*@/, '//').replace(/\?.*/, '');
 }
 
 export interface ClientStats {

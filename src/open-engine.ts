@@ -37,11 +37,15 @@ export async function openEngine(
     const advice = serverUrl ? `; for a server write ${serverUrl}` : '';
     throw new HoldfastError(
       'invalid-argument',
-      `no engine for ${JSON.stringify(url)}; supported URL schemes: ${Object.keys(ENGINES).join(', ')}${advice}`,
+      `no engine for ${JSON.stringify(withoutCredentials(url))}; supported URL schemes: ${Object.keys(ENGINES).join(', ')}${advice}`,
     );
   }
   const { open, URL_OPTIONS } = (await engine()) as EngineModule;
   // `connect` gives its tracer and a signal to every engine.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
   return await open(url, options, onRetry);
+}
+
+export function withoutCredentials(url: string): string {
+  return url.replace(/\/\/.*@/, '//').replace(/\?.*/, '');
 }

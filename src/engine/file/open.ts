@@ -16,6 +16,13 @@ export function pathOf(url: string): string {
       `${url} looks like the address of a server; write etcd://${url}, or ./${url} for a directory`,
     );
   }
+  // Each machine would use a directory of its own. The message leaves the text out, because it may have a password.
+  if (!/^file:/i.test(url) && /^["'\s]|:\/\//.test(url)) {
+    throw new HoldfastError(
+      'invalid-argument',
+      'the URL of the authority begins with a quote, a space or other text before its scheme: remove it',
+    );
+  }
   if (url.startsWith('~')) {
     throw new HoldfastError(
       'invalid-argument',

@@ -121,6 +121,12 @@ describe('a directory that is no store', () => {
     (url) => expect(() => pathOf(url)).toThrow(/write etcd:|write the whole path/),
   );
 
+  test.each(['"postgres://app:secret@db/shop"', ' etcd://a:2379', "'./locks'", 'URL=etcd://a'])(
+    'is a URL with something before it: %s',
+    (url) =>
+      expect(() => pathOf(url)).toThrow(/^the URL of the authority begins with .*: remove it$/),
+  );
+
   test('is a file, or is below one', async () => {
     writeFileSync(path, 'mine');
     await expect(openFileEngine(path)).rejects.toMatchObject({ code: 'not-a-store' });
