@@ -157,7 +157,9 @@ export function compactionPending(table: TableReader, bound: Revision): boolean 
 function removeStep(table: Table, bound: Revision): boolean {
   const first = firstRevision(table, bound);
   if (first === undefined) return true;
-  const end = Math.min(bound, first + STEP_REVISIONS);
+  let end = bound;
+  // The records are counted, because revisions have gaps.
+  while (table.count(LOG_START, logKey(end)) > STEP_REVISIONS) end = Math.ceil((first + end) / 2);
   table.removeRange(LOG_START, logKey(end));
   return end === bound;
 }

@@ -84,3 +84,16 @@ test('a watch of a lost history ends, before the first write and after it', asyn
     expect(value.header.revision).toBe(written);
   }
 });
+
+test('the quota holds although the history has many gaps', async () => {
+  const quotaBytes = 2 ** 20;
+  const store = new MemoryStore();
+  for (let start = 0; start < 100; start++) {
+    clock.advance(60_000);
+    const options = embeddedOptions({ clock, quotaBytes }, 1_000);
+    engine = await LocalEngine.open({ ...options, store, term: 1n });
+    await put('small');
+  }
+  for (let i = 0; i < 30; i++) await put('x'.repeat(100_000));
+  expect((await engine.status()).sizeInUseBytes).toBeLessThan(1.5 * quotaBytes);
+});
