@@ -263,6 +263,7 @@ export function visitLog(
 
 /** A lease as it is stored for the next start. */
 export interface StoredLease {
+  /** 0 if the lease cannot be renewed, because it comes from a backup. */
   readonly ttlMs: number;
   /** The remaining time when the lease was written. */
   readonly remainingMs: number;

@@ -116,6 +116,7 @@ export class LeaseManager {
   /** Renews a lease to its full TTL. */
   async keepAlive(id: LeaseId, call?: CallOptions): Promise<Lease> {
     const lease = await this.living(id);
+    if (lease.ttlMs === 0) throw leaseNotFound(id);
     if (lease.mustStoreRenewal) {
       lease.renewing++;
       try {

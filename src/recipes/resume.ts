@@ -2,7 +2,7 @@
 import { utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { makeToken } from '../model/token.ts';
-import type { TxnResult } from '../model/transaction.ts';
+import type { LeaseId, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { type ClientContext, withLimits, withSession } from './call/context.ts';
 import type { Duration } from './call/duration.ts';
@@ -90,6 +90,7 @@ async function resumeOn(
 ): Promise<Grant> {
   const { identity, id, authority } = session;
   const claim = await findDetached(session, detached, interruption);
+  await ensureRenewable(session, claim.lease, detached, interruption);
   const { key, createRevision } = claim;
   const compare = [hasCreateRevision(key, createRevision)];
   const end = (): Promise<TxnResult> =>
@@ -118,4 +119,20 @@ async function resumeOn(
     closeAttempt: () => Promise.resolve(),
   };
   return slot === undefined ? new Grant(init) : new Permit(init, slot);
+}
+
+/** The leases of a restored store cannot be renewed. Their texts are void, because they may have been used since the backup. */
+async function ensureRenewable(
+  session: Session,
+  lease: LeaseId,
+  detached: DetachedGrant,
+  interruption: Interruption,
+): Promise<void> {
+  try {
+    await session.call(() => session.authority.engine.keepAlive(lease), interruption);
+  } catch (error) {
+    if (HoldfastError.is(error, 'lease-not-found')) throw endedError(detached);
+    // The lease may belong to another user.
+    if (!HoldfastError.is(error, 'permission-denied')) throw error;
+  }
 }

@@ -1,9 +1,19 @@
 /** Begins a new history for data from a backup or a copied directory; see `model/new-history.ts`. */
+import type { Bytes } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { eraByClock, revisionByClock } from '../../model/new-history.ts';
 import { ERA_MAX } from '../../model/token.ts';
 import { restoredState } from '../../mvcc/backup.ts';
-import { decodeState, encodeState, STATE_KEY, type State } from '../../mvcc/layout.ts';
+import {
+  decodeLease,
+  decodeState,
+  encodeLease,
+  encodeState,
+  LEASES_END,
+  LEASES_START,
+  STATE_KEY,
+  type State,
+} from '../../mvcc/layout.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 
 export interface KnownHistory {
@@ -27,7 +37,20 @@ export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs
   }
   const next = restoredState(state, era, wallMs);
   table.put(STATE_KEY, encodeState(next));
+  forbidRenewals(table);
   return next;
+}
+
+/**
+ * Lets all leases run out. Their locks may have been released or passed on in the lost history, and the era does not
+ * show that after a second restore on the same day.
+ */
+function forbidRenewals(table: OrderedTable): void {
+  const records: [key: Bytes, record: Bytes][] = [];
+  table.scan(LEASES_START, LEASES_END, (key, record) => records.push([key, record]) > 0);
+  for (const [key, record] of records) {
+    table.put(key, encodeLease({ ...decodeLease(record), ttlMs: 0 }));
+  }
 }
 
 /** Whether nothing was ever written, so that no token was granted. */

@@ -1,0 +1,34 @@
+/** A second restore on one day keeps the era, so only the leases show that history was lost. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { connect } from '../../client.ts';
+import type { Engine } from '../contract.ts';
+import { restore } from './restore.ts';
+
+async function backUp({ operator }: Engine): Promise<Uint8Array[]> {
+  const chunks: Uint8Array[] = [];
+  for await (const chunk of operator!.backup()) chunks.push(chunk.slice());
+  return chunks;
+}
+
+test('a restored lock stays taken, but cannot be renewed or resumed', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const before = await connect(path, { ttl: '10m' });
+  const { session } = await before.lock('held').acquire();
+  const text = await (await before.lock('detached').acquire()).detach();
+  const backup = await backUp(before.engine);
+  // Control: the text is valid without a restore.
+  await before.resume(text);
+  await before.close();
+
+  await restore(backup, path);
+  await using after = await connect(path, { engine: { exclusive: true } });
+  await expect(after.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
+  const renewal = after.engine.keepAlive(session.id);
+  await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
+  expect(await after.lock('held').tryAcquire()).toBeUndefined();
+  expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+});
