@@ -22,7 +22,7 @@ import {
   type InternalFileOptions,
   openFileEngine,
 } from '../engine/file/engine.ts';
-import { openingFailed } from '../engine/file/errors.ts';
+import { openingFailed, ownedElsewhere } from '../engine/file/errors.ts';
 import { isStopped, type Owner, ownerOf, processorWaitMs } from '../engine/file/owner.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { RangeRequest } from '../model/transaction.ts';
@@ -105,7 +105,8 @@ async function becomeOwner(
     return await serveGuests(engine, unresponsiveMs);
   } catch (error) {
     await engine.close();
-    throw error;
+    // Another process has taken over already, and this one can become its guest.
+    throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
 }
 
