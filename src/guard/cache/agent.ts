@@ -34,7 +34,12 @@ import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { answer, waitForPipeline } from '../http/connection.ts';
 import { presentedIn, refusal, TOKEN_HEADER } from '../http/guard.ts';
-import { endToEndHeaders, type ForwardedRequest, forwardedRequest } from '../http/headers.ts';
+import {
+  endToEndHeaders,
+  type ForwardedRequest,
+  forwardedRequest,
+  toHeaderList,
+} from '../http/headers.ts';
 import { onAnswer } from '../http/proxy.ts';
 import { isPlain, originForm, serviceAddress, withoutLastSlash } from '../http/target.ts';
 import { forwardBody, OWN_CONNECTION } from '../http/upload.ts';
@@ -172,7 +177,7 @@ export class CacheAgent {
     response: ServerResponse,
     { headers, hasBody }: ForwardedRequest,
   ): void {
-    delete headers.host;
+    headers.host = new URL(this.#options.origin).host;
     // A cache would join the answer "not modified" with a page that was purged, if the origin tells versions apart by seconds.
     for (const name of ['if-none-match', 'if-modified-since']) delete headers[name];
     const purge = this.#purges.get(path);
@@ -180,7 +185,7 @@ export class CacheAgent {
       path: originForm(request.url ?? '/'),
       method: request.method,
       agent: OWN_CONNECTION,
-      headers,
+      headers: toHeaderList(headers),
     });
     const refill: Refill = {
       version: undefined,
@@ -224,7 +229,7 @@ export class CacheAgent {
         return;
       }
       if (purge !== undefined) headers[PURGE_HEADER] = purge;
-      response.writeHead(incoming.statusCode ?? 502, headers);
+      response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
       incoming.pipe(response);
     };
     onAnswer(out, relay, fail);

@@ -14,6 +14,6 @@ it('drops headers that replace the method or the path, and all names with unders
     path_info: '/admin',
     'x-request-id': '7',
   };
-  const forwarded = forwardedRequest({ headers } as unknown as IncomingMessage);
+  const forwarded = forwardedRequest({ method: 'GET', headers } as unknown as IncomingMessage);
   expect(forwarded.headers).toEqual({ 'x-request-id': '7' });
 });

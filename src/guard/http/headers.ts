@@ -91,7 +91,11 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
     const text = `a ${method} with a body is not forwarded, because many services do not read it: send a POST`;
     throw new HoldfastError('invalid-argument', text);
   }
-  if (coding === undefined) return { headers, hasBody };
+  if (coding === undefined) {
+    // Otherwise Node.js would send an empty body in chunks, which not all services read.
+    if (!SAFE_METHODS.includes(method)) headers['content-length'] ??= '0';
+    return { headers, hasBody };
+  }
   if (coding.trim().toLowerCase() !== 'chunked') {
     const text = `the transfer coding ${JSON.stringify(coding)} is not supported: send "chunked"`;
     throw new HoldfastError('invalid-argument', text);
@@ -99,6 +103,16 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   // The length is unknown, so the body is forwarded in chunks.
   delete headers['content-length'];
   return { headers: { ...headers, 'transfer-encoding': 'chunked' }, hasBody };
+}
+
+/**
+ * The form in which Node.js sends headers unchanged. Once it knows the length of a body, it reads `Content-Disposition` as
+ * UTF-8 and writes it as Latin-1. That turns some letters into line breaks, with which a client could add a request. A list is
+ * encoded at once and in its order, so the length stands last.
+ */
+export function toHeaderList({ 'content-length': length, ...others }: Headers): string[] {
+  const entries = Object.entries({ ...others, ...(length && { 'content-length': length }) });
+  return entries.flatMap(([name, values]) => [values].flat().flatMap((value) => [name, value]));
 }
 
 /** Headers that proxies add about the client. Services that trust their proxy take the address of the client from them. */

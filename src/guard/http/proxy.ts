@@ -16,6 +16,7 @@ import {
 } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { isIP } from 'node:net';
+import { EMPTY } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import { checkOptions } from '../../model/options.ts';
 import { answer, cutOffWhenStalled, waitForPipeline } from './connection.ts';
@@ -25,6 +26,7 @@ import {
   endToEndHeaders,
   type ForwardedRequest,
   forwardedRequest,
+  toHeaderList,
 } from './headers.ts';
 import { type HttpRoute, RouteTable } from './routes.ts';
 import { originForm, serviceAddress } from './target.ts';
@@ -244,7 +246,7 @@ function openRequest(
     agent: OWN_CONNECTION,
     method: request.method,
     path: originForm(request.url ?? '/'),
-    headers,
+    headers: toHeaderList({ host: upstream.host, ...headers }),
   });
 }
 
@@ -280,14 +282,15 @@ function relay(incoming: IncomingMessage, response: ServerResponse): void {
     incoming.resume();
     return;
   }
-  response.writeHead(incoming.statusCode ?? 502, endToEndHeaders(incoming));
+  response.writeHead(incoming.statusCode ?? 502, toHeaderList(endToEndHeaders(incoming)));
   response.once('close', () => {
     incoming.unpipe(response);
     incoming.resume();
   });
   incoming.pipe(response);
   // Sends the headers together with the first data if there is any. An event stream may begin much later.
-  setImmediate(() => response.flushHeaders());
+  // `flushHeaders` would encode their bytes as UTF-8 a second time.
+  setImmediate(() => response.writableEnded || response.write(EMPTY));
 }
 
 function fail(

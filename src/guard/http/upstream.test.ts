@@ -384,3 +384,41 @@ it.skipIf(!hasIPv6)('finds a service by its IPv6 address', async () => {
   const url = await listen(createGuardProxy(guard(), { upstream }));
   expect((await fetch(url)).status).toBe(200);
 });
+
+describe.each([
+  ['the proxy', (upstream: string) => createGuardProxy(guard(), { upstream })],
+  [
+    'the cache agent',
+    (origin: string) => {
+      const agent = new CacheAgent(new MemoryMarks(), { origin, caches: [] });
+      return createServer((request, response) => agent.serve(request, response));
+    },
+  ],
+])('%s', (_, open) => {
+  // Read as UTF-8 and written as Latin-1, these letters are a line break.
+  const header = Buffer.from('content-disposition: a\u010d\u010ab\r\n').toString('latin1');
+
+  it('forwards the bytes of headers unchanged, in both directions', async () => {
+    let request = '';
+    let finish = (): void => {};
+    const service = createSocketServer((socket) => {
+      socket.setEncoding('latin1').once('data', (bytes: string) => {
+        request = bytes;
+        socket.write(`HTTP/1.1 200 OK\r\ncontent-length: 1\r\n${header}\r\n`, 'latin1');
+        finish = () => socket.end('z');
+      });
+    });
+    await once(service.listen(0, '127.0.0.1'), 'listening');
+    closing.push(() => service.close());
+    const url = await listen(open(`http://127.0.0.1:${(service.address() as AddressInfo).port}`));
+    const client = connect(Number(new URL(url).port), '127.0.0.1').setEncoding('latin1');
+    const head = 'POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\nholdfast-token: 5\r\n';
+    client.write(`${head}content-length: 1\r\n${header}\r\nz`, 'latin1');
+    await expect.poll(() => request).toContain(header);
+    expect(request).toMatch(/^connection: close\r$/im);
+    // The headers of the answer leave before its body.
+    await pause(50);
+    finish();
+    expect(await text(client)).toContain(header);
+  });
+});
