@@ -4,8 +4,9 @@ import { type AddressInfo, createConnection, createServer, type Socket } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
+import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { keepAliveMs } from '../../test/support/keep-alive.ts';
 import { ManualClock } from '../base/clock.ts';
 import { MemoryMarks } from './marks/mark-store.ts';
@@ -61,6 +62,21 @@ async function start(device: Duplex, options: Partial<StreamGuardOptions> = {}) 
 }
 
 describe('the stream guard', () => {
+  it('ends a client that has sent everything before it is admitted', async () => {
+    const { raise } = MemoryMarks.prototype;
+    const slow = vi.spyOn(MemoryMarks.prototype, 'raise');
+    slow.mockImplementationOnce(async function (this: MemoryMarks, ...args) {
+      await pause(100);
+      return await raise.apply(this, args);
+    });
+    closing.push(() => slow.mockRestore());
+    const device = new SlowDevice();
+    const { connect } = await start(device);
+    const { socket, heard } = await connect('holdfast 2\ntwo\n', true);
+    await once(socket.end(), 'end');
+    expect([heard(), device.taken]).toEqual(['ok 2\n', 'two\n']);
+  });
+
   it.skipIf(process.platform !== 'linux')('notices that a device has restarted', async () => {
     const server = createServer().listen(0, '127.0.0.1');
     closing.push(() => server.close());

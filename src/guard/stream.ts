@@ -200,7 +200,12 @@ export class StreamGuard {
       isReplaced: false,
       isStopped: false,
       writes: Promise.resolve(),
-      ended: new Promise((resolve) => socket.once('end', resolve).once('close', () => resolve())),
+      ended: new Promise((resolve) =>
+        onEnd(
+          socket.once('close', () => resolve()),
+          resolve,
+        ),
+      ),
       silentSinceMs: systemClock.now(),
     };
     this.#client = client;
@@ -226,7 +231,6 @@ export class StreamGuard {
         });
     };
     socket.on('data', forward);
-    socket.once('end', () => void client.writes.then(() => this.#finish(client)));
     socket.on('drain', () => this.#device.resume());
     socket.once('close', () => {
       this.#device.resume();
@@ -236,6 +240,7 @@ export class StreamGuard {
       });
     });
     if (rest.length > 0) forward(rest);
+    onEnd(socket, () => void client.writes.then(() => this.#finish(client)));
     socket.resume();
   }
 
@@ -313,6 +318,12 @@ export class StreamGuard {
   }
 }
 
+/** A client may send its greeting, its bytes and their end together. Then the end has come before it is admitted. */
+function onEnd(socket: Socket, listener: () => void): void {
+  if (socket.readableEnded) listener();
+  else socket.once('end', listener);
+}
+
 /** Closes a connection at once. The reason tells the client that its last bytes may be lost. */
 function cutOff(socket: Socket, reason: string): void {
   if (socket.writable) socket.write(`\n${reason}\n`);
@@ -355,8 +366,8 @@ async function readGreeting(
         else resolve(end);
       };
       socket.on('data', onData);
-      const onEnd = (): void => reject(new HoldfastError('closed', 'the client went away'));
-      socket.once('end', onEnd).once('close', onEnd);
+      const onGone = (): void => reject(new HoldfastError('closed', 'the client went away'));
+      socket.once('end', onGone).once('close', onGone);
     });
     const text = seen.subarray(0, line).toString().trim();
     const [, shown = '', holder] = /^holdfast (\{.*\}|\S+)(?: (\S+))?$/.exec(text) ?? [];
