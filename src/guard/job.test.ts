@@ -9,6 +9,7 @@ import { installed } from '../../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../test/servers/postgres.ts';
 import type { GuardOptions } from './grants/guard-options.ts';
 import { FileJobs, JobGuard, MemoryJobs, PostgresJobs } from './job.ts';
+import { MarkTable } from './marks/mark-table.ts';
 import { PostgresGuard } from './postgres/guard.ts';
 import { drizzleQuery } from './postgres/query.ts';
 
@@ -161,6 +162,17 @@ describe('the job guard on the embedded store', () => {
     rmSync(root, { recursive: true, force: true });
   });
   behaves((body, options) => body(new JobGuard(store, options)));
+
+  it('keeps nothing of a forgotten job that had a lock of its own', async () => {
+    const table = MarkTable.openApart(root);
+    const before = await table.entries();
+    const jobs = new JobGuard(store);
+    await jobs.start(held('gone', 5n), 'gone');
+    await jobs.finish(held('gone', 5n), 'gone');
+    await store.forget((id) => id === 'gone');
+    expect(await table.entries()).toEqual(before);
+    await table.close();
+  });
 
   it('forgets finished jobs that never come again', async () => {
     const jobs = new JobGuard(store);

@@ -11,7 +11,7 @@ import { orderOfHolder } from '../model/grant.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
 import { NO_MARK } from './fence.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions } from './grants/guard-options.ts';
+import { checkGuardOptions, type GuardOptions, hasLockForEach } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 import { ensureCanWrite, type VerifiedGrant } from './grants/verified-grant.ts';
 import { ensureComparable, isOutOfOrder } from './marks/mark.ts';
@@ -55,30 +55,35 @@ type FinishAnswer = 'done' | 'finished' | 'unstarted' | Refusal;
 export class JobGuard {
   readonly #store: JobStore;
   readonly #verifier: GrantVerifier;
+  readonly #hasLockForEach: boolean;
 
   constructor(store: JobStore, options: GuardOptions = {}) {
     checkGuardOptions(options, {});
     this.#store = store;
     this.#verifier = new GrantVerifier('job', options);
+    this.#hasLockForEach = hasLockForEach(options);
   }
 
   /** Do the job only if the state is `run`. `done` means that it was finished before. Errors: `stale`, `wrong-lock`. */
   async start(as: PresentedGrant, id: string): Promise<JobStart> {
     const grant = await this.#verifier.verify(as, id);
-    const refusal = await this.#raiseLockMark(grant);
+    const refusal = await this.#raiseLockMark(grant, id);
     const answer = await this.#store.update<JobStart | Refusal>(id, (present) =>
       decideStart(present, grant, refusal),
     );
     if ('mark' in answer) throw this.#verifier.reportRefused(grant, answer.mark);
     // Again, because a newer holder may have come in between. It then takes over the job.
-    const late = answer.state === 'run' ? await this.#raiseLockMark(grant) : undefined;
+    const late = answer.state === 'run' ? await this.#raiseLockMark(grant, id) : undefined;
     if (late) throw this.#verifier.reportRefused(grant, late.mark);
     this.#verifier.reportAdmitted(grant);
     return answer;
   }
 
-  /** If a lock protects many jobs, an older holder must not start a job that the newer one has not started. */
-  async #raiseLockMark(grant: VerifiedGrant): Promise<Refusal | undefined> {
+  /**
+   * If a lock protects many jobs, an older holder must not start a job that the newer one has not started. The mark is a
+   * record without attempts. While the lock belongs to one job, its `result` is the id of that job, so that both can be removed.
+   */
+  async #raiseLockMark(grant: VerifiedGrant, id: string): Promise<Refusal | undefined> {
     const { token, lock, lockMark = '', authority } = grant;
     return await this.#store.update<Refusal | undefined>(lockMark, (present) => {
       if (present) ensureComparable(present, grant);
@@ -86,9 +91,12 @@ export class JobGuard {
         return { answer: { mark: present } };
       // Own numbers apply to one job, not to the whole lock.
       const order = orderOfHolder(grant.order);
-      if (present?.token === token && present.order === order) return { answer: undefined };
+      const result = this.#hasLockForEach && (!present || present.result === id) ? id : undefined;
+      const isSame =
+        present?.token === token && present.order === order && present.result === result;
+      if (isSame) return { answer: undefined };
       return {
-        next: { token, order, attempts: 0, done: false, lock, authority },
+        next: { token, order, attempts: 0, done: false, result, lock, authority },
         answer: undefined,
       };
     });
@@ -101,7 +109,7 @@ export class JobGuard {
    */
   async finish(as: PresentedGrant, id: string, result?: string): Promise<void> {
     const grant = await this.#verifier.verify(as, id);
-    const refusal = await this.#raiseLockMark(grant);
+    const refusal = await this.#raiseLockMark(grant, id);
     const answer = await this.#store.update<FinishAnswer>(id, (present) =>
       decideFinish(present, grant, result, refusal),
     );
@@ -212,8 +220,15 @@ export class FileJobs implements JobStore {
       ([key, record]) =>
         key.startsWith(JOB) && readRecord(record)!.done && isOver(key.slice(JOB.length)),
     );
+    const keys = new Set(over.map(([key]) => key));
+    const isOwnMark = (stored: unknown): boolean => {
+      const { attempts, result } = readRecord(stored) ?? {};
+      return attempts === 0 && result !== undefined && keys.has(JOB + result);
+    };
+    const marks = entries.filter(([key, record]) => key.startsWith(JOB) && isOwnMark(record));
     await this.#table.transact((at) => {
-      for (const [key] of over) at.remove(key);
+      for (const key of keys) at.remove(key);
+      for (const [key] of marks) if (isOwnMark(at.get(key))) at.remove(key);
     });
   }
 
