@@ -158,6 +158,19 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     expect(await from(`http://${host}`)).toBe(false);
   });
 
+  test('a client cannot show another certificate in a second handshake', async () => {
+    await using stage = await Stage.open({ tls: mutual() });
+    const options = { host: '127.0.0.1', port: stage.server.port, maxVersion: 'TLSv1.2' } as const;
+    const socket = connectTls({ ...options, ...trusting(ann) }).resume();
+    await once(socket, 'secureConnect');
+    const outcome = await new Promise((resolve) => {
+      socket.on('error', ({ code }: NodeJS.ErrnoException) => resolve(code));
+      socket.renegotiate({}, () => resolve('accepted'));
+    });
+    socket.destroy();
+    expect(outcome).toBe('ERR_SSL_NO_RENEGOTIATION');
+  });
+
   test('a certificate with the wrong name is refused', async () => {
     const wrong = authority.issue('/CN=other.example', 'DNS:other.example');
     await using stage = await Stage.open({ tls: wrong });

@@ -179,7 +179,7 @@ export class Http2Server {
   /** Replaces certificates, keys and revocation lists for new handshakes. */
   setSecureContext(options: TlsOptions): void {
     if (!this.#tls) throw new HoldfastError('unsupported', 'this listener has no TLS');
-    this.#tls.setSecureContext(withoutResumption(options));
+    this.#tls.setSecureContext(withOneHandshake(options));
   }
 
   /**
@@ -240,7 +240,7 @@ export class Http2Server {
       minVersion: 'TLSv1.2',
       ALPNProtocols: ['h2', 'http/1.1'],
       handshakeTimeout: this.#times.handshakeTimeoutMs,
-      ...withoutResumption(options),
+      ...withOneHandshake(options),
     });
     server.on('secureConnection', (socket) => {
       transportOf(socket)?.onSecure();
@@ -276,7 +276,10 @@ export class Http2Server {
   }
 
   #startTls(tls: TlsServer, socket: Socket): void {
-    const transport = new TlsTransport(socket, (step) => this.#inOwnTurn(socket, step));
+    const transport = new TlsTransport(socket, {
+      inOwnTurn: (step) => this.#inOwnTurn(socket, step),
+      inParts: (processPart) => this.#scheduler.add(groupOf(socket), processPart),
+    });
     tls.emit('connection', transport);
     // The TLS socket reads only from a connected socket.
     transport.emit('connect');
@@ -360,10 +363,14 @@ export class Http2Server {
   }
 }
 
-/** A resumed session would not check the client's certificate again, which may have expired since. */
-function withoutResumption(options: TlsOptions): TlsOptions {
-  if (options.ca === undefined) return options;
-  const secureOptions = (options.secureOptions ?? 0) | constants.SSL_OP_NO_TICKET;
+/**
+ * Each connection has exactly one handshake with the client's certificate. During a second one, Node.js would report a
+ * certificate that is not verified yet. A resumed session would not check it again, and it may have expired since.
+ */
+function withOneHandshake(options: TlsOptions): TlsOptions {
+  const { SSL_OP_NO_RENEGOTIATION, SSL_OP_NO_TICKET } = constants;
+  const noResumption = options.ca === undefined ? 0 : SSL_OP_NO_TICKET;
+  const secureOptions = (options.secureOptions ?? 0) | SSL_OP_NO_RENEGOTIATION | noResumption;
   return { ...options, secureOptions };
 }
 

@@ -1,9 +1,10 @@
 /**
  * The encrypted bytes of a TLS connection. With a plain socket, Node.js would pass the bytes of all sockets to TLS in
  * one turn of the event loop, and a step of a handshake may take milliseconds. So during the handshake each part waits
- * for a turn of its own.
+ * for a turn of its own. Afterwards the bytes take turns with other input, because key updates cost time and yield no data.
  */
 import { Socket } from 'node:net';
+import { EMPTY } from '../../base/bytes.ts';
 
 /**
  * How many bytes a client may send until its handshake ends. Of these, certificates take most. OpenSSL checks the
@@ -11,19 +12,36 @@ import { Socket } from 'node:net';
  */
 export const HANDSHAKE_BYTES_MAX = 10_240;
 
+/** Holds up to 150 key updates, which take about 2 ms. */
+const PIECE_BYTES = 4_096;
+
+/** How a connection shares the event loop with others. */
+export interface TlsScheduling {
+  inOwnTurn(step: () => void): void;
+  /** Calls `processPart` in turn with other input, until it returns false. */
+  inParts(processPart: () => boolean): void;
+}
+
 /** A `Socket`, because a `TLSSocket` keeps a reference to no other stream. */
 export class TlsTransport extends Socket {
   readonly raw: Socket;
-  readonly #inOwnTurn: (step: () => void) => void;
+  readonly #scheduling: TlsScheduling;
   /** How many bytes may still arrive in the handshake. Infinite after it. */
   #allowedBytes = HANDSHAKE_BYTES_MAX;
+  /** Bytes that TLS has not received yet. The socket is paused meanwhile. */
+  #input: Uint8Array = EMPTY;
+  #isScheduled = false;
 
-  constructor(raw: Socket, inOwnTurn: (step: () => void) => void) {
+  constructor(raw: Socket, scheduling: TlsScheduling) {
     super();
     this.raw = raw;
-    this.#inOwnTurn = inOwnTurn;
-    raw.on('data', (bytes) => this.#receive(bytes));
-    raw.once('end', () => this.push(null));
+    this.#scheduling = scheduling;
+    raw.on('data', (bytes) => {
+      raw.pause();
+      this.#input = bytes;
+      this.#continue();
+    });
+    raw.once('end', () => this.#continue());
     raw.once('close', () => this.destroy());
   }
 
@@ -31,27 +49,46 @@ export class TlsTransport extends Socket {
     this.#allowedBytes = Number.POSITIVE_INFINITY;
   }
 
-  #receive(bytes: Buffer): void {
-    if (this.#allowedBytes === Number.POSITIVE_INFINITY) {
-      if (!this.push(bytes)) this.raw.pause();
+  #continue(): void {
+    if (this.#isScheduled) return;
+    if (this.#input.length === 0) {
+      if (this.raw.readableEnded) this.push(null);
+      else this.raw.resume();
       return;
     }
-    this.raw.pause();
-    this.#inOwnTurn(() => this.#continueHandshake(bytes));
+    this.#isScheduled = true;
+    if (this.#allowedBytes === Number.POSITIVE_INFINITY) this.#scheduling.inParts(this.#pushPiece);
+    else this.#scheduling.inOwnTurn(() => this.#continueHandshake());
   }
 
-  #continueHandshake(bytes: Buffer): void {
-    const part = bytes.subarray(0, this.#allowedBytes);
-    this.#allowedBytes -= part.length;
-    // TLS processes it immediately. If the handshake ends here, the rest are requests.
-    this.push(part);
-    if (part.length === bytes.length) return;
-    if (this.#allowedBytes > 0) this.push(bytes.subarray(part.length));
+  #continueHandshake(): void {
+    const length = Math.min(this.#input.length, this.#allowedBytes);
+    this.#allowedBytes -= length;
+    // If the handshake ends here, the rest are requests.
+    this.#pushInput(length);
+    this.#isScheduled = false;
+    if (this.#allowedBytes > 0 || this.#input.length === 0) this.#continue();
     else this.destroy(new Error('the certificates of the client are too long'));
   }
 
+  /** Returns whether it must be called again. */
+  readonly #pushPiece = (): boolean => {
+    const hasRoom = !this.destroyed && this.#pushInput(PIECE_BYTES);
+    if (hasRoom && this.#input.length > 0) return true;
+    this.#isScheduled = false;
+    if (hasRoom) this.#continue();
+    return false;
+  };
+
+  /** TLS processes the bytes immediately, unless it is paused. Returns false if `_read` must come first. */
+  #pushInput(length: number): boolean {
+    const part = this.#input.subarray(0, length);
+    this.#input = length < this.#input.length ? this.#input.subarray(length) : EMPTY;
+    return this.push(part);
+  }
+
   override _read(): void {
-    this.raw.resume();
+    this.#continue();
   }
 
   override _write(bytes: Buffer, _encoding: string, done: (error?: Error | null) => void): void {
