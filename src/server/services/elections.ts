@@ -19,7 +19,7 @@ export interface LeaderKey {
 }
 
 /** When to stop waiting; see `ClaimRequest`. */
-export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned'>;
+export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'unmetered'>;
 
 export function lock(
   engine: ScheduledEngine,

@@ -56,6 +56,20 @@ const lock = (
 const campaign = (client: GrpcClient, lease: bigint, signal?: AbortSignal): Promise<object> =>
   client.unary(ElectionService.Campaign, { name: NAME, lease, value: utf8('v') }, { signal });
 
+test('a wait that a limit of the tenant ends leaves no claim', async () => {
+  await lock(clientOf(), HOLDER);
+  const limit = new HoldfastError('resource-exhausted', 'the limit of this tenant');
+  const metered = new EngineWrapper(engine);
+  metered.range = () => {
+    metered.txn = () => Promise.reject(limit);
+    return Promise.reject(limit);
+  };
+  const { signal } = new AbortController();
+  const wait = { expired: limit, signal, abandoned: signal, unmetered: engine };
+  await expect(claim(metered, { name: NAME, lease: WAITER, ...wait })).rejects.toBe(limit);
+  expect(await line()).toEqual(['7']);
+});
+
 describe('a client that leaves while it waits', () => {
   test.each([
     { what: 'for a lock', wait: lock },
@@ -108,6 +122,7 @@ describe('a client that leaves while it waits', () => {
       expired: new HoldfastError('session-lost', 'expired'),
       signal: caller.signal,
       abandoned: caller.signal,
+      unmetered: engine,
     });
     const claimed = { key: utf8('line/8') };
     const isTakenOver = async (): Promise<boolean> =>

@@ -3,12 +3,12 @@
  * by create revision. Each claim waits only for the one before it.
  *
  * After the wait, a claim reads its own key again. If its lease has ended, the claim fails. If the
- * client leaves while it waits, its claim is deleted. Otherwise its lease could live on and acquire
+ * client leaves or the wait fails, its claim is deleted. Otherwise its lease could live on and acquire
  * a lock that no client would ever release.
  */
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
-import type { CallOptions } from '../../engine/contract.ts';
+import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
@@ -38,11 +38,10 @@ export interface ClaimRequest {
   readonly expired: HoldfastError;
   /** Ends the wait. */
   readonly signal: AbortSignal;
-  /**
-   * Aborts if the client leaves or loses its permission. Then the claim is deleted; after any other
-   * error it stays.
-   */
+  /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
   readonly abandoned: AbortSignal;
+  /** Deletes the claim after an error, which may be that the tenant has reached a limit. */
+  readonly unmetered: Pick<Engine, 'txn'>;
 }
 
 /** A claim after it has joined the line. */
@@ -76,7 +75,8 @@ export async function claim(engine: ScheduledEngine, request: ClaimRequest): Pro
     if (joined.isFirst) return joined.claim;
     return await waitForTurn(engine, prefix, joined.claim, request);
   } catch (error) {
-    if (!joined.mayBeHeld && request.abandoned.aborted) await deleteClaim(engine, joined.claim);
+    const isShutdown = request.signal.aborted && !request.abandoned.aborted;
+    if (!joined.mayBeHeld && !isShutdown) await deleteClaim(request.unmetered, joined.claim);
     throw error;
   }
 }
@@ -102,7 +102,7 @@ async function waitForTurn(
 }
 
 /** Deletes the claim unless another call has changed it. If this fails, the end of its lease deletes it. */
-async function deleteClaim(engine: ScheduledEngine, { key, header }: Claim): Promise<void> {
+async function deleteClaim(engine: Pick<Engine, 'txn'>, { key, header }: Claim): Promise<void> {
   const untouched = { key, target: 'mod', result: '=', value: header.revision } as const;
   await engine.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
 }

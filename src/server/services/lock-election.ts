@@ -144,8 +144,8 @@ interface Claimant {
 
 /**
  * Waits in line until the claim is granted. When the server shuts down, the wait ends and the claim
- * stays: a client that calls again with the same lease, on any server, keeps its place. If the
- * client leaves or loses its permission, the claim is deleted.
+ * stays: a client that calls again with the same lease, on any server, keeps its place. After
+ * any other error the claim is deleted.
  */
 async function waitInLine<T>(
   backend: Backend,
@@ -160,7 +160,11 @@ async function waitInLine<T>(
   ]);
   const over = backend.shutdown.link(allowed.signal);
   const claim = (id: LeaseId): Promise<T> =>
-    work(id, { signal: over.signal, abandoned: allowed.signal });
+    work(id, {
+      signal: over.signal,
+      abandoned: allowed.signal,
+      unmetered: backend.reads.unmetered(call),
+    });
   try {
     if (lease === 0n) return await leases.claim(call, claim);
     await backend.authorizeLease(lease, 'write', call);

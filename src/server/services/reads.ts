@@ -125,6 +125,13 @@ export class Reads {
     };
   }
 
+  /** The caller's keys without the limits of its tenant, for the server's own clean-up. */
+  unmetered(call: Call): Pick<Engine, 'txn'> {
+    const { authorizer, tenants, view } = this.#options;
+    const tenant = authorizer.tenantOf(call.identity);
+    return tenant === undefined ? view(call) : tenants.unmetered(tenant);
+  }
+
   /** The engine as the caller sees it, for functions that read and write several times. */
   engine(call: Call): ScheduledEngine {
     const view = this.#options.view(call);
