@@ -47,6 +47,7 @@ test('an error keeps its code, in an answer and in a stream', () => {
 
 test('values: JSON indented, text unchanged, binary data in hexadecimal, long ones shortened', () => {
   expect(formatValue(utf8('{"a":1}'))).toBe('{\n  "a": 1\n}');
+  expect(formatValue(utf8('[2233887368722057299]'))).toBe('[2233887368722057299]');
   expect(formatValue(utf8('{not json'))).toBe('{not json');
   expect(formatValue(Uint8Array.of(255, 0, 1))).toBe('ff 00 01');
   expect(formatValue(utf8('x'.repeat(20_005)))).toMatch(/x\n… 5 bytes more$/);

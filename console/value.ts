@@ -17,7 +17,8 @@ export function formatValue(value: Bytes): string {
 }
 
 function indentJson(found: string): string {
-  if (!/^[[{]/.test(found)) return found;
+  // Parsing would round long numbers, such as the ids of leases.
+  if (!/^[[{]/.test(found) || /[:,[]\s*-?[\d.]{16}/.test(found)) return found;
   try {
     return JSON.stringify(JSON.parse(found), undefined, 2);
   } catch {
