@@ -125,6 +125,9 @@ function stopHandlingErrors(pool: PgPool): void {
 const ignore = (): void => {};
 const ignoreErrorsOf = (client: PgClient): void => void client.on('error', ignore);
 
+/** The SQLSTATE of a server that accepts no writes. A new connection may reach the new primary. */
+const READ_ONLY = '25006';
+
 async function runOnPool(
   pool: PgPool,
   ...[sql, signal, isWrong]: Parameters<Driver['run']>
@@ -141,7 +144,8 @@ async function runOnPool(
     return result;
   } catch (error) {
     // Only after an error that the server reported is the connection still good.
-    broken ||= signal.aborted || sqlState(error) === undefined;
+    const state = sqlState(error);
+    broken ||= signal.aborted || state === undefined || state === READ_ONLY;
     throw error;
   } finally {
     if (!broken) client.removeListener('error', onError);

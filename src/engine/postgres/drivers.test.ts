@@ -41,6 +41,19 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('pools of a real s
     await expect.poll(left, { timeout: 5_000 }).toBe('0');
   });
 
+  test('a connection that accepts no writes is replaced, as after a switchover', async () => {
+    const pool = new pg.Pool({
+      connectionString: server.url,
+      max: 1,
+      connectionTimeoutMillis: 10_000,
+    });
+    const engine = await openPostgresEngine({ pool, schema: 'read_only' });
+    await pool.query('set default_transaction_read_only = on');
+    await engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
+    await engine.close();
+    await pool.end();
+  });
+
   test('an outage in which connections get no answer does not use up the pool', async () => {
     const deaf = createServer(() => {}).listen(0, '127.0.0.1');
     await once(deaf, 'listening');
