@@ -140,14 +140,16 @@ export class LockClaim {
   async take(call: Interruption | undefined): Promise<GrantInit | undefined> {
     const session = this.#session;
     try {
-      const place = await joinLines(session, {
-        attempt: this.#attempt,
-        parts: this.#parts,
-        holdWrites: this.#writes(this.#sinceMs),
-        waitWrites: this.#writes(),
-        mayWait: this.#mayWait,
-        interruption: call,
-      });
+      // A claim that may not wait leaves nothing in the line, so it needs no turn.
+      const line = this.#parts[0]!.line.lockPrefix;
+      const turn = this.#mayWait ? session.joinLimit.enter(line) : undefined;
+      if (turn) await this.#waitToJoin(turn, line, call);
+      let place: Place | undefined;
+      try {
+        place = await this.#join(call);
+      } finally {
+        if (this.#mayWait) session.joinLimit.leave(line);
+      }
       if (!place) {
         this.#attempt.free();
         return undefined;
@@ -170,6 +172,31 @@ export class LockClaim {
       if (!this.#mayWait && HoldfastError.is(reason, 'not-acquired')) return undefined;
       throw reason;
     }
+  }
+
+  async #waitToJoin(
+    turn: Promise<void>,
+    line: string,
+    call: Interruption | undefined,
+  ): Promise<void> {
+    try {
+      await (call ? call.race(turn) : turn);
+    } catch (error) {
+      void turn.then(() => this.#session.joinLimit.leave(line));
+      throw error;
+    }
+    if (this.#attempt.mayBeClosed) this.#attempt.restart();
+  }
+
+  #join(interruption: Interruption | undefined): Promise<Place | undefined> {
+    return joinLines(this.#session, {
+      attempt: this.#attempt,
+      parts: this.#parts,
+      holdWrites: this.#writes(this.#sinceMs),
+      waitWrites: this.#writes(),
+      mayWait: this.#mayWait,
+      interruption,
+    });
   }
 
   #grant({ createRevision }: Place, { era }: Header): GrantInit {

@@ -22,6 +22,7 @@ const PAGE_KEYS = 4_096;
 const VALUES_READ = 100;
 
 export interface ClaimsRead {
+  /** That of the first request, so that a watch from there misses no change. */
   readonly header: Header;
   /** Oldest first. Some may be no claims after all; see `isClaim`. */
   readonly kvs: readonly KeyValue[];
@@ -51,15 +52,13 @@ export async function readClaims(
     more = page.more;
     if (more) key = keyAfter(page.kvs.at(-1)!.key);
   }
-  let { header } = whole;
   const kvs: KeyValue[] = [];
   claims.sort((a, b) => a.createRevision - b.createRevision);
   for (let i = 0; i < claims.length; i += VALUES_READ) {
     const part = await read(...claims.slice(i, i + VALUES_READ).map(({ key }) => ({ key })));
-    header = part.header;
     kvs.push(...part.kvs);
   }
-  return { header, kvs };
+  return { header: whole.header, kvs };
 }
 
 function kvsOf(result: OperationResult): readonly KeyValue[] {

@@ -1,5 +1,6 @@
 /** The requests of a session that are in flight. Each can be failed before its response arrives. */
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
+import { HoldfastError } from '../../model/errors.ts';
 
 interface Request extends Indexed {
   readonly startedAtMs: number;
@@ -45,6 +46,16 @@ export class Requests {
       request.fail(error());
     }
   }
+}
+
+/** The error for a request that was in flight when the session was lost. It may have been applied. */
+export function lostInFlight(error: unknown): unknown {
+  if (!HoldfastError.is(error, 'session-lost') || error.outcome === 'unknown') return error;
+  const { message, details } = error;
+  return new HoldfastError('session-lost', `${message}; a request was in flight`, {
+    ...details,
+    outcome: 'unknown',
+  });
 }
 
 /** Converts a synchronous error into a rejection. */

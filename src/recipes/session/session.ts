@@ -22,10 +22,11 @@ import { type Duration, milliseconds } from '../call/duration.ts';
 import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';
+import { JoinLimit } from '../line/join-limit.ts';
 import { type Attempt, Attempts } from './attempt.ts';
 import { ClaimMonitor, type ForcedRelease, isReleased } from './claim-monitor.ts';
 import { DelayLeases } from './delay-leases.ts';
-import { Requests } from './requests.ts';
+import { lostInFlight, Requests } from './requests.ts';
 import { type OpenedLease, openLease, revokeLeases } from './session-lease.ts';
 import type { DeadlineGuard } from './watchdog.ts';
 
@@ -99,6 +100,7 @@ export class Session implements AsyncDisposable {
   readonly era: number;
   /** Limits the time for which a release waits for its answer. */
   readonly releaseTimeout: SharedTimeout;
+  readonly joinLimit: JoinLimit = new JoinLimit();
   /** The number of calls of recipes in progress. */
   activeCalls = 0;
   #deadlineMs = 0;
@@ -480,16 +482,6 @@ export class Session implements AsyncDisposable {
       }
     }
   }
-}
-
-/** The error for a request that was in flight when the session was lost. It may have been applied. */
-function lostInFlight(error: unknown): unknown {
-  if (!HoldfastError.is(error, 'session-lost') || error.outcome === 'unknown') return error;
-  const { message, details } = error;
-  return new HoldfastError('session-lost', `${message}; a request was in flight`, {
-    ...details,
-    outcome: 'unknown',
-  });
 }
 
 function validateDrift(options: SessionOptions): number {
