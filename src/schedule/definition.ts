@@ -4,7 +4,7 @@ import type { ClientContext } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { Transaction } from '../recipes/transact.ts';
 import type { Expression } from './expression.ts';
-import { define, LATE_MS_MAX, type ScheduleState } from './state.ts';
+import { define, LATE_MS_MAX, type Rules, type ScheduleState } from './state.ts';
 import { type Change, changeState, readDecided } from './store.ts';
 
 /** When a process stored its expression, on both clocks. */
@@ -37,7 +37,7 @@ export function wasClockSet(
 export async function storeExpression(
   context: ClientContext,
   name: string,
-  expression: Expression,
+  expression: Expression & Pick<Rules, 'delayMs'>,
   { earlier, ended, ...options }: WaitOptions & { earlier?: Definition; ended?: string },
 ): Promise<{ readonly definition: Definition | undefined; readonly state?: ScheduleState }> {
   const { clock } = context.authority;
@@ -54,7 +54,9 @@ export async function storeExpression(
     const decidedMs = present ? 0 : await readDecided(at);
     definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? decidedMs };
     const by = context.identity.holder;
-    return { state: define(present, expression, { nowMs, decidedMs, by }) };
+    const state = define(present, expression, { nowMs, decidedMs, by });
+    const { delayMs } = expression;
+    return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs } };
   };
   const { state } = await changeState(context, name, step, options);
   return { definition, ...(state && { state }) };

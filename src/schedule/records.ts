@@ -117,13 +117,13 @@ export function statusOf(
 }
 
 function stateOf(
-  { nextMs, paused }: ScheduleState,
+  { nextMs, paused, delayMs = 0 }: ScheduleState,
   isRunning: boolean,
   wallMs: number,
 ): ScheduleStatus['state'] {
   if (isRunning) return 'running';
   if (paused) return 'paused';
-  return nextMs !== undefined && nextMs < wallMs - LATE_MS_MAX ? 'late' : 'waiting';
+  return nextMs !== undefined && nextMs + delayMs < wallMs - LATE_MS_MAX ? 'late' : 'waiting';
 }
 
 /** Such as `2 attempts; taken over; Error: no paper`. */

@@ -9,7 +9,7 @@ import type { Job, Tick } from './tick.ts';
 /** After its signal, a job has this time to end. Then its attempt is over, and guards refuse what it still does. */
 export const STOP_MS = 10_000;
 /** The length of a stored result or error. */
-export const RESULT_LENGTH_MAX = 1_000;
+const RESULT_LENGTH_MAX = 1_000;
 
 /** Returns the result as JSON. Settles when the job ends, or `STOP_MS` after its signal. `stop` aborts the signal of the tick. */
 export async function runJob(
@@ -44,6 +44,15 @@ export async function runJob(
     return asText(value);
   } finally {
     for (const cancel of cancels) cancel();
+  }
+}
+
+/** A job may throw any value, also one that has no text. */
+export function describeError(error: unknown): string {
+  try {
+    return String(error).slice(0, RESULT_LENGTH_MAX);
+  } catch {
+    return asText(error) ?? 'an error without text';
   }
 }
 

@@ -24,7 +24,7 @@ import { type Definition, storeExpression, wasClockSet } from './definition.ts';
 import type { Expression } from './expression.ts';
 import type { StoredSchedule } from './records.ts';
 import { Requests } from './requests.ts';
-import { RESULT_LENGTH_MAX, runJob, wasReleased } from './run-job.ts';
+import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
 import type { Schedule } from './schedule.ts';
 import {
@@ -98,6 +98,7 @@ export class ScheduleRunner implements Schedule {
   #isStopped = false;
   /** No further start before this time, on the clock that never jumps. */
   #pausedUntilMs = 0;
+  #dueSinceMs = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => {};
 
   constructor(name: string, settings: Settings, job: Job, context: ClientContext) {
@@ -243,10 +244,11 @@ export class ScheduleRunner implements Schedule {
     if (this.#isStarting || this.#isStopped) return;
     const { clock } = this.#context.authority;
     const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
+    // Changes of the state must not postpone a standby again and again.
+    this.#dueSinceMs = inMs > 0 ? clock.now() + inMs : Math.min(this.#dueSinceMs, clock.now());
     if (inMs > 2 * ROUND_MS) return;
     const isLeader = this.#state?.by === this.#context.identity.holder;
-    const dueMs = clock.now() + inMs + (isLeader ? 0 : STANDBY_MS);
-    const atMs = Math.max(dueMs, this.#pausedUntilMs);
+    const atMs = Math.max(this.#dueSinceMs + (isLeader ? 0 : STANDBY_MS), this.#pausedUntilMs);
     const wake = (): void => {
       this.#starting = TICK_CONTEXT.runInAsyncScope(() => this.#onDue());
     };
@@ -455,7 +457,7 @@ export class ScheduleRunner implements Schedule {
       const level = state === 'failed' ? 'error' : 'warn';
       // The code does not count, because the error may concern another lock or server.
       if (grant.held) this.#report(error, `${tick.id} ${state}`, level);
-      return { state, why: String(error).slice(0, RESULT_LENGTH_MAX) };
+      return { state, why: describeError(error) };
     } finally {
       unlink();
     }
@@ -480,7 +482,7 @@ export class ScheduleRunner implements Schedule {
 
   /** By default, for work that is tried again. */
   #report(error: unknown, message: string, level = levelOfRetry(error)): void {
-    if (!this.#context.closing()) this.#log(level, `${message}: ${error}`, error);
+    if (!this.#context.closing()) this.#log(level, `${message}: ${describeError(error)}`, error);
   }
 
   #log(level: LogLevel, message: string, error?: unknown): void {

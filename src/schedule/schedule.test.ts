@@ -776,3 +776,29 @@ test('a call with a time limit ends within it, also if its first request is slow
   expect(world.clock.now() - sinceMs).toBeLessThanOrEqual(20_100);
   await finish(client.close());
 });
+
+test('a schedule that waits for its jitter is not late', async () => {
+  a.schedule('s', CRON, { jitter: '10h' }, jobOf(0));
+  await until(120);
+  expect(log).toEqual([]);
+  expect(await finish(b.schedules.list())).toMatchObject([{ state: 'waiting' }]);
+});
+
+test('frequent changes do not postpone a process that is not the leader', async () => {
+  const first = a.schedule('s', '0 0 1 1 *', () => {});
+  await until(0);
+  await finish(first.stop());
+  b.schedule('s', '0 0 1 1 *', () => write('b'));
+  for (let second = 1; second < 4; second += 0.5) {
+    await until(second);
+    a.schedules.run('s').catch(() => {});
+  }
+  expect(log).toContain('b 2');
+});
+
+test('a job that throws a value without text fails like any other', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', () => {
+    throw Object.assign(Object.create(null), { code: 7 });
+  });
+  await expect(finish(schedule.run())).rejects.toThrow('failed: {"code":7}');
+});

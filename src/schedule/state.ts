@@ -45,6 +45,8 @@ export interface ScheduleState extends Expression {
   readonly forgottenMs?: number | undefined;
   readonly open: readonly OpenTick[];
   readonly paused?: boolean | undefined;
+  /** The delay by `jitter`, so that other processes can tell whether a tick is late. */
+  readonly delayMs?: number | undefined;
   /** It does not run until a process defines it again. The record stays for as long as the history. */
   readonly isRemoved?: boolean | undefined;
   /** The process that stored the expression. */
