@@ -2,30 +2,46 @@
  * Limits how many claims of a session join one line at a time. The authority sorts the line for each of them, so
  * thousands at once would delay the renewals until the session is lost.
  */
+import type { Interruption } from '../call/interruption.ts';
+import type { Session } from '../session/session.ts';
 
 export const JOINS_MAX = 32;
+/** The number of lines whose limits a session remembers. */
+const LINES_MAX = 1_000;
+const LIMITS = new WeakMap<Session, Map<string, JoinLimit>>();
 
-interface Joins {
-  running: number;
-  readonly waiting: (() => void)[];
+export function joinLimitOf(session: Session, lockPrefix: string): JoinLimit {
+  const limits = LIMITS.get(session) ?? new Map<string, JoinLimit>();
+  const limit = limits.get(lockPrefix) ?? new JoinLimit();
+  if (limits.size >= LINES_MAX) limits.clear();
+  LIMITS.set(session, limits.set(lockPrefix, limit));
+  return limit;
 }
 
 export class JoinLimit {
-  readonly #lines = new Map<string, Joins>();
+  #running = 0;
+  readonly #waiting: (() => void)[] = [];
 
   /** Returns a promise if the caller must wait for its turn. Call `leave` after each turn. */
-  enter(line: string): Promise<void> | undefined {
-    const joins = this.#lines.get(line);
-    if (!joins) this.#lines.set(line, { running: 1, waiting: [] });
-    else if (joins.running < JOINS_MAX) joins.running++;
-    else return new Promise((resolve) => joins.waiting.push(resolve));
+  enter(interruption: Interruption | undefined): Promise<void> | undefined {
+    if (this.#running >= JOINS_MAX) return this.#wait(interruption);
+    this.#running++;
     return undefined;
   }
 
-  leave(line: string): void {
-    const joins = this.#lines.get(line)!;
-    const next = joins.waiting.shift();
+  leave(): void {
+    const next = this.#waiting.shift();
     if (next) next();
-    else if (--joins.running === 0) this.#lines.delete(line);
+    else this.#running--;
+  }
+
+  async #wait(interruption: Interruption | undefined): Promise<void> {
+    const turn = new Promise<void>((resolve) => this.#waiting.push(resolve));
+    try {
+      await (interruption ? interruption.race(turn) : turn);
+    } catch (error) {
+      void turn.then(() => this.leave());
+      throw error;
+    }
   }
 }

@@ -35,6 +35,7 @@ import type { Interruption } from '../call/interruption.ts';
 import type { Attempt } from '../session/attempt.ts';
 import type { Session } from '../session/session.ts';
 import { decodeClaim, isClaim } from './claim.ts';
+import { type JoinLimit, joinLimitOf } from './join-limit.ts';
 import { type ClaimsRead, readClaims } from './read-claims.ts';
 
 /** The number of newest claims that joining reads. The predecessor is nearly always among them. */
@@ -58,6 +59,7 @@ export interface Line {
   readonly prefix: Bytes;
   /** Identifies the lock in `grantsOfCall`. A read-write lock has several lines. */
   readonly lockPrefix: string;
+  readonly joinLimit: JoinLimit;
   readonly blocks: Blocks;
   /** Whether holders mark their claims. In elections the value belongs to the user. */
   readonly marksHolds: boolean;
@@ -84,10 +86,12 @@ export interface LineOptions {
 /** Returns the constant parts of requests for this line. They may be cached for the session. */
 export function lineOf(session: Session, prefix: Bytes, options: LineOptions = {}): Line {
   const { marksHolds = true, keyPrefix = prefix } = options;
+  const lockPrefix = binaryString(options.lockPrefix ?? prefix);
   return {
     session,
     prefix,
-    lockPrefix: binaryString(options.lockPrefix ?? prefix),
+    lockPrefix,
+    joinLimit: joinLimitOf(session, lockPrefix),
     marksHolds,
     blocks: options.blocks ?? ((other) => isClaim(prefix, other)),
     keyPrefix,

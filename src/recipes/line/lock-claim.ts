@@ -141,14 +141,14 @@ export class LockClaim {
     const session = this.#session;
     try {
       // A claim that may not wait leaves nothing in the line, so it needs no turn.
-      const line = this.#parts[0]!.line.lockPrefix;
-      const turn = this.#mayWait ? session.joinLimit.enter(line) : undefined;
-      if (turn) await this.#waitToJoin(turn, line, call);
+      const limit = this.#mayWait ? this.#parts[0]!.line.joinLimit : undefined;
+      const turn = limit?.enter(call);
+      if (turn) await turn;
       let place: Place | undefined;
       try {
         place = await this.#join(call);
       } finally {
-        if (this.#mayWait) session.joinLimit.leave(line);
+        limit?.leave();
       }
       if (!place) {
         this.#attempt.free();
@@ -174,21 +174,9 @@ export class LockClaim {
     }
   }
 
-  async #waitToJoin(
-    turn: Promise<void>,
-    line: string,
-    call: Interruption | undefined,
-  ): Promise<void> {
-    try {
-      await (call ? call.race(turn) : turn);
-    } catch (error) {
-      void turn.then(() => this.#session.joinLimit.leave(line));
-      throw error;
-    }
-    if (this.#attempt.mayBeClosed) this.#attempt.restart();
-  }
-
   #join(interruption: Interruption | undefined): Promise<Place | undefined> {
+    // Another claim with the same attempt key may have ended while this one waited for its turn.
+    if (this.#attempt.mayBeClosed) this.#attempt.restart();
     return joinLines(this.#session, {
       attempt: this.#attempt,
       parts: this.#parts,

@@ -22,7 +22,6 @@ import { type Duration, milliseconds } from '../call/duration.ts';
 import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';
-import { JoinLimit } from '../line/join-limit.ts';
 import { type Attempt, Attempts } from './attempt.ts';
 import { ClaimMonitor, type ForcedRelease, isReleased } from './claim-monitor.ts';
 import { DelayLeases } from './delay-leases.ts';
@@ -100,7 +99,6 @@ export class Session implements AsyncDisposable {
   readonly era: number;
   /** Limits the time for which a release waits for its answer. */
   readonly releaseTimeout: SharedTimeout;
-  readonly joinLimit: JoinLimit = new JoinLimit();
   /** The number of calls of recipes in progress. */
   activeCalls = 0;
   #deadlineMs = 0;
