@@ -316,6 +316,12 @@ export const FRESH_STATE: State = {
   corrupt: false,
 };
 
+/** Without a spread, which takes several microseconds for each commit. */
+export function withRevision(state: State, revision: Revision): State {
+  const { compactRevision, era, noSpace, isNoSpaceArmed, corrupt } = state;
+  return { revision, compactRevision, era, noSpace, isNoSpaceArmed, corrupt };
+}
+
 export function headerOf({ revision, era }: State): Header {
   return { revision, era };
 }

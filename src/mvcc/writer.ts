@@ -49,6 +49,7 @@ import {
   type State,
   valueOfVersion,
   versionOf,
+  withRevision,
 } from './layout.ts';
 import { VISIT_BYTES } from './read-limit.ts';
 import { type Branch, RANGE_BYTES, READS_MUCH, roomAfter } from './reads-much.ts';
@@ -148,7 +149,7 @@ export class Writer implements LeaseKeys {
   /** The state after the requests so far. */
   get state(): State {
     const revision = this.#revision;
-    if (this.#state.revision !== revision) this.#state = { ...this.#state, revision };
+    if (this.#state.revision !== revision) this.#state = withRevision(this.#state, revision);
     return this.#state;
   }
 

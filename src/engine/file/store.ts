@@ -39,6 +39,8 @@ const CHECKPOINT_BYTES = 2 ** 26;
  */
 const GROWTH_AT_ONCE = 1 / 16;
 const GROWTH_IN_PROPORTION = 1 / 4;
+/** For how long batches may follow each other before the event loop runs. */
+const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
 const POSITION_MS = 1_000;
 
@@ -75,6 +77,7 @@ export class FileStore implements Store {
   #isScheduled = false;
   /** A batch was evaluated since the event loop last ran. */
   #hadTurn = false;
+  #yieldAtMs = 0;
   #reserving: Promise<void> | undefined;
   #checkpointing: Promise<void> | undefined;
   #checkpointedBytes: number;
@@ -204,12 +207,28 @@ export class FileStore implements Store {
     else if (commit && !this.#inFlight && !this.#open) this.#extendReserve();
     // After a commit that failed half-way, the batch is never written.
     if (this.#open && !this.#inFlight && !this.#failure) this.#write(this.#open);
-    this.#hadTurn = true;
-    setImmediate(() => {
-      this.#hadTurn = false;
-      if (this.#isScheduled) this.#turn();
-    });
+    this.#planNextTurn();
   }
+
+  /** Callers that write again after their answer need not wait for the event loop, unless it has not run for long. */
+  #planNextTurn(): void {
+    const nowMs = this.#options.clock.now();
+    if (!this.#hadTurn) {
+      this.#hadTurn = true;
+      this.#yieldAtMs = nowMs + TURN_MS;
+      setImmediate(() => {
+        this.#hadTurn = false;
+        this.#turnIfScheduled();
+      });
+    }
+    // This runs after all promises that the answers settle, so the requests of their callers form one batch.
+    if (nowMs < this.#yieldAtMs)
+      void Promise.resolve().then(() => process.nextTick(this.#turnIfScheduled));
+  }
+
+  readonly #turnIfScheduled = (): void => {
+    if (this.#isScheduled) this.#turn();
+  };
 
   #evaluate(commit: PendingCommit): void {
     const { table } = this.#options;

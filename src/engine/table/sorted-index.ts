@@ -330,8 +330,8 @@ export class SortedIndex {
   }
 
   #newBlock(): Block {
-    const memory = this.#records.newIndexBlock();
-    return { ...memory, owner: this.#owner, count: 0, prefixLength: -1 };
+    const { entries, createdAfter } = this.#records.newIndexBlock();
+    return { entries, createdAfter, owner: this.#owner, count: 0, prefixLength: -1 };
   }
 }
 
