@@ -186,8 +186,7 @@ async function tryAcquire(lock: Lock): Promise<Grant | undefined> {
 /** Returns false if the lease has ended. */
 async function renew({ engine }: Client, lease: LeaseId): Promise<boolean> {
   try {
-    const { ttlMs } = await engine.keepAlive(lease);
-    await engine.limitLease?.(lease, ttlMs);
+    await engine.keepAlive(lease);
     return true;
   } catch (error) {
     if (HoldfastError.is(error, 'lease-not-found')) return false;

@@ -165,11 +165,8 @@ export interface Engine extends AsyncDisposable {
   /** Ends a lease as soon as this process has ended. Absent if the authority cannot detect that. */
   readonly bindLease?: (id: LeaseId) => Promise<void>;
 
-  /**
-   * Ends a lease after this time, even if no process uses the store until then. Call it again after each renewal. Absent if the
-   * authority always runs.
-   */
-  readonly limitLease?: (id: LeaseId, ttlMs: number) => Promise<void>;
+  /** Lets the time of a lease pass also while no process uses the store. Absent if the authority always runs. */
+  readonly detachLease?: (id: LeaseId) => Promise<void>;
 
   /** Metrics of the store; absent if it is not in this process. */
   readonly metrics?: EngineMetrics;

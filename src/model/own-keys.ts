@@ -19,6 +19,9 @@ export const SEAL_KEYS_KEY: Bytes = utf8('\0seal');
 /** `\0signer`: the key of a witness or a certified log (`witness/signer-store.ts`). */
 export const SIGNER_KEY: Bytes = utf8('\0signer');
 
+/** `\0limit/<lease in hex>`: attached to a lease whose time also passes while no process has the store open. */
+export const DETACHED_LEASES: Bytes = utf8('\0limit/');
+
 /**
  * Backups leave these out: a client could take one while access control is off, and forge logins and sealed
  * tokens later. A restored store makes new keys; a restored witness or log no longer signs.

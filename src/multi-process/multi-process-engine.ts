@@ -7,6 +7,7 @@
  * engine. Watches continue where they were.
  */
 import { abortable } from '../base/abort.ts';
+import { concatBytes, utf8 } from '../base/bytes.ts';
 import { refProcess, systemClock, unrefProcess } from '../base/system.ts';
 import type {
   CallOptions,
@@ -19,7 +20,14 @@ import type {
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
-import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
+import {
+  type LeaseGrant,
+  type LeaseGrantRequest,
+  type LeaseInfo,
+  type LeaseRenewal,
+  leaseHex,
+} from '../model/lease.ts';
+import { DETACHED_LEASES } from '../model/own-keys.ts';
 import type {
   Header,
   LeaseId,
@@ -102,7 +110,10 @@ export class MultiProcessEngine implements Engine {
 
   bindLease = (lease: LeaseId): Promise<void> => this.#leases.bind(lease);
 
-  limitLease = (lease: LeaseId, ttlMs: number): Promise<void> => this.#leases.limit(lease, ttlMs);
+  detachLease = async (lease: LeaseId): Promise<void> => {
+    const key = concatBytes(DETACHED_LEASES, utf8(leaseHex(lease)));
+    await this.txn({ success: [{ type: 'put', key, lease }] });
+  };
 
   /** The current role of this process. */
   async role(): Promise<Membership['role']> {

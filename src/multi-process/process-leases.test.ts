@@ -8,15 +8,16 @@ import { basename, join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
 import { utf8 } from '../base/bytes.ts';
-import { sleep } from '../base/clock.ts';
+import { ManualClock, sleep } from '../base/clock.ts';
 import { systemClock } from '../base/system.ts';
 import { type Client, connect } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
+import { openFileEngine } from '../engine/file/engine.ts';
 import { openEngine } from '../open-engine.ts';
 import { serve } from '../server/serve.ts';
 import { eventually } from '../testing/waiting.ts';
 import { MultiProcessEngine } from './multi-process-engine.ts';
-import { hasPassed, mayHaveChildren } from './process-leases.ts';
+import { mayHaveChildren } from './process-leases.ts';
 
 const CLIENT = JSON.stringify(bundled('src/client.ts'));
 const TTL = '5m';
@@ -225,14 +226,24 @@ it('a detached lock is free after its TTL, also if no process has used the store
   expect(await second.lock('long').tryAcquire()).toBeUndefined();
 });
 
-it('a lease has passed only if uptime and wall clock agree, also after a restart of the machine', () => {
-  const limit = { fromUptimeMs: 10_000, fromWallMs: 50_000, ttlMs: 1_000 };
-  const at = (uptimeMs: number, wallMs: number): boolean =>
-    hasPassed(limit, { uptime: () => uptimeMs, wall: () => wallMs });
-  expect(at(10_999, 50_999)).toBe(false);
-  expect(at(11_000, 51_000)).toBe(true);
-  expect(at(90_000, 50_999)).toBe(false);
-  expect(at(10_999, 90_000)).toBe(false);
-  expect(at(999, 90_000)).toBe(false);
-  expect(at(1_000, 90_000)).toBe(true);
+it('a detached lease counts from its last renewal, by any process, and only if both clocks agree', async () => {
+  const path = await directory();
+  const clock = new ManualClock({ nowMs: 100_000 });
+  const first = await MultiProcessEngine.open(path, { clock });
+  const { id } = await first.grantLease({ ttlMs: 10_000 });
+  await first.detachLease(id);
+  await first.close();
+  /** Opens the store at so many seconds after the grant. */
+  const isAlive = async (seconds: number, uptimeMs: number, renew = false): Promise<boolean> => {
+    const later = new ManualClock({ nowMs: uptimeMs, wallMs: clock.wall() + seconds * 1_000 });
+    await using engine = await openFileEngine(path, { clock: later });
+    if (renew) await engine.keepAlive(id);
+    return await engine.leaseInfo(id).then(Boolean, () => false);
+  };
+  expect(await isAlive(9, 109_000, true)).toBe(true);
+  expect(await isAlive(18, 118_000)).toBe(true);
+  expect(await isAlive(900, 118_000)).toBe(true);
+  expect(await isAlive(18, 900_000)).toBe(true);
+  // The machine has restarted.
+  expect(await isAlive(900, 10_000)).toBe(false);
 });

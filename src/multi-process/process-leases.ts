@@ -13,7 +13,6 @@
  */
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { type Bytes, text, toHex, utf8 } from '../base/bytes.ts';
-import type { Clock } from '../base/clock.ts';
 import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../base/local-socket.ts';
 import { systemClock, systemRandom } from '../base/system.ts';
 import type { Engine } from '../engine/contract.ts';
@@ -22,16 +21,8 @@ import { leaseHex } from '../model/lease.ts';
 import { prefixEnd, prefixRange } from '../model/range.ts';
 import type { LeaseId } from '../model/transaction.ts';
 
-/** The end of a lease that belongs to no process; see `hasPassed`. */
-interface Limit {
-  readonly fromUptimeMs: number;
-  readonly fromWallMs: number;
-  readonly ttlMs: number;
-}
-
 /** Clients of a server cannot reach keys that begin with a zero byte. */
 const PREFIX = '\0process/';
-const LIMITS = '\0limit/';
 const SOCKET = /^process-[0-9a-f]+$/;
 const SOCKET_ID_BYTES = 8;
 const SOCKET_LENGTH = 'process-'.length + 2 * SOCKET_ID_BYTES;
@@ -71,17 +62,6 @@ export class ProcessLeases {
     await this.#engine.txn({ success: [{ type: 'put', key, value, lease }] });
   }
 
-  /**
-   * Revokes a lease that belongs to no process when this time has passed. The store itself counts its leases down only while a
-   * process uses it.
-   */
-  async limit(lease: LeaseId, ttlMs: number): Promise<void> {
-    const limit = { fromUptimeMs: systemClock.uptime(), fromWallMs: systemClock.wall(), ttlMs };
-    const key = utf8(LIMITS + leaseHex(lease));
-    const value = utf8(JSON.stringify(limit satisfies Limit));
-    await this.#engine.txn({ success: [{ type: 'put', key, value, lease }] });
-  }
-
   async close(): Promise<void> {
     this.#closed = true;
     this.#cancel();
@@ -103,9 +83,7 @@ export class ProcessLeases {
   async #sweep(): Promise<void> {
     let processes = 0;
     try {
-      if (this.#isOwner()) {
-        [processes] = await Promise.all([this.#revokeLeasesOfEnded(), this.#revokePastLimit()]);
-      }
+      if (this.#isOwner()) processes = await this.#revokeLeasesOfEnded();
     } catch {
       // There is a takeover. The next sweep comes soon.
     }
@@ -133,12 +111,6 @@ export class ProcessLeases {
     return names.length;
   }
 
-  async #revokePastLimit(): Promise<void> {
-    const { kvs } = await this.#engine.range(prefixRange(utf8(LIMITS)));
-    const past = kvs.filter(({ value }) => hasPassed(JSON.parse(text(value)), systemClock));
-    await Promise.allSettled(past.map(({ lease }) => this.#engine.revokeLease(lease)));
-  }
-
   /** The sockets that have leases. Reads one key for each, however many leases it has. */
   async #boundNames(): Promise<string[]> {
     const names: string[] = [];
@@ -151,19 +123,6 @@ export class ProcessLeases {
       key = prefixEnd(socket);
     }
   }
-}
-
-/**
- * Both clocks must agree: the wall clock may be set, and a container may read another uptime than its host. After a restart of
- * the machine, the uptime has begun anew.
- */
-export function hasPassed(
-  { fromUptimeMs, fromWallMs, ttlMs }: Limit,
-  clock: Pick<Clock, 'uptime' | 'wall'>,
-): boolean {
-  const uptimeMs = clock.uptime();
-  const ranMs = uptimeMs < fromUptimeMs ? uptimeMs : uptimeMs - fromUptimeMs;
-  return ranMs >= ttlMs && clock.wall() - fromWallMs >= ttlMs;
 }
 
 async function describeProcess({ name }: LocalSocket): Promise<Bytes> {

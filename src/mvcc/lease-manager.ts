@@ -1,9 +1,12 @@
 /** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
+import { startsWith } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { LEASE_ID_MAX, LEASE_TTL_MS_MAX } from '../model/lease.ts';
+import { DETACHED_LEASES } from '../model/own-keys.ts';
+import { prefixEnd } from '../model/range.ts';
 import type { LeaseId, Revision } from '../model/transaction.ts';
 import { checkLease } from './check.ts';
 import type { Committer } from './committer.ts';
@@ -15,10 +18,12 @@ import {
   LEASES_START,
   leaseKey,
   leaseOfKey,
+  leaseOfVersion,
+  liveKey,
 } from './layout.ts';
 import { type Lease, LeaseTable } from './lease-table.ts';
 import type { TableReader } from './table.ts';
-import { leaseNotFound, type Writer } from './writer.ts';
+import { leaseNotFound, type RevisionChanges, type Writer } from './writer.ts';
 
 /** The most leases that are ended at once. The event loop runs before the next ones. */
 const SWEEP_LEASES = 1_000;
@@ -70,10 +75,30 @@ export class LeaseManager {
       else if (!since || isAhead(since, reading)) unstored.push(lease);
       return true;
     });
+    table.scan(liveKey(DETACHED_LEASES), liveKey(prefixEnd(DETACHED_LEASES)), (_, record) => {
+      const lease = this.leases.get(leaseOfVersion(record));
+      if (lease) lease.isDetached = true;
+      return true;
+    });
     for (const lease of ending) void this.#expire(lease);
     this.#arm();
     for (let i = 0; i < unstored.length; i += SWEEP_LEASES) {
       await this.#storeExpiry(unstored.slice(i, i + SWEEP_LEASES));
+    }
+  }
+
+  /** Called after each commit. Starts the countdown of leases that it has detached. */
+  published(revisions: readonly RevisionChanges[]): void {
+    for (const { changes } of revisions) {
+      for (const { key, after } of changes) {
+        if (key[0] !== 0 || !after || !startsWith(key, DETACHED_LEASES)) continue;
+        const lease = this.leases.get(leaseOfVersion(after));
+        if (!lease) continue;
+        lease.isDetached = true;
+        lease.mustStoreRenewal = true;
+        // If the store fails, it refuses all later calls itself.
+        this.#storeExpiry([lease]).catch(() => {});
+      }
     }
   }
 
@@ -226,10 +251,11 @@ export class LeaseManager {
     const { id, ttlMs } = lease;
     await this.#committer().submit((writer) => {
       if (lease.ending) return;
-      writer.table.put(leaseKey(id), encodeLease({ ttlMs, remainingMs: ttlMs }));
+      const countdown = lease.isDetached && { since: readClock(this.#options.clock) };
+      writer.table.put(leaseKey(id), encodeLease({ ttlMs, remainingMs: ttlMs, ...countdown }));
     }, call);
     lease.storedMs = ttlMs;
-    lease.mustStoreRenewal = false;
+    lease.mustStoreRenewal = lease.isDetached;
   }
 
   #arm(): void {
@@ -310,7 +336,8 @@ function readClock(clock: Clock): ClockReading {
  * set.
  */
 function elapsedMs(since: ClockReading, now: ClockReading): number {
-  return Math.max(0, Math.min(now.uptimeMs - since.uptimeMs, now.wallMs - since.wallMs));
+  const ranMs = now.uptimeMs < since.uptimeMs ? now.uptimeMs : now.uptimeMs - since.uptimeMs;
+  return Math.max(0, Math.min(ranMs, now.wallMs - since.wallMs));
 }
 
 /** One of the clocks has gone back since. From this moment on, time counts again. */

@@ -17,6 +17,8 @@ export interface Lease {
   storedMs: number;
   /** The store counts the lease down since some time, which a renewal must replace first. */
   mustStoreRenewal: boolean;
+  /** Its time also passes while the store is closed, so each renewal stores a countdown. */
+  isDetached: boolean;
   /** The grant is durable. Before that, no answer shows the lease. */
   durable: boolean;
   /** The revocation has begun. All renewals fail. */
@@ -73,6 +75,7 @@ export class LeaseTable {
       deadlineMs: nowMs + remainingMs,
       storedMs: remainingMs,
       mustStoreRenewal: isRestored,
+      isDetached: false,
       durable: isRestored,
       ending: false,
       renewing: 0,

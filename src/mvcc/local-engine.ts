@@ -150,6 +150,7 @@ export class LocalEngine {
         this.#hub.publish(next, revisions);
         if (revisions.length === 0) return;
         this.#past.published(revisions);
+        this.#leaseManager.published(revisions);
         this.#compactor.published(this.#store.committed, next);
       },
       failed: (error) => this.#fail(error),

@@ -45,7 +45,6 @@ export function renewDetached(
     const { lease } = await findDetached(session, detached, interruption);
     try {
       const { ttlMs } = await session.call(() => engine.keepAlive(lease), interruption);
-      await interruption.race(Promise.resolve(engine.limitLease?.(lease, ttlMs)));
       return ttlMs;
     } catch (error) {
       throw HoldfastError.is(error, 'lease-not-found') ? endedError(detached) : error;

@@ -52,7 +52,7 @@ export class Journal {
   /** Settles when the segment for the next owner exists, or cannot be created. */
   #reserving: Promise<void> | undefined;
   #end = 0;
-  /** The current segment gets another name. */
+  /** True while `restart` renames the segment, so `isDeleted` must not report it. */
   #isRestarting = false;
   /** Bytes of all batches since the journal was opened. */
   writtenBytes = 0;

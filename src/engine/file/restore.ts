@@ -45,10 +45,10 @@ export async function restore(
   path: string,
   { eraAtLeast = 0, allowFuse, clock = systemClock }: RestoreOptions = {},
 ): Promise<Restored> {
+  const { table, records } = await load(backup);
   const owned = await takeDirectory(path, { allowFuse, isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
-    const { table, records } = await load(backup);
     const known = knownProgress(directory, eraAtLeast);
     const highest = { era: Math.max(known.era, eraAtLeast), atMs: eraFileWrittenAtMs(directory) };
     const next = beginNewHistory(table, highest, clock.wall());

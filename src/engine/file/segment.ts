@@ -13,7 +13,7 @@ import { type SegmentName, SPARE_JOURNAL, segmentFile } from './files.ts';
  * through its whole piece. With 1 MiB that takes 11 µs more for each batch.
  */
 const SEGMENT_PIECE_BYTES = 2 ** 16;
-/** A step that is synced is so long. Shorter ones take more time in total, and longer ones delay the sync of a batch. */
+/** Bytes written between two syncs. Shorter steps take more time in total, and longer ones delay the sync of a batch. */
 const STEP_BYTES = 2 ** 20;
 const ZEROS = new Uint8Array(STEP_BYTES);
 

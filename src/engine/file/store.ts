@@ -89,7 +89,7 @@ export class FileStore implements Store {
   #idle: (() => void) | undefined;
   /** The last batch that was acknowledged. */
   #acknowledged: Position;
-  #cancelPosition: (() => void) | undefined;
+  #cancelEraFileUpdate: (() => void) | undefined;
 
   constructor(options: FileStoreOptions) {
     this.#options = options;
@@ -186,12 +186,12 @@ export class FileStore implements Store {
     if (isSmall && !this.#failure) this.#checkpointIfDue(CHECKPOINT_BYTES / 8);
     await this.#checkpointing;
     await checkpoints.close();
-    this.#cancelPosition?.();
+    this.#cancelEraFileUpdate?.();
     if (!this.#failure) this.#recordPosition(journal.position);
     await journal.close();
   }
 
-  /** Evaluates at the end of the current event-loop turn, so that requests of one turn are committed together. */
+  /** The first batch of an event-loop turn is evaluated at once. `#planNextTurn` starts the later ones. */
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -321,7 +321,7 @@ export class FileStore implements Store {
     this.#dataVersion = nextDataVersion();
     for (const commit of batch.commits) commit.resolve();
     this.#acknowledged = this.#options.journal.position;
-    this.#schedulePosition();
+    this.#scheduleEraFileUpdate();
     this.#options.table.defragment();
     this.#checkpointIfDue();
     if (this.#waiting || this.#open) this.#schedule();
@@ -348,11 +348,17 @@ export class FileStore implements Store {
     if (journal.writtenBytes - this.#checkpointedBytes < (growthBytes ?? usual)) return;
     const { position, segment } = journal;
     this.#checkpointing = this.#writeCheckpoint(this.#durable.snapshot(), { position, segment })
-      // The journal has all changes. The next attempt comes when it has grown again.
-      .catch(() => {})
+      .catch((error) => this.#warnOfCheckpoint(error))
       .finally(() => {
         this.#checkpointing = undefined;
       });
+  }
+
+  /** The journal has all changes. The next attempt comes when it has grown again. */
+  #warnOfCheckpoint(error: NodeJS.ErrnoException): void {
+    if (!error.syscall || this.#closing || this.#failure) return;
+    const text = `a checkpoint of ${this.#options.directory} failed, so its journal grows: ${error.message}`;
+    process.emitWarning(text, 'HoldfastWarning');
   }
 
   async #writeCheckpoint(table: OrderedTable & Snapshot, start: JournalStart): Promise<void> {
@@ -377,10 +383,10 @@ export class FileStore implements Store {
     await journal.removeBefore(start.isSegmentPending ? journal.segment : start.segment);
   }
 
-  #schedulePosition(): void {
+  #scheduleEraFileUpdate(): void {
     const { clock } = this.#options;
     const record = (): void => {
-      this.#cancelPosition = undefined;
+      this.#cancelEraFileUpdate = undefined;
       try {
         if (this.#options.journal.isDeleted) throw journalDeleted();
         this.#recordPosition(this.#acknowledged, { sync: false });
@@ -388,7 +394,7 @@ export class FileStore implements Store {
         this.#stop(storageFailed(error));
       }
     };
-    this.#cancelPosition ??= clock.wakeAt(clock.now() + POSITION_MS, record, true);
+    this.#cancelEraFileUpdate ??= clock.wakeAt(clock.now() + POSITION_MS, record, true);
   }
 
   /**

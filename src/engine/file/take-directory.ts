@@ -50,11 +50,11 @@ export async function takeDirectory(
     prepareDirectory(directory, options);
     const term = nextTerm(directory);
     const former = ownerOf(directory);
-    const isFormerKnown = former
+    const canProveEnd = former
       ? await checkReplaceable(directory, former, options.unresponsiveSocket)
       : !hasStore(directory);
     const role = options.isServer ? 'server' : options.shared ? 'shared' : 'exclusive';
-    return await takeOver(directory, { term, isFormerKnown, role });
+    return await takeOver(directory, { term, canProveEnd, role });
   } catch (error) {
     throw openingFailed(directory, error);
   }
@@ -101,7 +101,7 @@ async function checkReplaceable(
 
 async function takeOver(
   directory: string,
-  { term, isFormerKnown, role }: { term: number; isFormerKnown: boolean; role: string },
+  { term, canProveEnd, role }: { term: number; canProveEnd: boolean; role: string },
 ): Promise<OwnedDirectory> {
   const name = `${role}-${randomBytes(8).toString('hex')}.sock`;
   const socket = await listenIn(directory, name, { isGroupShared: true });
@@ -113,7 +113,7 @@ async function takeOver(
     living = await removeDeadSockets(directory, living);
     const areFormerOwnersGone = async (): Promise<boolean> => {
       if (living.length > 0) living = await removeDeadSockets(directory, living);
-      return isFormerKnown && living.length === 0;
+      return canProveEnd && living.length === 0;
     };
     return { directory, ownership, socket, areFormerOwnersGone };
   } catch (error) {

@@ -156,7 +156,9 @@ export class OrderedTable implements Table {
   /** Moves a few records if removals have left much memory unused. Returns whether it moved any. */
   defragment(): boolean {
     // The records are looked up before any is moved, because their memory is freed with the last one.
-    const records = this.#records.evacuateSparsest().filter((address) => this.#shows(address));
+    const records = this.#records
+      .evacuateSparsest()
+      .filter((address) => this.#isCurrentRecord(address));
     for (const address of records) {
       const key = this.#records.key(address);
       const index = this.#index(key[0]!);
@@ -178,7 +180,7 @@ export class OrderedTable implements Table {
     if (!this.#pin) this.#records.remove(address);
   }
 
-  #shows(address: number): boolean {
+  #isCurrentRecord(address: number): boolean {
     const key = this.#records.key(address, true);
     const index = this.#indexes[key[0]!];
     return index?.seek(key) === true && index.address === address;

@@ -47,7 +47,7 @@ export async function detachClaim(
   const lease = await interruption.race(grantLease(authority, ttlMs));
   const { id } = lease;
   try {
-    await interruption.race(Promise.resolve(authority.engine.limitLease?.(id, ttlMs)));
+    await interruption.race(Promise.resolve(authority.engine.detachLease?.(id)));
     const to = { lease: id, value: claim.value };
     const order = await moveClaim(session, claim, { to }, interruption);
     if (order === undefined) throw endedError(grant);

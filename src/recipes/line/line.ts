@@ -16,7 +16,7 @@
  * their claims. After such a claim, the line is read again.
  */
 import { backOff } from '../../base/backoff.ts';
-import { type Bytes, binaryString, equalBytes } from '../../base/bytes.ts';
+import { type Bytes, binaryString, startsWith } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type {
@@ -182,10 +182,6 @@ function joinRequest({ attempt, parts, holdWrites, waitWrites, mayWait }: LineEn
     failure.push(line.newest);
   }
   return { compare, success: holdWrites, failure };
-}
-
-function startsWith(key: Bytes, prefix: Bytes): boolean {
-  return equalBytes(key.subarray(0, prefix.length), prefix);
 }
 
 async function joined(

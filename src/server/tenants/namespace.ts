@@ -5,7 +5,7 @@
  * to the namespace, also those without an end. Revisions are those of the history that all
  * namespaces share.
  */
-import { type Bytes, concatBytes, escapedLength } from '../../base/bytes.ts';
+import { type Bytes, concatBytes, escapedLength, startsWith } from '../../base/bytes.ts';
 import type { CallOptions, Engine, LeaseKeys, TxnOptions } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../../model/lease.ts';
@@ -312,10 +312,4 @@ async function leaseInfo(
   if (!info.keys) return info;
   const own = info.keys.filter((key) => namespace.owns(key));
   return { ...info, keys: own.map((key) => namespace.callerKey(key)) };
-}
-
-function startsWith(key: Bytes, prefix: Bytes): boolean {
-  if (key.length < prefix.length) return false;
-  for (let i = 0; i < prefix.length; i++) if (key[i] !== prefix[i]) return false;
-  return true;
 }
