@@ -106,6 +106,32 @@ describe('holdfast run', () => {
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
   });
 
+  test('passes a signal on to a command that has a process group of its own', async () => {
+    const { child, ran } = start(
+      'run',
+      'a',
+      '--',
+      'timeout',
+      '1h',
+      'sh',
+      '-c',
+      'touch up; sleep 20',
+    );
+    await untilExists('up');
+    child.kill('SIGTERM');
+    expect((await ran).code).toBe(128 + 15);
+  });
+
+  test('ends the command of a nested run together with the outer one', async () => {
+    const inner = [process.execPath, MAIN, 'run', 'b', '--ttl', '5m', '--', 'timeout', '1h'];
+    const job = ['sh', '-c', 'trap "" TERM; echo $$ > new; mv new pid; exec sleep 600'];
+    const { ran } = start('run', 'a', '--ttl', '10s', '--', ...inner, ...job);
+    await untilExists('pid');
+    await holdfast('break', 'a', '--reason', 'a test');
+    // The output stays open for as long as the job lives.
+    expect((await ran).code).toBe(EXIT.lost);
+  });
+
   test('says why a command cannot be started', async () => {
     writeFileSync(path('plain'), 'true');
     writeFileSync(path('windows'), '#!/bin/sh\r\ntrue\r\n', { mode: 0o700 });

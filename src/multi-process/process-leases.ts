@@ -14,9 +14,9 @@
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { type Bytes, text, toHex, utf8 } from '../base/bytes.ts';
 import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../base/local-socket.ts';
+import { statFields } from '../base/proc-stat.ts';
 import { systemClock, systemRandom } from '../base/system.ts';
 import type { Engine } from '../engine/contract.ts';
-import { statFields } from '../engine/file/owner.ts';
 import { leaseHex } from '../model/lease.ts';
 import { prefixEnd, prefixRange } from '../model/range.ts';
 import type { LeaseId } from '../model/transaction.ts';

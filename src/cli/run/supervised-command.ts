@@ -7,6 +7,7 @@ import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/system.ts';
 import { formatToken } from '../../model/token.ts';
 import type { Grant } from '../../recipes/grant.ts';
+import { signalSession } from './process-groups.ts';
 import type { Order, Result } from './supervisor.ts';
 
 /** SIGTERM comes this part of the TTL before SIGKILL. A renewal is normally confirmed long before. */
@@ -114,14 +115,10 @@ async function killGroup(leader: number | undefined): Promise<void> {
   while (tryKill(leader) && clock.now() < untilMs) await sleep(clock, 5);
 }
 
-/** Sends SIGKILL. Returns false if the group was empty. */
+/** Sends SIGKILL. Returns false if no process was left. */
 function tryKill(leader: number | undefined): boolean {
   if (leader === undefined || process.platform === 'win32') return false;
-  try {
-    return process.kill(-leader, 'SIGKILL');
-  } catch {
-    return false;
-  }
+  return signalSession(leader, 'SIGKILL');
 }
 
 function environmentOf(grant: Grant): NodeJS.ProcessEnv {

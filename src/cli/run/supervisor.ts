@@ -2,13 +2,14 @@
  * Runs the command of `holdfast run`, and ends it before another process can get its lock. This is a process of its own,
  * so that it works while the process that renews the lock is stopped, blocked or killed.
  *
- * It leads a process group, to which the command and all that it starts belong. At the deadline of the lock, the whole
- * group is killed, this process included.
+ * It leads a session, to which the command and all that it starts belong. At the deadline of the lock, the whole
+ * session is killed, this process included.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { systemClock as clock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Command } from '../command.ts';
+import { signalSession } from './process-groups.ts';
 
 /** The messages of the process that renews the lock. */
 export type Order =
@@ -106,7 +107,7 @@ class Supervisor {
 
   #signalGroup(signal: NodeJS.Signals): void {
     if (process.platform !== 'win32') {
-      process.kill(-process.pid, signal);
+      signalSession(process.pid, signal);
       return;
     }
     // There are no process groups on Windows.

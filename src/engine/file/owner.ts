@@ -13,6 +13,7 @@ import { hostname } from 'node:os';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { syncDirectorySync } from '../../base/directories.ts';
+import { statFields } from '../../base/proc-stat.ts';
 import { recordedTerm } from './era-file.ts';
 import { fencedOut, ownedElsewhere } from './errors.ts';
 import { checkpointsIn, ownerTermsIn, segmentsIn } from './files.ts';
@@ -56,11 +57,6 @@ function readProcFile({ pid, host }: Owner, name: string): string {
   } catch {
     return '';
   }
-}
-
-/** The fields of a file `/proc/PID/stat` after the name of the program, which may contain spaces and parentheses. */
-export function statFields(stat: string): string[] {
-  return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }
 
 /** The newest owner, which may have ended; `undefined` if there was none. */

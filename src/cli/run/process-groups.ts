@@ -1,0 +1,68 @@
+/**
+ * Finds the process groups of a supervised command. Programs such as `timeout` move into a group of their own, and a
+ * nested `holdfast run` begins a session of its own. Without the `/proc` of Linux only the first group is known.
+ */
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { statFields } from '../../base/proc-stat.ts';
+
+interface ProcessIds {
+  readonly pid: number;
+  readonly parent: number;
+  readonly group: number;
+  readonly session: number;
+}
+
+/**
+ * Sends a signal to all groups in the session of `leader`, and last to its own. SIGKILL also goes to the sessions that
+ * their processes have begun, because no process can pass it on. Returns false if no process is left.
+ */
+export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
+  const processes = readProcesses();
+  const sessions = signal === 'SIGKILL' ? sessionsBelow(leader, processes) : new Set([leader]);
+  const members = processes.filter(({ session }) => sessions.has(session));
+  const others = new Set(members.map(({ group }) => group));
+  others.delete(leader);
+  return [...others, leader].filter((group) => signalGroup(group, signal)).length > 0;
+}
+
+function sessionsBelow(leader: number, processes: readonly ProcessIds[]): ReadonlySet<number> {
+  const sessionOf = new Map(processes.map(({ pid, session }) => [pid, session]));
+  const sessions = new Set([leader]);
+  // The loop also visits the sessions that it adds.
+  for (const known of sessions) {
+    for (const { parent, session } of processes) {
+      if (sessionOf.get(parent) === known) sessions.add(session);
+    }
+  }
+  return sessions;
+}
+
+function signalGroup(group: number, signal: NodeJS.Signals): boolean {
+  try {
+    return process.kill(-group, signal);
+  } catch {
+    return false;
+  }
+}
+
+function readProcesses(): ProcessIds[] {
+  try {
+    // The ids in the `/proc` of another namespace would name other processes here.
+    if (readlinkSync('/proc/self') !== String(process.pid)) return [];
+    return readdirSync('/proc').flatMap((name) => (/^\d+$/.test(name) ? readProcess(name) : []));
+  } catch {
+    return [];
+  }
+}
+
+function readProcess(pid: string): ProcessIds[] {
+  try {
+    const [, parent = 0, group = 0, session = 0] = statFields(
+      readFileSync(`/proc/${pid}/stat`, 'latin1'),
+    ).map(Number);
+    // A process that is ending shows no group. As targets of a signal, 0 and 1 would mean far more processes.
+    return group > 1 ? [{ pid: Number(pid), parent, group, session }] : [];
+  } catch {
+    return [];
+  }
+}
