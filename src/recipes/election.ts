@@ -124,6 +124,7 @@ export class Election {
         // An error after the leadership was lost is a consequence of the loss.
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
         if (!isLost) throw error;
+        if (this.#context.closing()) return;
         this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
       }
     }

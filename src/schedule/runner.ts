@@ -11,27 +11,25 @@ import { abortable } from '../base/abort.ts';
 import { sleep } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { isTransient } from '../recipes/authority/authority.ts';
 import { type ClientContext, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
-import type { LogLevel } from '../recipes/call/log.ts';
 import type { Grant } from '../recipes/grant.ts';
-import type { TickEnd } from '../recipes/instrumentation.ts';
 import { isInWorkOf, runWithGrant } from '../recipes/line/call-grants.ts';
 import { Lock } from '../recipes/lock.ts';
 import type { Transaction } from '../recipes/transact.ts';
 import { type Definition, storeExpression, wasClockSet } from './definition.ts';
 import type { Expression } from './expression.ts';
 import type { StoredSchedule } from './records.ts';
+import { ScheduleReporter } from './reporter.ts';
 import { Requests } from './requests.ts';
 import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
 import type { Schedule } from './schedule.ts';
 import {
+  type Attempt,
   finish,
   LATE_MS_MAX,
   leave,
-  MISSED,
   mayStart,
   type OpenTick,
   type Outcome,
@@ -83,6 +81,7 @@ export class ScheduleRunner implements Schedule {
   readonly #context: ClientContext;
   readonly #settings: Settings;
   readonly #job: Job;
+  readonly #reporter: ScheduleReporter;
   /** The attempts of this process, by tick. */
   readonly #attempts = new Map<number, RunningAttempt>();
   /** The ticks that any process runs. */
@@ -106,6 +105,7 @@ export class ScheduleRunner implements Schedule {
     this.#settings = settings;
     this.#job = job;
     this.#context = context;
+    this.#reporter = new ScheduleReporter(name, settings.delayMs, context);
   }
 
   get isStopped(): boolean {
@@ -131,7 +131,7 @@ export class ScheduleRunner implements Schedule {
       while (!this.#requests.areStarted(this.#state))
         await sleep(this.#context.authority.clock, REQUESTS_CHECK_MS, signal);
     } catch (error) {
-      this.#report(error, 'does not wait for its ticks');
+      this.#reporter.onError(error, 'does not wait for its ticks');
     }
   }
 
@@ -173,7 +173,7 @@ export class ScheduleRunner implements Schedule {
       await this.#store({}, ended);
       return true;
     } catch (error) {
-      this.#report(error, 'cannot store the schedule, trying again');
+      this.#reporter.onError(error, 'cannot store the schedule, trying again');
       return false;
     }
   }
@@ -291,7 +291,7 @@ export class ScheduleRunner implements Schedule {
       if (!(await this.#start())) this.#pause();
     } catch (error) {
       this.#pause();
-      this.#report(error, 'cannot start a tick, trying again');
+      this.#reporter.onError(error, 'cannot start a tick, trying again');
     } finally {
       this.#isStarting = false;
       this.setTimer();
@@ -332,9 +332,9 @@ export class ScheduleRunner implements Schedule {
         if (chosen) void this.#leave(grant, chosen.atMs);
         throw error;
       });
-      this.#notify(change);
+      this.#reporter.onChange(change);
       const lost = change.reports?.find(({ state }) => state === 'failed');
-      if (lost) this.#log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
+      if (lost) this.#reporter.log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
       started = change.started;
       if (started) this.#run(grant, started);
       this.update(change.state);
@@ -388,6 +388,8 @@ export class ScheduleRunner implements Schedule {
     const { clock } = this.#context.authority;
     const startedMs = clock.wall();
     const outcome = await this.#work(grant, tick, stop);
+    // A job that saw its signal may have returned early.
+    const isComplete = outcome.state === 'done' && !grant.signal.aborted;
     const endedMs = Math.max(clock.wall(), startedMs);
     const by = grant.holder;
     const about = { tick, startedMs, endedMs, by, token: String(grant.token) };
@@ -399,7 +401,7 @@ export class ScheduleRunner implements Schedule {
     const record = async (): Promise<void> => {
       grant.ensureHeld();
       const change = await changeState(this.#context, this.name, step, { grant });
-      this.#notify(change);
+      this.#reporter.onChange(change);
       this.update(change.state);
     };
     try {
@@ -407,14 +409,32 @@ export class ScheduleRunner implements Schedule {
     } catch (error) {
       const isRefused = !wasReleased(grant);
       const id = tickId(this.name, atMs);
-      if (isRefused) {
-        this.#report(error, `${id} is not recorded, and runs again`);
-        this.#notifyEnd('refused');
-      } else this.#log('info', `its job has left ${id} to the next process`);
+      if (isRefused && isComplete && (await this.#recordLate(grant, about, outcome))) return;
+      if (isRefused) this.#reporter.onRefused(id, grant, error);
+      else this.#reporter.log('info', `its job has left ${id} to the next process`);
       await this.#leave(grant, atMs, isRefused);
       // The others start the tick meanwhile.
       if (!isRefused) this.#pause(2 * STANDBY_MS);
     }
+  }
+
+  /**
+   * Records a job that has finished although its lock was lost, as after a blocked event loop. Returns false if another
+   * attempt has started, or if the authority does not answer.
+   */
+  async #recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
+    const { atMs, attempts } = attempt.tick;
+    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+      if (present?.open.find((tick) => tick.atMs === atMs)?.attempts !== attempts) return {};
+      await deleteRunning(at, this.name, atMs, grant);
+      return finish(present, this.#settings, attempt, outcome);
+    };
+    const recording = changeState(this.#context, this.name, step, { wait: 0 });
+    const change = await recording.catch(() => undefined);
+    if (!change?.state) return false;
+    this.#reporter.onChange(change);
+    this.update(change.state);
+    return true;
   }
 
   /** Records that an attempt has ended, so that the tick runs again. Otherwise it counts as running until the session ends. */
@@ -438,7 +458,7 @@ export class ScheduleRunner implements Schedule {
         return;
       } catch (error) {
         if (!isUseful()) throw error;
-        this.#report(error, 'cannot store a change, trying again');
+        this.#reporter.onError(error, 'cannot store a change, trying again');
         await sleep(this.#context.authority.clock, RETRY_MS);
       }
     }
@@ -456,43 +476,10 @@ export class ScheduleRunner implements Schedule {
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
       const level = state === 'failed' ? 'error' : 'warn';
       // The code does not count, because the error may concern another lock or server.
-      if (grant.held) this.#report(error, `${tick.id} ${state}`, level);
+      if (grant.held) this.#reporter.onError(error, `${tick.id} ${state}`, level);
       return { state, why: describeError(error) };
     } finally {
       unlink();
     }
   }
-
-  #notify({ started, reports = [] }: Change): void {
-    const { authority, instrumentation } = this.#context;
-    const schedule = this.name;
-    if (started) {
-      const lateMs = authority.clock.wall() - started.atMs - this.#settings.delayMs;
-      const isTakeover = started.attempts > started.failures + 1;
-      const event = { schedule, attempt: started.attempts, isTakeover, lateMs };
-      instrumentation?.notify((observer) => observer.onTickStart?.(event));
-    }
-    for (const { state, why } of reports) this.#notifyEnd(why === MISSED ? MISSED : state);
-  }
-
-  #notifyEnd(result: TickEnd['result']): void {
-    const event = { schedule: this.name, result };
-    this.#context.instrumentation?.notify((observer) => observer.onTickEnd?.(event));
-  }
-
-  /** By default, for work that is tried again. */
-  #report(error: unknown, message: string, level = levelOfRetry(error)): void {
-    if (!this.#context.closing()) this.#log(level, `${message}: ${describeError(error)}`, error);
-  }
-
-  #log(level: LogLevel, message: string, error?: unknown): void {
-    const fields = { schedule: this.name, ...(error !== undefined && { error }) };
-    this.#context.log(level, `schedule "${this.name}": ${message}`, fields);
-  }
-}
-
-/** A lost process and an outage are expected. */
-function levelOfRetry(error: unknown): LogLevel {
-  const isLost = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'session-lost');
-  return isLost || isTransient(error) ? 'warn' : 'error';
 }

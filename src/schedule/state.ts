@@ -201,7 +201,7 @@ export function start(
   const others = state.open.filter((tick) => tick !== ready);
   const { atMs, attempts, refused } = ready;
   if (lostAttempts(ready) >= LOST_MAX) {
-    const lost = `${LOST_MAX} processes were lost while they ran it`;
+    const lost = `${LOST_MAX} processes were lost while they ran it, or blocked their event loop for longer than the TTL`;
     const about = { attempts, takenOver: LOST_MAX, refused };
     const report = { atMs, state: 'failed', why: lost, ...about } as const;
     return { state: { ...state, open: others }, reports: [...reports, report], started: undefined };

@@ -1,0 +1,64 @@
+/** Reports what happens to the ticks of one schedule, to the observer and the log of the client. */
+import { HoldfastError } from '../model/errors.ts';
+import { isTransient } from '../recipes/authority/authority.ts';
+import type { ClientContext } from '../recipes/call/context.ts';
+import type { LogLevel } from '../recipes/call/log.ts';
+import type { Grant } from '../recipes/grant.ts';
+import type { TickEnd } from '../recipes/instrumentation.ts';
+import { describeError } from './run-job.ts';
+import { MISSED } from './state.ts';
+import type { Change } from './store.ts';
+
+export class ScheduleReporter {
+  readonly #schedule: string;
+  readonly #delayMs: number;
+  readonly #context: ClientContext;
+
+  constructor(schedule: string, delayMs: number, context: ClientContext) {
+    this.#schedule = schedule;
+    this.#delayMs = delayMs;
+    this.#context = context;
+  }
+
+  onChange({ started, reports = [] }: Change): void {
+    const { authority, instrumentation } = this.#context;
+    if (started) {
+      const lateMs = authority.clock.wall() - started.atMs - this.#delayMs;
+      const isTakeover = started.attempts > started.failures + 1;
+      const event = { schedule: this.#schedule, attempt: started.attempts, isTakeover, lateMs };
+      instrumentation?.notify((observer) => observer.onTickStart?.(event));
+    }
+    for (const { state, why } of reports) this.#onEnd(why === MISSED ? MISSED : state);
+  }
+
+  /** An attempt has lost its lock, and its outcome does not count. */
+  onRefused(id: string, { lossReason }: Grant, error: unknown): void {
+    const text = `${id} is not recorded, and runs again`;
+    // A job that blocks the event loop does so in each attempt, so this must be visible without a log.
+    const advice = ' (a job that blocks the event loop needs a longer `ttl`, or `command()`)';
+    if (lossReason === 'suspended') this.onError(error, text + advice, 'error');
+    else this.onError(error, text);
+    this.#onEnd('refused');
+  }
+
+  /** By default, for work that is tried again. */
+  onError(error: unknown, message: string, level: LogLevel = levelOfRetry(error)): void {
+    if (!this.#context.closing()) this.log(level, `${message}: ${describeError(error)}`, error);
+  }
+
+  log(level: LogLevel, message: string, error?: unknown): void {
+    const fields = { schedule: this.#schedule, ...(error !== undefined && { error }) };
+    this.#context.log(level, `schedule "${this.#schedule}": ${message}`, fields);
+  }
+
+  #onEnd(result: TickEnd['result']): void {
+    const event = { schedule: this.#schedule, result };
+    this.#context.instrumentation?.notify((observer) => observer.onTickEnd?.(event));
+  }
+}
+
+/** A lost process and an outage are expected. */
+function levelOfRetry(error: unknown): LogLevel {
+  const isLost = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'session-lost');
+  return isLost || isTransient(error) ? 'warn' : 'error';
+}
