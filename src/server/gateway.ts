@@ -28,6 +28,7 @@ import { isLong, memoryOfLists } from '../wire/messages/parts.ts';
 import { groupOf } from '../wire/net/client-group.ts';
 import type { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../wire/net/grpc-server-call.ts';
+import { STREAM_FIELDS_MAX } from '../wire/net/grpc-server-stream.ts';
 import { REQUESTS_PER_TURN, TimeSlicer } from '../wire/net/time-slicer.ts';
 import { refusal } from './access/refusal.ts';
 import type { Call } from './backend.ts';
@@ -179,8 +180,9 @@ export class Gateway {
     return jsonText(gathered.take());
   }
 
-  #decode({ request }: Method, text: string): object {
-    return fromJson(request, text, this.#options.operationsMax * VALUES_PER_OPERATION);
+  #decode({ request, kind }: Method, text: string): object {
+    const valuesMax = this.#options.operationsMax * VALUES_PER_OPERATION;
+    return fromJson(request, text, kind === 'unary' ? valuesMax : STREAM_FIELDS_MAX);
   }
 
   /** Aborts a request that takes too long to arrive. Returns a function that removes the limit. */

@@ -53,6 +53,7 @@ class Http1Connection implements CountedConnection {
 
   /** Calls `begin` when all earlier requests have been answered. */
   inOrder(begin: () => void): void {
+    if (!this.#socket.writable) return;
     if (!this.#isAnswering) {
       this.#isAnswering = true;
       begin();
@@ -63,7 +64,9 @@ class Http1Connection implements CountedConnection {
   }
 
   answered(): void {
-    const begin = this.#socket.destroyed ? undefined : this.#waiting.shift();
+    // After a response that ends the connection, Node.js never closes the next one, so nothing would cancel its request.
+    if (!this.#socket.writable) return;
+    const begin = this.#waiting.shift();
     if (begin) begin();
     else this.#isAnswering = false;
   }

@@ -54,7 +54,10 @@ export function enable(state: AccessState): AccessState {
   const root = state.users.get(ROOT);
   if (!root) throw refusal('root user does not exist');
   if (!root.roles.includes(ROOT)) throw refusal('root user does not have root role');
-  return next(state, { enabled: true });
+  // Also ends streams whose tokens were checked before.
+  const tokensSince = state.revision + 1;
+  const users = new Map([...state.users].map(([name, user]) => [name, { ...user, tokensSince }]));
+  return next(state, { enabled: true, users });
 }
 
 export function disable(state: AccessState): AccessState {

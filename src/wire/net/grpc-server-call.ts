@@ -120,7 +120,7 @@ export abstract class ServerCall implements Expiring {
     return this.#isOver;
   }
 
-  /** Aborted when the peer cancels, the connection is lost, or the deadline passes. */
+  /** Aborted when the peer cancels, the connection is lost, or the call fails. */
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
@@ -139,11 +139,13 @@ export abstract class ServerCall implements Expiring {
     const { stream } = this;
     if (stream.sentHeaders) stream.sendTrailers(statusFields(status));
     else stream.sendHeaders(trailersOnly(status), true);
+    // The handler may still run, as after a truncated message.
+    this.abort(HoldfastError.is(error) ? error : CALL_IS_OVER);
     this.finish(status.code);
   }
 
   onDeadline(): void {
-    this.#end(DEADLINE_PASSED);
+    this.fail(DEADLINE_PASSED);
   }
 
   /** The peer has reset the stream, or the connection is closed. */
@@ -162,12 +164,7 @@ export abstract class ServerCall implements Expiring {
   /** Called every few seconds. */
   onCheck(now: number): void {
     if (this.isOver || now - this.arrivingSinceMs < REQUEST_MS) return;
-    this.#end(ARRIVED_TOO_SLOWLY);
-  }
-
-  #end(error: HoldfastError): void {
-    this.abort(error);
-    this.fail(error);
+    this.fail(ARRIVED_TOO_SLOWLY);
   }
 
   /** Resolves when all sent data has left the stream's queue. Rejects when the call ends first. */

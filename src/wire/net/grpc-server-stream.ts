@@ -2,7 +2,6 @@
 import { endOf } from '../../base/abort.ts';
 import type { Bytes } from '../../base/bytes.ts';
 import { AsyncQueue } from '../../base/queue.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { MessageReader } from '../grpc/message-reader.ts';
 import { RESPONSE_HEADERS, type RequestHead } from '../grpc/request.ts';
 import { OK_TRAILERS } from '../grpc/status.ts';
@@ -29,6 +28,9 @@ const QUEUE_BYTES = 65_536;
 const CALL_BYTES = 4_096;
 /** Estimated memory of a decoded request in addition to its encoded size, which may be 0. */
 const REQUEST_BYTES = 256;
+
+/** A request of a stream is counted by its encoded size, so it must not decode into long lists. */
+export const STREAM_FIELDS_MAX = 256;
 
 /** Low, because thousands of calls may send the same long message at the same time. */
 const PIECES_BACKLOG_BYTES = 32_768;
@@ -123,7 +125,7 @@ export class StreamCall extends ServerCall {
       reader.push(bytes);
       for (let message = reader.next(); message !== undefined; message = reader.next()) {
         this.#arrivingSinceMs = Number.POSITIVE_INFINITY;
-        const request = decode(this.method.request, message, this.owner.fieldsMax);
+        const request = decode(this.method.request, message, STREAM_FIELDS_MAX);
         this.#received(request, message.length + REQUEST_BYTES);
         if (this.isOver) return;
       }
@@ -137,7 +139,6 @@ export class StreamCall extends ServerCall {
       // Streams that hold little go on, so that leases are renewed while the client reads long answers.
       if (this.#held > SHORT_REQUEST_BYTES && !this.session.hasRoom(0)) throw tooMuchUnfinished();
     } catch (error) {
-      this.abort(HoldfastError.from(error));
       this.fail(error);
       return;
     }
