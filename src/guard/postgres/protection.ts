@@ -44,7 +44,8 @@ $body$;
 
 -- Describes code of another role that already runs in the transactions of holders. Null if there is none. Such code is in
 -- the functions, operators and types that a table uses, or that its triggers, constraints, defaults, indexes, policies and
--- rules use. The owner of a type can add constraints and casts. What depends on a table "normally", such as a view, is not
+-- rules use. The owner of a type can add constraints and casts. The owner of a table or view that they read, as a foreign
+-- key does, can add code to its indexes, policies and definition. What depends on a table "normally", such as a view, is not
 -- part of it.
 create or replace function holdfast_guard.foreign_code(tables regclass[]) returns text
 language sql stable set search_path = pg_catalog, pg_temp as $body$
@@ -52,14 +53,18 @@ language sql stable set search_path = pg_catalog, pg_temp as $body$
     select t::oid, 'pg_class'::regclass::oid, t::oid, null from unnest(tables) t
     union
     select u.relation, o.* from used u, lateral (
-      select d.classid, d.objid, null from pg_depend d
-      where d.refclassid = u.classid and d.refobjid = u.objid and d.deptype <> 'n' and u.used_by is null
+      select d.classid, d.objid, u.used_by from pg_depend d
+      where d.refclassid = u.classid and d.refobjid = u.objid and d.deptype <> 'n' and (u.used_by is null
+        or u.classid = 'pg_class'::regclass and d.classid = any ('{pg_class,pg_rewrite,pg_policy}'::regclass[]))
       union all
       select k.tableoid, k.oid, null from pg_constraint k where k.contypid = u.objid and u.classid = 'pg_type'::regclass
       union all
       select d.refclassid, d.refobjid, pg_describe_object(u.classid, u.objid, 0) from pg_depend d
       where d.classid = u.classid and d.objid = u.objid
-        and d.refclassid in ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_type'::regclass)
+        and (d.refclassid = any ('{pg_proc,pg_operator,pg_type}'::regclass[])
+          or d.refclassid = 'pg_class'::regclass
+            and u.classid = any ('{pg_constraint,pg_policy,pg_rewrite,pg_proc}'::regclass[])
+            and (select r.relkind from pg_class r where r.oid = d.refobjid) <> 'S')
     ) o
   )
   select format('the role %1$s could write to the protected table %2$s without a grant, because it owns %3$s. Drop that, '

@@ -154,6 +154,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     await stranger.query(`grant usage on schema own to public;
       create function own.f(int) returns int language sql immutable as 'select $1';
       create operator own.+ (rightarg = int, function = own.f);
+      create table own.customer (id int primary key); create view own.member as select 1 as id;
       create domain own.number as int; create type own.kind as enum ('a')`);
     const uses = {
       'alter table seat add constraint c check (own.f(id) > 0)':
@@ -171,6 +172,11 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
       'create domain n as int check (own.f(value) > 0); alter table seat add n n':
         'function own.f(integer) of the constraint n_check',
       'alter table seat add n own.number[]': 'type own.number of the type own.number[]',
+      'alter table seat add c int references own.customer': 'table own.customer of the constraint',
+      'create policy p on seat using (exists (select from own.member))':
+        'view own.member of the policy p',
+      'create view v as select from own.member; create policy p on seat using (exists (select from v))':
+        'view own.member of the rule _RETURN on view public.v',
       'alter table seat add k own.kind': 'type own.kind of the table',
     };
     await pool.query('alter operator own.+ (none, int) owner to postgres');
