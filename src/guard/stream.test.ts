@@ -62,6 +62,34 @@ async function start(device: Duplex, options: Partial<StreamGuardOptions> = {}) 
 }
 
 describe('the stream guard', () => {
+  it('never ends a client without a reason if its bytes were dropped', async () => {
+    const device = new SlowDevice();
+    device.hold = true;
+    const { connect } = await start(device, { onNewer: 'abort' });
+    const { socket, heard } = await connect('holdfast 5\none\n', true);
+    const ended = once(socket, 'end');
+    await expect.poll(heard).toBe('ok 5\n');
+    socket.end('two\n');
+    await pause(50);
+    await connect('holdfast 9\n');
+    await pause(50);
+    device.slowDown();
+    await ended;
+    const isComplete = device.taken === 'one\ntwo\n';
+    expect(heard()).toBe(isComplete ? 'ok 5\n' : 'ok 5\n\nstale: token 5 < mark 9\n');
+  });
+
+  it('resets the device for the next holder of a resumed grant', async () => {
+    const device = new SlowDevice();
+    const { connect } = await start(device, { preamble: Buffer.from('<reset>') });
+    for (const holder of [1, 2]) {
+      const grant = JSON.stringify({ lock: 'printer', token: '5', order: holder * 2 ** 32 });
+      const { socket } = await connect(`holdfast ${grant}\n${holder}`, true);
+      await once(socket.end(), 'end');
+    }
+    expect(device.taken).toBe('<reset>1<reset>2');
+  });
+
   it('ends a client that has sent everything before it is admitted', async () => {
     const { raise } = MemoryMarks.prototype;
     const slow = vi.spyOn(MemoryMarks.prototype, 'raise');

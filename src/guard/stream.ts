@@ -18,10 +18,16 @@ import { concatBytes } from '../base/bytes.ts';
 import { waitUntil } from '../base/clock.ts';
 import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
+import { orderOfHolder } from '../model/grant.ts';
 import type { OptionNames } from '../model/options.ts';
 import { formatToken, type Token } from '../model/token.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, lockOf } from './grants/guard-options.ts';
+import {
+  checkGuardOptions,
+  type GuardOptions,
+  lockOf,
+  refuseSemaphore,
+} from './grants/guard-options.ts';
 import { presentedFromText } from './grants/presented-grant.ts';
 import type { VerifiedGrant } from './grants/verified-grant.ts';
 import type { MarkStore } from './marks/mark-store.ts';
@@ -75,6 +81,8 @@ interface DeviceClient {
   isReplaced: boolean;
   /** The guard no longer reads from it. */
   isStopped: boolean;
+  /** Bytes that were read from it did not reach the device. */
+  hasLostBytes: boolean;
   /** Resolves when the device has accepted all bytes that were read from this client. */
   writes: Promise<void>;
 }
@@ -87,8 +95,8 @@ export class StreamGuard {
   readonly #sockets = new Set<Socket>();
   readonly #server: Server;
   #client: DeviceClient | undefined;
-  /** The token for which the device was last reset. */
-  #resetFor: Token = 0n;
+  /** The holder for which the device was last reset. A grant that was resumed has another holder. */
+  #resetFor: string | undefined;
   /** The last change of the client. Changes happen one after another. */
   #change: Promise<unknown> = Promise.resolve();
   /** A preamble that the device has not accepted yet. Further clients wait for it instead of sending another. */
@@ -97,6 +105,10 @@ export class StreamGuard {
 
   constructor(device: Duplex, marks: MarkStore, options: StreamGuardOptions) {
     checkGuardOptions(options, STREAM_OPTIONS);
+    refuseSemaphore(options, 'a stream');
+    if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
+      throw new HoldfastError('invalid-argument', 'onNewer: expected drain or abort');
+    }
     if (!device.writable || device.destroyed) {
       throw new HoldfastError('resource-unsuitable', 'the device is not open for writing');
     }
@@ -179,8 +191,9 @@ export class StreamGuard {
     if (former) await this.#stopClient(former);
     if (socket.destroyed) return;
     const { preamble } = this.#options;
-    if (preamble && this.#resetFor < grant.token) await this.#sendPreamble(preamble);
-    this.#resetFor = grant.token;
+    const holder = `${grant.token} ${orderOfHolder(grant.order)}`;
+    if (preamble && this.#resetFor !== holder) await this.#sendPreamble(preamble);
+    this.#resetFor = holder;
     this.#verifier.reportAdmitted(grant);
     this.#startClient(socket, grant, rest);
   }
@@ -199,6 +212,7 @@ export class StreamGuard {
       frames: new FrameReader(this.#options.delimiter),
       isReplaced: false,
       isStopped: false,
+      hasLostBytes: false,
       writes: Promise.resolve(),
       ended: new Promise((resolve) =>
         onEnd(
@@ -212,6 +226,7 @@ export class StreamGuard {
     ignoreFailedWrites(socket);
     socket.write(`ok ${formatToken(grant.token)}\n`);
     const forward = (chunk: Uint8Array): void => {
+      client.hasLostBytes ||= client.isStopped;
       if (client.isStopped) return;
       let frames: Uint8Array;
       try {
@@ -240,18 +255,23 @@ export class StreamGuard {
       });
     });
     if (rest.length > 0) forward(rest);
+    else socket.resume();
     onEnd(socket, () => void client.writes.then(() => this.#finish(client)));
-    socket.resume();
   }
 
-  /** Ends the connection of a client whose input has ended and is accepted. */
-  #finish({ socket, frames }: DeviceClient): void {
+  /** Ends the connection of a client whose input has ended and is accepted. After a loss, `#stopClient` ends it with the reason. */
+  #finish({ socket, frames, hasLostBytes }: DeviceClient): void {
+    if (hasLostBytes) return;
     const reason = '\nthe last frame has no delimiter, and was not sent to the device\n';
     this.#hangUp(socket, frames.isIncomplete ? reason : undefined);
   }
 
   async #send(client: DeviceClient, frames: Uint8Array): Promise<void> {
-    if (frames.length === 0 || (client.isStopped && this.#options.onNewer === 'abort')) return;
+    if (frames.length === 0) return;
+    if (client.isStopped && this.#options.onNewer === 'abort') {
+      client.hasLostBytes = true;
+      return;
+    }
     try {
       await this.#write(frames);
     } catch (error) {
@@ -268,7 +288,7 @@ export class StreamGuard {
     client.isStopped = true;
     socket.pause();
     const isAccepted = await this.#isAccepted(client.writes);
-    if (isAccepted && socket.readableEnded) return this.#finish(client);
+    if (isAccepted && socket.readableEnded && !client.hasLostBytes) return this.#finish(client);
     const { mark } = await this.#marks.mark(client.grant.resource).then(
       ({ token }) => ({ mark: token }),
       () => ({ mark: client.grant.token }),
