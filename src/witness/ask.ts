@@ -3,6 +3,7 @@
  * lie delay nothing.
  */
 import { abortAfter, type Clock } from '../base/clock.ts';
+import { readBody } from '../base/read-body.ts';
 import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { VerifierKey } from './note.ts';
@@ -77,13 +78,9 @@ async function send(
     if (request.signal?.aborted) throw error;
     return ask();
   });
-  const decoder = new TextDecoder();
-  let text = '';
-  for await (const part of (response.body ?? []) as AsyncIterable<Uint8Array>) {
-    text += decoder.decode(part, { stream: true });
-    if (text.length > ANSWER_LENGTH_MAX)
-      throw new HoldfastError('unavailable', 'its answer is too long');
-  }
+  const body = await readBody(response, request.signal ?? undefined, ANSWER_LENGTH_MAX);
+  if (!body) throw new HoldfastError('unavailable', 'its answer is too long');
+  const text = await body.text();
   if (response.ok) return text;
   const why = text.trim().slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
   throw new HoldfastError(response.status === 409 ? 'stale' : 'unavailable', why);

@@ -3,7 +3,9 @@
  * Any other function that signs requests can be used instead.
  */
 import { createHash, createHmac } from 'node:crypto';
+import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
+import { readBody } from '../../base/read-body.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
@@ -71,7 +73,8 @@ export class ObjectStore {
     if (status === 412 || ('ifMatch' in condition && code === NO_SUCH_KEY)) return 'refused';
     if (status === 409) return 'again';
     // Any other 404 comes from a gateway or a bucket that is not ready, and says nothing about the object.
-    throw refused('PUT', answer, status >= 500 || status === 404 ? 'unknown' : 'rejected');
+    const isRejected = status >= 400 && status < 500 && status !== 404;
+    throw refused('PUT', answer, isRejected ? 'rejected' : 'unknown');
   }
 
   async delete(key: string): Promise<void> {
@@ -83,15 +86,15 @@ export class ObjectStore {
     const limit = new TransferLimit(this.#options.timeoutMs);
     try {
       limit.begin(content.body?.length);
-      const response = await this.#send(this.#request(method, key, content, limit.signal));
+      const response = await this.#send(this.#request(method, key, content), limit.signal);
       limit.begin(Number(response.headers.get('content-length')));
-      return await readAnswer(response);
+      return await readAnswer(response, limit.signal);
     } finally {
       limit.end();
     }
   }
 
-  #request(method: string, key: string, { headers, body }: Content, signal: AbortSignal): Request {
+  #request(method: string, key: string, { headers, body }: Content): Request {
     const { url } = this.#options;
     const segments = key.split('/');
     // A URL resolves these segments in any spelling, and the request would leave the bucket.
@@ -102,27 +105,28 @@ export class ObjectStore {
     const path = segments.map(encodeURIComponent).join('/');
     return new Request(`${url.replace(/\/$/, '')}/${path}`, {
       method,
-      signal,
       ...(headers ? { headers } : {}),
       ...(body ? { body: body as Uint8Array<ArrayBuffer> } : {}),
     });
   }
 
-  async #send(request: Request): Promise<Response> {
+  async #send(request: Request, signal: AbortSignal): Promise<Response> {
     const { sign } = this.#options;
     const signed = sign ? await sign(request) : request;
     try {
-      return await (this.#options.fetch ?? fetch)(signed);
+      // A gateway may redirect to a page of its own, whose status would look like a confirmation.
+      const sent = new Request(signed, { signal, redirect: 'manual' });
+      return await abortable((this.#options.fetch ?? fetch)(sent), signal);
     } catch (cause) {
       throw failed(`the object store did not answer (${cause})`, 'unknown', cause);
     }
   }
 }
 
-async function readAnswer(response: Response): Promise<Answer> {
+async function readAnswer(response: Response, signal: AbortSignal): Promise<Answer> {
   const { status, headers } = response;
   try {
-    const body = Buffer.from(await response.arrayBuffer());
+    const body = Buffer.from(await (await readBody(response, signal))!.arrayBuffer());
     const code = status < 300 ? '' : (/<Code>(\w+)<\/Code>/.exec(body.toString())?.[1] ?? '');
     return { status, code, etag: headers.get('etag') ?? '', body };
   } catch (cause) {

@@ -6,6 +6,7 @@
  * guard uses the cached keys for up to `keepMs`.
  */
 import type { Clock } from '../../base/clock.ts';
+import { readBody } from '../../base/read-body.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
@@ -160,25 +161,14 @@ export class FetchedSealKeys implements SealKeySet {
         await response.body?.cancel();
         throw new HoldfastError('unavailable', `it answered with status ${response.status}`);
       }
-      const { verifiers } = sealKeySet(readSealKeys(await readLimited(response)));
+      const body = await readBody(response, timeout.signal, DOCUMENT_BYTES_MAX);
+      if (!body) throw new HoldfastError('invalid-argument', 'this is too long for a set of keys');
+      const { verifiers } = sealKeySet(readSealKeys(await body.text()));
       return { verifiers, maxAgeMs: maxAgeOf(response.headers.get('cache-control')) };
     } finally {
       cancel();
     }
   }
-}
-
-async function readLimited(response: Response): Promise<string> {
-  const parts: Uint8Array[] = [];
-  let length = 0;
-  for await (const part of (response.body ?? []) as AsyncIterable<Uint8Array>) {
-    length += part.length;
-    if (length > DOCUMENT_BYTES_MAX) {
-      throw new HoldfastError('invalid-argument', 'this is too long for a set of keys');
-    }
-    parts.push(part);
-  }
-  return Buffer.concat(parts).toString();
 }
 
 function maxAgeOf(cacheControl: string | null): number {

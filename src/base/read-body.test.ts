@@ -1,0 +1,17 @@
+import { expect, test, vi } from 'vitest';
+import { readBody } from './read-body.ts';
+
+test('a body is read up to its limit', async () => {
+  expect(await (await readBody(new Response('abc'), undefined, 3))?.text()).toBe('abc');
+  expect(await readBody(new Response('abcd'), undefined, 3)).toBeUndefined();
+  expect((await readBody(new Response(null), undefined))?.size).toBe(0);
+});
+
+test('a body that stalls ends with the signal, also if the request does not notice it', async () => {
+  const cancel = vi.fn();
+  const stop = new AbortController();
+  const reading = readBody(new Response(new ReadableStream({ cancel })), stop.signal);
+  stop.abort(new Error('too late'));
+  await expect(reading).rejects.toThrow('too late');
+  expect(cancel).toHaveBeenCalled();
+});

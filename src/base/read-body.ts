@@ -1,0 +1,26 @@
+/** Reads the body of an answer of `fetch` with limits on its time and its length. */
+import { abortable } from './abort.ts';
+
+/**
+ * Returns `undefined` if the body is longer than `bytesMax`. The signal of the request is not enough: Node.js links it
+ * weakly, so after a garbage collection it may no longer end the reading.
+ */
+export async function readBody(
+  { body }: Response,
+  signal: AbortSignal | undefined,
+  bytesMax: number = Number.POSITIVE_INFINITY,
+): Promise<Blob | undefined> {
+  const parts: Uint8Array<ArrayBuffer>[] = [];
+  const reader = body?.getReader();
+  try {
+    for (let length = 0; length <= bytesMax; ) {
+      const part = reader && (await abortable(reader.read(), signal)).value;
+      if (!part) return new Blob(parts);
+      parts.push(part);
+      length += part.length;
+    }
+    return undefined;
+  } finally {
+    reader?.cancel().catch(() => {});
+  }
+}
