@@ -38,6 +38,7 @@ import {
   endToEndHeaders,
   type ForwardedRequest,
   forwardedRequest,
+  SAFE_METHODS,
   toHeaderList,
 } from '../http/headers.ts';
 import { onAnswer } from '../http/proxy.ts';
@@ -209,10 +210,12 @@ export class CacheAgent {
       incoming.once('error', () => response.destroy());
       const headers = endToEndHeaders(incoming);
       const floor = this.#floors.get(path) ?? 0n;
-      const version = versionOf(incoming);
+      // The answer to a change must reach its client, which would otherwise repeat the change. No cache stores it.
+      const isRead = SAFE_METHODS.includes(request.method ?? '');
+      const version = isRead ? versionOf(incoming) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
       const isExact = request.url === encodeURI(path) && isPlain(path);
-      const isPurgeable = isExact && (!headers.vary || this.#purgesVariants());
+      const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
       const isStorable =
         isPurgeable && (version !== undefined || floor === 0n) && isForAll(request, incoming);
       // Content without a token counts as older than every purge.

@@ -431,3 +431,15 @@ it('answers paths that origins could read as another page, but lets no cache sto
   }
   await expect(agent.purge(held(2n), '/a/../page')).rejects.toThrow('it needs no purge');
 });
+
+it('forwards the answer to a change, also if its content is older than a purge', async () => {
+  const origin = await listen((_, response) =>
+    response.setHeader('holdfast-token', '1').end('saved'),
+  );
+  const agent = startAgent({ origin, caches: [] });
+  const url = await listen((request, response) => agent.serve(request, response));
+  await agent.purge(held(2n), '/page');
+  expect((await fetch(`${url}/page`)).status).toBe(503);
+  const { status, headers } = await fetch(`${url}/page`, { method: 'POST', body: 'new' });
+  expect([status, headers.get('cache-control')]).toEqual([200, 'no-store']);
+});

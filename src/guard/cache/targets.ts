@@ -15,7 +15,11 @@ export function varnishCache(url: string): CacheTarget {
     purgesVariants: true,
     purge: async (path) => {
       const signal = AbortSignal.timeout(TIMEOUT_MS);
-      const response = await fetch(new URL(encodeURI(path), url), { method: 'PURGE', signal });
+      const response = await fetch(new URL(encodeURI(path), url), {
+        method: 'PURGE',
+        redirect: 'manual',
+        signal,
+      });
       await response.arrayBuffer();
       if (response.ok) return;
       throw new HoldfastError('unavailable', `Varnish answered ${response.status} to a purge`);
