@@ -14,6 +14,7 @@ import {
   renameSync,
   rmSync,
   type Stats,
+  statSync,
 } from 'node:fs';
 import { link, open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -53,7 +54,9 @@ export class StagingFolder {
       const path = join(root, PRIVATE, 'stage');
       makeDirectory(path);
       // Others must not replace the marks, nor read new contents of private files.
-      for (const own of [join(root, PRIVATE), path]) chmodSync(own, 0o700);
+      // With the bit setgid, new files get the group of the directory.
+      const mode = 0o700 | (statSync(root).mode & 0o2000);
+      for (const own of [join(root, PRIVATE), path]) chmodSync(own, mode);
       folder = new StagingFolder(root, path, await listenIn(path, toHex(random.bytes(12))));
       await folder.#probe();
       return folder;
