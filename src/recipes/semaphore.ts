@@ -81,7 +81,7 @@ export class Semaphore {
 
   acquire(options: AcquireOptions = {}): Promise<Permit> {
     const take = async (call: Call): Promise<Permit> =>
-      (await this.#takeFree(call)) ?? (await this.#waitInLine(call));
+      (await this.#takeFreeInTurn(call)) ?? (await this.#waitInLine(call));
     return instrumented(this.#context, this.#event, () => this.#call(options, true, take));
   }
 
@@ -151,6 +151,13 @@ export class Semaphore {
 
   #takeFree(call: Call): Promise<Permit | undefined> {
     return this.#take(call, emptyLine(call.line.prefix), call.interruption);
+  }
+
+  /** Each call reads all permits, and again after it has lost a race for a slot. */
+  async #takeFreeInTurn(call: Call): Promise<Permit | undefined> {
+    const { joinLimit } = call.line;
+    await joinLimit.enter(call.interruption);
+    return await this.#takeFree(call).finally(() => joinLimit.leave());
   }
 
   async #waitInLine(call: Call): Promise<Permit> {

@@ -285,7 +285,8 @@ export class PostgresEngine implements Engine {
   }
 
   async #write(json: Json, { signal }: CallOptions = {}, bytes = 0): Promise<Reply<ItemAnswer>> {
-    return accept(await this.#writes.submit<ItemAnswer>(json, { signal, bytes }), json);
+    const options = { signal, bytes, isUrgent: json.o === 'alive' };
+    return accept(await this.#writes.submit<ItemAnswer>(json, options), json);
   }
 
   async #read(json: Json, { signal }: CallOptions, blind = false): Promise<Reply<ItemAnswer>> {
@@ -349,9 +350,8 @@ export class PostgresEngine implements Engine {
         });
         this.#stopListening = stop;
         if (signal.aborted) return await stop();
-        signal.addEventListener('abort', () => lost(), { once: true });
         this.#follower.setNotified(true);
-        await over;
+        await abortable(over, signal);
         this.#follower.setNotified(false);
       } catch {
         // The database cannot be reached. The follower handles that itself.

@@ -40,6 +40,8 @@ export interface SubmitOptions {
   readonly bytes?: number;
   /** See `AskOptions`. */
   readonly blind?: boolean;
+  /** Goes before the requests that wait. */
+  readonly isUrgent?: boolean;
 }
 
 interface Item {
@@ -100,7 +102,8 @@ export class RequestBatcher {
         },
       };
       this.#open.add(item);
-      this.#queue.push(item);
+      if (options.isUrgent) this.#queue.unshift(item);
+      else this.#queue.push(item);
       this.#armTimer();
       this.#start();
     });

@@ -1,9 +1,26 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
+import { text } from '../../base/bytes.ts';
 import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { JOINS_MAX } from './join-limit.ts';
+
+test('a burst of calls on a semaphore reads its permits in parts', async () => {
+  await using engine = await openMemoryEngine();
+  const counting = new EngineWrapper(engine);
+  const reads = { now: 0, most: 0 };
+  counting.range = async (request, options) => {
+    if (!text(request.key).endsWith('permit/')) return await engine.range(request, options);
+    reads.most = Math.max(reads.most, ++reads.now);
+    await nextTurn();
+    reads.now--;
+    return await engine.range(request, options);
+  };
+  await using hf = new Client(counting, {});
+  await Promise.all(Array.from({ length: 3 * JOINS_MAX }, () => hf.semaphore('s', 500).acquire()));
+  expect(reads.most).toBe(JOINS_MAX);
+});
 
 test('a burst of calls joins a line in parts and in order, also if some give up', async () => {
   await using engine = await openMemoryEngine();
