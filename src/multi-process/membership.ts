@@ -160,6 +160,7 @@ async function becomeGuest(path: string, options: JoinOptions): Promise<Membersh
       callTimeoutMs: patienceMs,
       connectTimeoutMs: patienceMs,
       attemptMs: patienceMs,
+      renewalMs: patienceMs,
       failFast: true,
       signal,
       onDisconnect: () => lost.resolve({}),

@@ -294,6 +294,20 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
+    'is not given up because a renewal takes long, so that pending writes stay known',
+    async () => {
+      const owner = await peer(CLIENT);
+      const guest = await member({ unresponsiveMs: 30_000 });
+      const { id } = await guest.grantLease({ ttlMs: 2_000 });
+      expect(await owner.ask('block 1000')).toBe('blocked');
+      const renewal = guest.keepAlive(id).catch(() => {});
+      await guest.txn({ success: [{ type: 'put', key: utf8('pending') }] });
+      await renewal;
+    },
+    TEST_MS_MAX,
+  );
+
+  test(
     'is replaced also by a new process, which can end',
     async () => {
       const owner = await peer(CLIENT);

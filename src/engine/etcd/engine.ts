@@ -66,7 +66,7 @@ import type { Footprint } from './footprint.ts';
 import { History } from './history.ts';
 import { nestTxns, unnestResults } from './nested-txns.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
-import { renewLease } from './renew-lease.ts';
+import { RenewalLimits, renewLease } from './renew-lease.ts';
 import { createSealer, readAuthorityName } from './server-extensions.ts';
 import { watchSpace } from './space-warning.ts';
 import { type SendOptions, TxnBatcher } from './txn-batcher.ts';
@@ -96,11 +96,7 @@ export class EtcdEngine implements Engine {
   readonly #stopWatchingSpace: (() => void) | undefined;
   /** Absent if each transaction is a request of its own. */
   readonly #batcher: TxnBatcher | undefined;
-  /**
-   * The time limit of renewals. At most a quarter of the shortest TTL, so that the next renewals can use another
-   * connection before the lease ends.
-   */
-  #renewalMs: number;
+  readonly #renewalLimits: RenewalLimits;
   #closed = false;
 
   static async open(config: EtcdConfig): Promise<EtcdEngine> {
@@ -132,7 +128,7 @@ export class EtcdEngine implements Engine {
     version: string | undefined,
   ) {
     this.#channel = channel;
-    this.#renewalMs = channel.attemptMs;
+    this.#renewalLimits = new RenewalLimits(channel.attemptMs, config.renewalMs);
     this.#clock = clock;
     this.#history = history;
     this.#eras = new Eras(channel, history, () => this.#watches.failOutdated());
@@ -246,16 +242,17 @@ export class EtcdEngine implements Engine {
       { effect: 'write', signal },
     );
     const grantedMs = ttlToModel(TTL);
-    this.#renewalMs = Math.min(this.#renewalMs, grantedMs / 4);
+    this.#renewalLimits.set(ID, grantedMs);
     return { header: this.#history.confirm(header, start), id: ID, ttlMs: grantedMs };
   }
 
   async keepAlive(id: LeaseId, { signal }: CallOptions = {}): Promise<LeaseRenewal> {
     this.#enter(signal);
     try {
-      const options = { id, clock: this.#clock, limitMs: this.#renewalMs };
+      const options = { id, clock: this.#clock, limitMs: this.#renewalLimits.get(id) };
       const renewing = renewLease(this.#channel, options);
       const { header, TTL } = await abortable(renewing, signal);
+      this.#renewalLimits.set(id, ttlToModel(TTL));
       // Otherwise a client that only renews would not notice that the era was raised or the cluster restored.
       if (!this.#history.keepsEra) await abortable(this.#eras.readEnd(), signal);
       return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };

@@ -15,6 +15,7 @@ export async function openEtcdEngine(config: EtcdConfig): Promise<Engine> {
     endpoints: true,
     connectTimeoutMs: 'number',
     keyBytesMax: 'number',
+    renewalMs: 'number',
     onRetry: 'function',
   } as const;
   checkOptions(config, { ...ETCD_OPTIONS, ...own });

@@ -39,3 +39,32 @@ export async function renewLease(
   }
   throw new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
 }
+
+/** The number of short leases whose limits are kept. The oldest one is forgotten first. */
+const LIMITS_MAX = 1_000;
+
+/**
+ * The time limits of renewals: at most a quarter of the TTL, so that the next renewals can use another connection
+ * before the lease ends.
+ */
+export class RenewalLimits {
+  readonly #usualMs: number;
+  readonly #fixedMs: number | undefined;
+  readonly #shorterMs = new Map<LeaseId, number>();
+
+  constructor(usualMs: number, fixedMs: number | undefined) {
+    this.#fixedMs = fixedMs;
+    this.#usualMs = usualMs;
+  }
+
+  get(id: LeaseId): number {
+    return this.#fixedMs ?? this.#shorterMs.get(id) ?? this.#usualMs;
+  }
+
+  set(id: LeaseId, ttlMs: number): void {
+    const limits = this.#shorterMs;
+    limits.delete(id);
+    if (ttlMs / 4 < this.#usualMs) limits.set(id, ttlMs / 4);
+    if (limits.size > LIMITS_MAX) limits.delete(limits.keys().next().value!);
+  }
+}
