@@ -94,7 +94,9 @@ export class ScheduleRunner implements Schedule {
   #definition: Definition | undefined;
   /** The last call of `#onDue`. It never rejects. */
   #starting: Promise<void> | undefined;
-  #isStopped = false;
+  readonly #stopped = new AbortController();
+  /** The last call of `define`. It never rejects. */
+  #defining: Promise<boolean> | undefined;
   /** No further start before this time, on the clock that never jumps. */
   #pausedUntilMs = 0;
   #dueSinceMs = Number.POSITIVE_INFINITY;
@@ -109,15 +111,17 @@ export class ScheduleRunner implements Schedule {
   }
 
   get isStopped(): boolean {
-    return this.#isStopped;
+    return this.#stopped.signal.aborted;
   }
 
   async stop(): Promise<void> {
     this.#isStopping = true;
     this.setTimer();
     if (!this.#requests.areStarted(this.#state)) await this.#startRequested();
-    this.#isStopped = true;
     this.#cancelTimer();
+    // Otherwise the expression could overwrite that of the schedule which replaces this one.
+    this.#stopped.abort();
+    await this.#defining;
     await this.#starting;
     // A job may stop its own schedule.
     const others = [...this.#attempts.values()].filter(({ grant }) => !isInWorkOf(grant));
@@ -168,14 +172,14 @@ export class ScheduleRunner implements Schedule {
    * Stores the expression of this process, once. Afterwards it only replaces that of `ended`, a process that has ended.
    * Returns false if the authority has refused it.
    */
-  async define(ended?: string): Promise<boolean> {
-    try {
-      await this.#store({}, ended);
-      return true;
-    } catch (error) {
-      this.#reporter.onError(error, 'cannot store the schedule, trying again');
+  define(ended?: string): Promise<boolean> {
+    const onFailure = (error: unknown): boolean => {
+      if (!this.isStopped) this.#reporter.onError(error, 'cannot store the schedule, trying again');
       return false;
-    }
+    };
+    const { signal } = this.#stopped;
+    this.#defining = this.#store({ signal }, ended).then(() => true, onFailure);
+    return this.#defining;
   }
 
   async #store(options: WaitOptions = {}, ended?: string): Promise<void> {
@@ -241,7 +245,7 @@ export class ScheduleRunner implements Schedule {
   /** Sets the timer for what is to do next. */
   setTimer(): void {
     this.#cancelTimer();
-    if (this.#isStarting || this.#isStopped) return;
+    if (this.#isStarting || this.isStopped) return;
     const { clock } = this.#context.authority;
     const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
     // Changes of the state must not postpone a standby again and again.

@@ -802,3 +802,9 @@ test('a job that throws a value without text fails like any other', async () => 
   });
   await expect(finish(schedule.run())).rejects.toThrow('failed: {"code":7}');
 });
+
+test('a schedule that is stopped before it was stored does not store its expression later', async () => {
+  await finish(a.schedule('s', '0 0 1 1 *', jobOf(0)).stop());
+  await until(0);
+  expect(await finish(b.schedules.list())).toEqual([]);
+});
