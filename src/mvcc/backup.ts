@@ -22,7 +22,7 @@ import {
 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { revisionByClock } from '../model/new-history.ts';
+import { REVISIONS_PER_DAY, revisionByClock } from '../model/new-history.ts';
 import { PRIVATE_KEYS } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';
 import { LOG_END, LOG_START, liveKey, type State } from './layout.ts';
@@ -130,7 +130,9 @@ export async function* readBackup(
  */
 export function restoredState(state: State, era: number, wallMs: number): State {
   const byClock = revisionByClock(wallMs);
-  const revision = byClock > state.revision ? byClock : state.revision + RESTORE_GAP;
+  // The store may once have had a clock that was ahead. Then the time of day still orders two restores in one era.
+  const lateRevision = state.revision + RESTORE_GAP + (Math.max(byClock, 0) % REVISIONS_PER_DAY);
+  const revision = byClock > state.revision ? byClock : lateRevision;
   return { ...state, revision, compactRevision: revision, era };
 }
 

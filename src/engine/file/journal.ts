@@ -127,7 +127,8 @@ export class Journal {
     this.#end += bytes;
     this.writtenBytes += bytes;
     this.#position = position;
-    if (this.#end > this.#segment.bytes / 2) this.#prepare().catch(() => {});
+    // Early, because a segment is left as soon as the largest batch would not fit, and the thread pool may be busy.
+    if (this.#end > this.#segment.bytes / 8) this.#prepare().catch(() => {});
     return fd;
   }
 

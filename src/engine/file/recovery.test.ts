@@ -356,6 +356,20 @@ test('one backup that is restored on two machines grants no token twice', async 
   expect(await grantAfterRestore('second')).toBeGreaterThan(first);
 });
 
+test('two restores repeat no token, although the store once had a clock that was ahead', async () => {
+  const clock = new ManualClock();
+  const ahead = { clock: new ManualClock({ wallMs: clock.wall() + 365 * 86_400_000 }) };
+  await (await openFileEngine(join(directory, 'origin'), ahead)).close();
+  await using origin = await openFileEngine(join(directory, 'origin'), ahead);
+  await put(origin, 'k');
+  const backup: Uint8Array[] = [];
+  for await (const chunk of origin.operator.backup()) backup.push(chunk.slice());
+  const first = await restore(backup, join(directory, 'first'), { clock });
+  clock.advance(1_000);
+  const second = await restore(backup, join(directory, 'second'), { clock });
+  expect([second.era, second.revision - first.revision]).toEqual([first.era, 100_000]);
+});
+
 describe('a copy without the file "era" repeats no token', () => {
   /** A copy, and the last token that the original has granted since. Its era follows from the clock. */
   async function makeCopy(backup: Uint8Array[]): Promise<{ copy: string; last: Token }> {

@@ -131,11 +131,19 @@ export async function writeZeros(
 ): Promise<void> {
   for (let at = from; at < to; ) {
     signal?.throwIfAborted();
-    const length = Math.min(pieceBytes, STEP_BYTES - (at % STEP_BYTES), to - at);
-    const { bytesWritten } = await file.write(ZEROS, 0, length, at);
-    at += bytesWritten;
-    if (synced && (at % STEP_BYTES === 0 || at === to)) await file.datasync();
+    const end = Math.min(at - (at % STEP_BYTES) + STEP_BYTES, to);
+    // All pieces of a step at once, because each may wait behind the application's work in the thread pool.
+    const writes: Promise<void>[] = [];
+    for (; at < end; at += pieceBytes)
+      writes.push(writePiece(file, at, Math.min(at + pieceBytes, end)));
+    await Promise.all(writes);
+    at = end;
+    if (synced) await file.datasync();
   }
+}
+
+async function writePiece(file: FileHandle, from: number, to: number): Promise<void> {
+  for (let at = from; at < to; ) at += (await file.write(ZEROS, 0, to - at, at)).bytesWritten;
 }
 
 /** Throws `ENOSPC` before anything is written, which leaves the rest of the disk to other programs. */
