@@ -31,6 +31,10 @@ export class CommandRunner implements Disposable {
 
   [Symbol.dispose](): void {
     for (const signal of FORWARDED) process.off(signal, this.#forward);
+    // A shell stops its script at Ctrl-C only if the command was ended by the signal, and not if it exits with 130.
+    if (this.#signal === 'SIGINT' && this.exitCode === 128 + constants.signals.SIGINT) {
+      process.once('exit', () => process.kill(process.pid, 'SIGINT'));
+    }
   }
 
   /** Aborts when a signal asks this process to end. The command gets the same signal. */

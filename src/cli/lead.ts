@@ -48,19 +48,20 @@ export const command: Command = {
     const addresses = values.address.map(parseVirtualAddress);
     using runner = new CommandRunner(program);
     const { value } = values;
+    let hasEnded = false;
     const work = async (leadership: Leadership): Promise<void> => {
       const run = () => (isAddressOnly ? runner.wait(leadership) : runner.run(leadership));
-      if (await runWithAddresses(leadership, addresses, run)) return;
+      hasEnded = await runWithAddresses(leadership, addresses, run);
+      if (hasEnded) return;
       runner.clear();
-      // It may still be held, if a late renewal came after the command was told to end.
+      // The command is told to end before the deadline, so the leadership may still be held.
       await leadership.release();
-      leadership.ensureHeld();
     };
     const signal = runner.stopping;
     try {
       await using hf = await openClient(values, { engine: { signal } });
       await refuseOwnLock(hf, name);
-      await hf.election(name).lead(work, { value, signal });
+      while (!hasEnded && !signal.aborted) await hf.election(name).lead(work, { value, signal });
     } catch (error) {
       if (runner.exitCode === undefined) throw error;
     }

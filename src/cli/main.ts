@@ -90,6 +90,8 @@ function refusePasswords(args: readonly string[]): void {
   throw new HoldfastError('invalid-argument', text);
 }
 
+// A command goes on when the reader of its messages has ended.
+process.stderr.on('error', () => {});
 process.exitCode = await main(process.argv.slice(2)).catch((error: unknown) => {
   if (HoldfastError.is(error)) {
     console.error(`holdfast: ${error.message}`);

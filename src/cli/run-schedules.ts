@@ -60,6 +60,8 @@ export async function runSchedules(
   );
   const stopping = new AbortController();
   const ending = terminated().then(() => stopping.abort());
+  // Node.js undoes what `nohup` has done to this signal.
+  if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
   const metrics = holdfastMetrics();
   if (values.metrics !== undefined) {
     const page = metricsServer(metrics).unref();

@@ -5,8 +5,8 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { MAIN } from '../../test/servers/holdfast.ts';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { MAIN, serving } from '../../test/servers/holdfast.ts';
 import { connect } from '../client.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { eventually } from '../testing/waiting.ts';
@@ -185,7 +185,8 @@ describe('holdfast run', () => {
     const isWaiting = async (): Promise<boolean> => /waits/.test((await holdfast('who', 'a')).out);
     await eventually(isWaiting, 'the wait', 120_000);
     child.kill('SIGINT');
-    expect((await ran).code).toBe(130);
+    await ran;
+    expect(child.signalCode).toBe('SIGINT');
     first.child.kill('SIGTERM');
     expect((await first.ran).code).toBe(143);
   });
@@ -286,3 +287,17 @@ function isRunning(pid: number): boolean {
     return false;
   }
 }
+
+test('`holdfast lead` starts its command again after an outage', async () => {
+  const server = await serving(['--engine', 'memory:']);
+  onTestFinished(() => void server.child.kill('SIGKILL'));
+  const options = ['--url', `etcd://127.0.0.1:${server.port}`, '--ttl', '6s'];
+  const script =
+    '[ -e ended ] && exit 7; trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
+  const { ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
+  await untilExists('up');
+  server.child.kill('SIGSTOP');
+  await untilExists('ended');
+  server.child.kill('SIGCONT');
+  expect((await ran).code).toBe(7);
+});

@@ -9,10 +9,15 @@ import { describeError } from './run-job.ts';
 import { MISSED } from './state.ts';
 import type { Change } from './store.ts';
 
+/** The lock is tried once a second. Another process of the schedule changes the state long before this. */
+const BLOCKED_TRIES = 10;
+
 export class ScheduleReporter {
   readonly #schedule: string;
   readonly #delayMs: number;
   readonly #context: ClientContext;
+  /** How often the lock was taken while the state had this version. */
+  #blocked = { version: 0, tries: 0 };
 
   constructor(schedule: string, delayMs: number, context: ClientContext) {
     this.#schedule = schedule;
@@ -29,6 +34,14 @@ export class ScheduleReporter {
       instrumentation?.notify((observer) => observer.onTickStart?.(event));
     }
     for (const { state, why } of reports) this.#onEnd(why === MISSED ? MISSED : state);
+  }
+
+  /** A lock or an election with the name of the schedule would otherwise stop it without a message. */
+  onLockTry(lock: string, version: number, isAcquired: boolean): void {
+    if (isAcquired || version !== this.#blocked.version) this.#blocked = { version, tries: 0 };
+    if (isAcquired || ++this.#blocked.tries !== BLOCKED_TRIES) return;
+    const advice = `a schedule needs no other lock or election of its name (holdfast who ${lock})`;
+    this.log('error', `a tick cannot start, because "${lock}" is held: ${advice}`);
   }
 
   /** An attempt has lost its lock, and its outcome does not count. */

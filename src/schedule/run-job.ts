@@ -50,7 +50,12 @@ export async function runJob(
 /** A job may throw any value, also one that has no text. */
 export function describeError(error: unknown): string {
   try {
-    return String(error).slice(0, RESULT_LENGTH_MAX);
+    // The message of `fetch` says only that it has failed.
+    const cause = error instanceof Error && !HoldfastError.is(error) ? error.cause : undefined;
+    return `${String(error)}${cause instanceof Error ? ` (${cause})` : ''}`.slice(
+      0,
+      RESULT_LENGTH_MAX,
+    );
   } catch {
     return asText(error) ?? 'an error without text';
   }

@@ -218,6 +218,7 @@ export class ScheduleRunner implements Schedule {
     if (state && this.#state && state.version < this.#state.version) return;
     if (state && state.version !== this.#state?.version) this.#checkClocks(state);
     this.#state = state;
+    if (state?.isRemoved) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
     this.setTimer();
   }
 
@@ -278,6 +279,10 @@ export class ScheduleRunner implements Schedule {
     return attempts.filter(({ stop, isBackfill }) => !isBackfill && !stop.signal.aborted);
   }
 
+  #cancel(attempts: readonly RunningAttempt[], why: string): void {
+    for (const { stop } of attempts) stop.abort(new HoldfastError('cancelled', why));
+  }
+
   async #onDue(): Promise<void> {
     // The wall clock may differ a little from the clock of the timers, or may have been set.
     if (this.#dueMs() > this.#context.authority.clock.wall()) {
@@ -286,8 +291,7 @@ export class ScheduleRunner implements Schedule {
     }
     const { overlap } = this.#settings;
     if (overlap === 'cancel' && this.#attempts.size > 0) {
-      const reason = new HoldfastError('cancelled', 'the next tick is due');
-      for (const { stop } of this.#cancellable) stop.abort(reason);
+      this.#cancel(this.#cancellable, 'the next tick is due');
       return;
     }
     this.#isStarting = true;
@@ -313,6 +317,7 @@ export class ScheduleRunner implements Schedule {
     if (this.wasClockSet) await this.#store({ wait: 0 });
     const lock = this.#lockOf(this.#firstMs(clock.wall()));
     const grant = await new Lock(lock, context).tryAcquire();
+    this.#reporter.onLockTry(lock, this.#state?.version ?? 0, grant !== undefined);
     if (!grant) return false;
     let chosen: OpenTick | undefined;
     let started: OpenTick | undefined;

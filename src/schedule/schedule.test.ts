@@ -624,10 +624,11 @@ test('a removed schedule is gone, with a report on each tick, and comes back wit
     (await finish(b.schedules.history('s'))).map(({ state }) => state);
   expect(await states()).toEqual(['cancelled', 'cancelled']);
   await until(8);
-  expect(await states()).toEqual(['cancelled', 'done']);
+  expect(log).toContain('0 ends 2');
+  expect(await states()).toEqual(['cancelled', 'cancelled']);
   b.schedule('s', CRON, jobOf(0));
   await until(21);
-  expect(await states()).toEqual(['done', 'done', 'cancelled', 'done']);
+  expect(await states()).toEqual(['done', 'done', 'cancelled', 'cancelled']);
 });
 
 test('a tick of a schedule that is renamed meanwhile goes on, and the new one has ticks of its own', async () => {
@@ -807,4 +808,22 @@ test('a schedule that is stopped before it was stored does not store its express
   await finish(a.schedule('s', '0 0 1 1 *', jobOf(0)).stop());
   await until(0);
   expect(await finish(b.schedules.list())).toEqual([]);
+});
+
+test('a schedule whose lock is held for another purpose says so, once', async () => {
+  const errors: string[] = [];
+  const log = (level: string, line: string): unknown => level === 'error' && errors.push(line);
+  const client = new Client(world.engine, { clock: world.clock, log });
+  await finish(b.election('s').campaign());
+  client.schedule('s', CRON, jobOf(0));
+  await until(60);
+  expect(errors).toEqual([expect.stringContaining('a tick cannot start, because "s" is held')]);
+  await finish(client.close());
+});
+
+test('the report on a failed job names the cause of its error', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', () => {
+    throw new TypeError('fetch failed', { cause: new Error('ECONNREFUSED') });
+  });
+  await expect(finish(schedule.run())).rejects.toThrow('fetch failed (Error: ECONNREFUSED)');
 });

@@ -70,7 +70,7 @@ export class Schedules {
   }
 
   /**
-   * Removes a schedule that no program has any more, and cancels its ticks. The history stays for 30 days. A process that
+   * Removes a schedule that no program has any more, and cancels its ticks. Running jobs get their signal. The history stays for 30 days. A process that
    * still has the schedule makes it again within a minute. Errors: `invalid-argument`.
    */
   async remove(name: string, options?: WaitOptions): Promise<void> {
