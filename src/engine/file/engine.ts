@@ -1,6 +1,8 @@
 /** The embedded engine on files: `mvcc` on a durable store that this process owns. */
 import { totalmem } from 'node:os';
+import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { revisionByClock } from '../../model/new-history.ts';
 import type { Limits } from '../../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../../mvcc/layout.ts';
 import { type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
@@ -56,6 +58,8 @@ export async function openFileEngine(
   try {
     engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
     await raiseEraIfBehind(path, term, engine);
+    // The first write raises the revision to the clock, and the process may end directly after it.
+    raiseEraFile(path, term, { revision: revisionByClock((options.clock ?? systemClock).wall()) });
   } catch (error) {
     await (engine ?? store).close().catch(() => {});
     // Only a takeover makes a new store unavailable. The caller may try again.

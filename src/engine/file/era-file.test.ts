@@ -18,7 +18,7 @@ test('an owner that is stopped while it creates the record does not erase that o
       raiseEraFile(directory, 2, { era: 3, term: 2, sequence: 7 });
     });
     raiseEraFile(directory, 1, { era: 1, term: 1, sequence: 9 });
-    expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9 });
+    expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9, revision: 0 });
     expect(readdirSync(directory)).toEqual(['era']);
   } finally {
     rmSync(directory, { recursive: true, force: true });

@@ -43,9 +43,13 @@ export interface EraRecord {
   readonly term: number;
   /** Number of an acknowledged batch; up to about a second behind. */
   readonly sequence: number;
+  /** The highest revision, likewise. It may be ahead of the clock, from which a restored store takes its own. */
+  readonly revision: number;
 }
 
-const LINE = /^(era ([0-9]{1,5}) owner ([0-9]{1,15}) batch ([0-9]{1,15})) ([0-9]+) *$/;
+export const NO_RECORD: EraRecord = { era: 0, term: 0, sequence: 0, revision: 0 };
+
+const LINE = /^(era (\d{1,5}) owner (\d{1,15}) batch (\d{1,15})(?: revision (\d{1,15}))?) (\d+) *$/;
 
 export function readEraFile(directory: string): EraRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
@@ -93,11 +97,11 @@ export function eraFileWrittenAtMs(directory: string): number {
 }
 
 function parseLine(line: string): EraRecord {
-  const [, text = '', era, term, sequence, sum] = LINE.exec(line) ?? [];
+  const [, text = '', era, term, sequence, revision = 0, sum] = LINE.exec(line) ?? [];
   if (text === '' || Number(era) > ERA_MAX || crc32c(utf8(text)) !== Number(sum)) {
     throw damagedFile(NAME);
   }
-  return { era: Number(era), term: Number(term), sequence: Number(sequence) };
+  return { era: Number(era), term: Number(term), sequence: Number(sequence), revision: +revision };
 }
 
 function highest(a: EraRecord, b: Partial<EraRecord>): EraRecord {
@@ -105,11 +109,12 @@ function highest(a: EraRecord, b: Partial<EraRecord>): EraRecord {
     era: Math.max(a.era, b.era ?? 0),
     term: Math.max(a.term, b.term ?? 0),
     sequence: Math.max(a.sequence, b.sequence ?? 0),
+    revision: Math.max(a.revision, b.revision ?? 0),
   };
 }
 
-function formatLine({ era, term, sequence }: EraRecord): string {
-  const text = `era ${era} owner ${term} batch ${sequence}`;
+function formatLine({ era, term, sequence, revision }: EraRecord): string {
+  const text = `era ${era} owner ${term} batch ${sequence} revision ${revision}`;
   return `${`${text} ${crc32c(utf8(text))}`.padEnd(LINE_LENGTH - 1)}\n`;
 }
 
@@ -125,7 +130,7 @@ export function raiseEraFile(
   { sync = true }: { readonly sync?: boolean } = {},
 ): void {
   const known = readEraFile(directory);
-  const line = formatLine(highest(known ?? { era: 0, term: 0, sequence: 0 }, reached));
+  const line = formatLine(highest(known ?? NO_RECORD, reached));
   const at = (term % LINES) * LINE_LENGTH;
   if (!known) {
     // Another owner may have created the file meanwhile.

@@ -19,6 +19,7 @@ import type { OrderedTable } from '../table/ordered-table.ts';
 export interface KnownHistory {
   /** The highest era that was in use. */
   readonly era: number;
+  readonly revision: number;
   /** Wall-clock time of the last record about the store. */
   readonly atMs: number;
 }
@@ -29,7 +30,8 @@ export interface KnownHistory {
  */
 export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs: number): State {
   const state = decodeState(table.get(STATE_KEY));
-  const isClockBehind = revisionByClock(wallMs) <= state.revision || wallMs < known.atMs;
+  const revision = Math.max(state.revision, known.revision);
+  const isClockBehind = revisionByClock(wallMs) <= revision || wallMs < known.atMs;
   const highest = Math.max(state.era, known.era);
   const era = Math.max(highest + (isClockBehind ? 1 : 0), eraByClock(wallMs));
   if (era > ERA_MAX) {

@@ -10,6 +10,7 @@ import { firstSegmentBytes } from './disk-reserve.ts';
 import {
   eraFileWrittenAtMs,
   isOriginal,
+  NO_RECORD,
   raiseEraFile,
   readEraFile,
   recordInode,
@@ -113,7 +114,7 @@ async function openOwned(
   await checkpoints.prepareSpare();
   const isCopy = !isOriginal(directory) && !hasNoHistory(loaded.table);
   if (isCopy) {
-    const known = { era: readEraFile(directory)?.era ?? 0, atMs: eraFileWrittenAtMs(directory) };
+    const known = { ...NO_RECORD, ...readEraFile(directory), atMs: eraFileWrittenAtMs(directory) };
     const { era } = beginNewHistory(loaded.table, known, (options.clock ?? systemClock).wall());
     raiseEraFile(directory, ownership.term, { era });
   }

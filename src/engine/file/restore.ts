@@ -15,6 +15,7 @@ import { Checkpoints } from './checkpoints.ts';
 import {
   type EraRecord,
   eraFileWrittenAtMs,
+  NO_RECORD,
   raiseEraFile,
   readEraFile,
   recordInode,
@@ -50,7 +51,8 @@ export async function restore(
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
     const known = knownProgress(directory, eraAtLeast);
-    const highest = { era: Math.max(known.era, eraAtLeast), atMs: eraFileWrittenAtMs(directory) };
+    const era = Math.max(known.era, eraAtLeast);
+    const highest = { ...known, era, atMs: eraFileWrittenAtMs(directory) };
     const next = beginNewHistory(table, highest, clock.wall());
     const { term } = ownership;
     raiseEraFile(directory, term, { era: next.era });
@@ -69,14 +71,13 @@ export async function restore(
 
 /** If the file `era` is damaged, only the operator can know how far tokens have risen. */
 function knownProgress(directory: string, eraAtLeast: number): EraRecord {
-  const nothing = { era: 0, term: 0, sequence: 0 };
   try {
-    return readEraFile(directory) ?? nothing;
+    return readEraFile(directory) ?? NO_RECORD;
   } catch (error) {
     if (!HoldfastError.is(error, 'corrupt')) throw error;
     if (eraAtLeast > 0) {
       removeEraFile(directory);
-      return nothing;
+      return NO_RECORD;
     }
     throw new HoldfastError(
       'corrupt',

@@ -3,8 +3,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
+import { utf8 } from '../../base/bytes.ts';
+import { systemClock } from '../../base/system.ts';
 import { connect } from '../../client.ts';
 import type { Engine } from '../contract.ts';
+import { openFileEngine } from './engine.ts';
 import { restore } from './restore.ts';
 
 async function backUp({ operator }: Engine): Promise<Uint8Array[]> {
@@ -31,4 +34,25 @@ test('a restored lock stays taken, but cannot be renewed or resumed', async () =
   await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
   expect(await after.lock('held').tryAcquire()).toBeUndefined();
   expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+});
+
+test('tokens rise after a second restore, although the clock was ahead in between', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const nextToken = async (): Promise<bigint> => {
+    await using hf = await connect(path);
+    return await hf.lock('x').run(({ token }) => token);
+  };
+  await nextToken();
+  const first = await openFileEngine(path);
+  const backup = await backUp(first);
+  await first.close();
+  await restore(backup, path);
+  const clock = Object.assign(Object.create(systemClock), { wall: () => Date.now() + 3_600_000 });
+  const ahead = await openFileEngine(path, { clock });
+  await ahead.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
+  await ahead.close();
+  const before = await nextToken();
+  await restore(backup, path);
+  expect(await nextToken()).toBeGreaterThan(before);
 });

@@ -11,6 +11,7 @@ import type { Clock } from '../../base/clock.ts';
 import type { LocalSocket } from '../../base/local-socket.ts';
 import { type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { commitFailed } from '../../mvcc/committer.ts';
+import { decodeState, STATE_KEY } from '../../mvcc/layout.ts';
 import {
   nextDataVersion,
   type Snapshot,
@@ -402,10 +403,11 @@ export class FileStore implements Store {
    * owner if the files are older, and batches are missing.
    */
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
-    const { directory, ownership } = this.#options;
+    const { directory, ownership, table } = this.#options;
     try {
       ownership.ensureOwned();
-      raiseEraFile(directory, ownership.term, { sequence }, options);
+      const { revision } = decodeState(table.get(STATE_KEY));
+      raiseEraFile(directory, ownership.term, { sequence, revision }, options);
     } catch {
       // The data is safe. Only the check for older files is weaker until the next record.
     }
