@@ -78,6 +78,19 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe(null);
   });
 
+  it('refuses a word that is a list, whose items could run as a command', async () => {
+    await client.set('{r}other', 'kept');
+    for (const command of [['SET', '{r}', ['x', '2', 'DEL', '{r}other']], 'PING']) {
+      const run = guard.run(held(5n), {
+        resource: 'r',
+        keys: ['{r}'],
+        commands: [command as never],
+      });
+      await expect(run).rejects.toMatchObject({ code: 'invalid-argument' });
+    }
+    expect(await client.get('{r}other')).toBe('kept');
+  });
+
   it('carries out a run once if the client repeats it after a lost answer', async () => {
     const repeating = await RedisGuard.open(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);

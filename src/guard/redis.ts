@@ -189,8 +189,10 @@ export class RedisGuard {
     const { resource } = effect;
     const rule = checkRule(effect.rule);
     // Copies, because the caller may reuse the lists for its next run.
-    const commands = effect.commands.map((command) => [...command]);
-    const userKeys = [...effect.keys];
+    const commands = listOf(effect.commands, 'commands').map((command) =>
+      wordsOf(command, 'a command'),
+    );
+    const userKeys = wordsOf(effect.keys, 'keys');
     // Within the script it would fail after the commands before it.
     if (commands.some(({ length }) => length === 0 || length > WORDS_MAX)) {
       const text = `a command has 1 to ${WORDS_MAX} words: divide it into several`;
@@ -261,6 +263,24 @@ export class RedisGuard {
   #markKey(resource: string): string {
     return (this.#options.markKey ?? defaultMarkKey)(resource);
   }
+}
+
+function listOf(list: unknown, what: string): unknown[] {
+  if (Array.isArray(list)) return [...list];
+  throw new HoldfastError('invalid-argument', `${what}: expected a list, not ${typeof list}`);
+}
+
+/**
+ * The script finds each command by the number of words before it. Some clients spread a word that is a list, and its
+ * items would then be run as a command.
+ */
+function wordsOf(list: unknown, what: string): RedisWord[] {
+  return listOf(list, what).map((word) => {
+    if (typeof word === 'string' || Buffer.isBuffer(word)) return word;
+    if (typeof word === 'number' || typeof word === 'bigint') return String(word);
+    const text = `${what} may only contain strings and buffers: convert other values, for example with JSON.stringify`;
+    throw new HoldfastError('invalid-argument', text);
+  });
 }
 
 function newRunsField(): string {

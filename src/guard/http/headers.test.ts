@@ -17,3 +17,14 @@ it('drops headers that replace the method or the path, and all names with unders
   const forwarded = forwardedRequest({ method: 'GET', headers } as unknown as IncomingMessage);
   expect(forwarded.headers).toEqual({ 'x-request-id': '7' });
 });
+
+it('refuses a host that would replace the path when a service builds its URL', () => {
+  const forward = (headers: object) => () =>
+    forwardedRequest({ method: 'GET', headers } as unknown as IncomingMessage);
+  for (const host of ['a/orders/42?', 'a\\orders', 'a#', 'u@a', '']) {
+    expect(forward({ host })).toThrow('`host` is not valid');
+    expect(forward({ 'x-forwarded-host': host })).toThrow('is not valid');
+  }
+  expect(forward({ 'x-forwarded-proto': 'http://a/orders/42?' })).toThrow('is not valid');
+  for (const host of ['a.example', 'a_1:8080', '[::1]:80']) expect(forward({ host })).not.toThrow();
+});

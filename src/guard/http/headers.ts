@@ -56,6 +56,20 @@ const USUAL_NAME = /^[a-z0-9-]+$/;
 /** `Connection` cannot remove these headers, because a message cannot be read without them. */
 const ESSENTIAL = new Set(['content-length', 'host']);
 
+const HOST = /([\w.-]+|\[[\da-f:.]+\])(:\d*)?/.source;
+
+/**
+ * Many services put these headers before the path to get the URL, and route by the result. So `Host: a/orders/42?` would
+ * replace the path on which the guard has decided.
+ */
+const ORIGIN_HEADERS = {
+  host: new RegExp(`^${HOST}$`, 'i'),
+  'x-forwarded-host': new RegExp(`^${HOST}(, *${HOST})*$`, 'i'),
+  'x-forwarded-port': /^\d+(, *\d+)*$/,
+  'x-forwarded-proto': /^[a-z]+(, *[a-z]+)*$/i,
+  forwarded: /^[^/\\?#]*$/,
+};
+
 /** Methods that by definition change nothing (RFC 9110, 9.2.1). */
 export const SAFE_METHODS: readonly string[] = ['GET', 'HEAD', 'OPTIONS', 'TRACE'];
 
@@ -85,6 +99,7 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   if (httpVersion === '1.1' && received.host === undefined) {
     throw new HoldfastError('invalid-argument', 'the header `Host` is missing');
   }
+  checkOrigin(headers);
   const coding = received['transfer-encoding'];
   const hasBody = coding !== undefined || Number(received['content-length'] ?? 0) > 0;
   if (hasBody && SAFE_METHODS.includes(method)) {
@@ -103,6 +118,14 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   // The length is unknown, so the body is forwarded in chunks.
   delete headers['content-length'];
   return { headers: { ...headers, 'transfer-encoding': 'chunked' }, hasBody };
+}
+
+function checkOrigin(headers: Headers): void {
+  for (const [name, pattern] of Object.entries(ORIGIN_HEADERS)) {
+    const value = headers[name];
+    if (value === undefined || pattern.test(String(value))) continue;
+    throw new HoldfastError('invalid-argument', `the header \`${name}\` is not valid`);
+  }
 }
 
 /**

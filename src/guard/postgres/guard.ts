@@ -374,7 +374,8 @@ export function databaseError(error: unknown): HoldfastError {
   }
   return new HoldfastError('unavailable', `PostgreSQL: ${message || systemCode}`, {
     cause: error,
-    outcome: state ? 'rejected' : 'unknown',
+    // A connection may end, or the server shut down, after a statement has committed.
+    outcome: state && !/^(08|57P)/.test(state) ? 'rejected' : 'unknown',
   });
 }
 

@@ -59,6 +59,9 @@ language sql stable set search_path = pg_catalog, pg_temp as $body$
       union all
       select k.tableoid, k.oid, null from pg_constraint k where k.contypid = u.objid and u.classid = 'pg_type'::regclass
       union all
+      select r.tableoid, r.oid, pg_describe_object(u.classid, u.objid, 0) from pg_class r
+      where r.reltype = u.objid and u.classid = 'pg_type'::regclass and r.oid <> u.relation
+      union all
       select d.refclassid, d.refobjid, pg_describe_object(u.classid, u.objid, 0) from pg_depend d
       where d.classid = u.classid and d.objid = u.objid
         and (d.refclassid = any ('{pg_proc,pg_operator,pg_type}'::regclass[])

@@ -177,6 +177,8 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
         'view own.member of the policy p',
       'create view v as select from own.member; create policy p on seat using (exists (select from v))':
         'view own.member of the rule _RETURN on view public.v',
+      'create type address as (zip own.number); alter table seat add a address':
+        'type own.number of the composite type',
       'alter table seat add k own.kind': 'type own.kind of the table',
     };
     await pool.query('alter operator own.+ (none, int) owner to postgres');
