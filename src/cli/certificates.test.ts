@@ -16,6 +16,11 @@ test.each<[CertificateFiles, string]>([
   expect(() => tlsFrom(files)).toThrow(words);
 });
 
+test('an empty file of authorities is refused', () => {
+  const files = { cert: '/dev/null', key: '/dev/null', 'client-ca': '/dev/null' };
+  expect(() => tlsFrom(files)).toThrow('contains no certificate');
+});
+
 test('options that are off need no others', () => {
   expect(tlsFrom({ 'certificate-users': false, cert: undefined })).toBeUndefined();
 });

@@ -1,6 +1,7 @@
 /** Reads certificates, keys and revocation lists from files, and again when the files change. */
 import { createSecureContext, type TlsOptions } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { expiryWarnings, periodsOf } from './certificate-expiry.ts';
 import { requireNeeded } from './command.ts';
 import { readFile } from './read-file.ts';
@@ -32,7 +33,9 @@ export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
   return {
     cert: readFile(cert),
     key: readFile(key),
-    ...(ca !== undefined ? { ca: readFile(ca), requestCert: true, rejectUnauthorized: true } : {}),
+    ...(ca !== undefined
+      ? { ca: authorities(ca), requestCert: true, rejectUnauthorized: true }
+      : {}),
     ...(crl !== undefined ? { crl: revocationLists(readFile(crl)) } : {}),
     ...(ciphers ? { ciphers } : {}),
   };
@@ -90,6 +93,16 @@ export function followCertificates(
   warn();
   let cancel = clock.wakeAt(clock.now() + POLL_MS, poll);
   return () => cancel();
+}
+
+/** Node.js accepts a file without certificates, as it is while it is being replaced, and then trusts other authorities or none. */
+function authorities(path: string): Buffer {
+  const bytes = readFile(path);
+  if (bytes.includes('CERTIFICATE-----')) return bytes;
+  throw new HoldfastError(
+    'invalid-argument',
+    `--client-ca: ${path} contains no certificate in PEM format`,
+  );
 }
 
 function fingerprint({ cert, key, ca, crl }: TlsOptions): string {

@@ -33,6 +33,7 @@ export class CatchUp {
   readonly #store: Pick<Store, 'committed'>;
   readonly #state: () => State;
   readonly #runner: StepRunner;
+  readonly #slower: CatchUp | undefined;
   /** Watches of the current pass. */
   readonly #served = new Set<Watcher>();
   /** Those that need only later revisions. The next one to join is the last. */
@@ -48,7 +49,14 @@ export class CatchUp {
   /** The last batch of the current pass. */
   #delivered: WatchBatch | undefined;
 
-  constructor(store: Pick<Store, 'committed'>, state: () => State, runner: StepRunner) {
+  /** `slower` gets the watches that turn out to have very many events, so that they do not delay those with few. */
+  constructor(
+    store: Pick<Store, 'committed'>,
+    state: () => State,
+    runner: StepRunner,
+    slower?: CatchUp,
+  ) {
+    this.#slower = slower;
     this.#store = store;
     this.#state = state;
     this.#runner = runner;
@@ -165,14 +173,14 @@ export class CatchUp {
     return work;
   }
 
-  /** Moves watches to the next pass, to free memory in the middle of a revision. */
+  /** Moves watches to a later pass, to free memory in the middle of a revision. */
   #postpone(): void {
     let kept = 0;
     for (const watcher of this.#served) {
       if (!watcher.hasGathered || kept++ < WATCHES_MIN) continue;
       watcher.dropGathered();
       this.delete(watcher);
-      this.#waiting.add(watcher);
+      (this.#slower ?? this).add(watcher);
     }
     this.#gatheredBytes = GATHERED_BYTES_MAX;
   }

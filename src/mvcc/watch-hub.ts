@@ -63,8 +63,8 @@ export class WatchHub implements WatchSource {
     this.#runner = runner;
     this.#state = state;
     this.#gap = { from: state.revision, to: leastRevision };
-    this.#recent = new CatchUp(store, () => this.#state, runner);
     this.#old = new CatchUp(store, () => this.#state, runner);
+    this.#recent = new CatchUp(store, () => this.#state, runner, this.#old);
   }
 
   get state(): State {
@@ -144,7 +144,8 @@ export class WatchHub implements WatchSource {
   /** Resolves when all watches with waiting readers are up to date. */
   async caughtUp(): Promise<void> {
     await this.#serving;
-    await Promise.all([this.#recent.settled(), this.#old.settled()]);
+    await this.#recent.settled();
+    await this.#old.settled();
   }
 
   fellBehind(watcher: Watcher): void {

@@ -187,7 +187,7 @@ describe('the lease of a call that names none', () => {
     expect(await leases()).toBe(0);
   });
 
-  test('ends, like a wait, when its user cannot access the lock after access control was enabled', async () => {
+  test('ends, like a wait, when access control is enabled, which ends earlier logins', async () => {
     await backend.access.change((state) => {
       const rooted = users.grantRole(users.addUser(state, { name: 'root' }), 'root', 'root');
       return users.addUser(rooted, { name: 'acme/ann' });
@@ -196,7 +196,7 @@ describe('the lease of a call that names none', () => {
     const ann = { ...call, identity: { user: 'acme/ann', revision } };
     const { lock } = locks();
     await lock(ann);
-    const refused = expect(lock(ann)).rejects.toThrow('permission denied');
+    const refused = expect(lock(ann)).rejects.toThrow('invalid auth token');
     await pass(20);
     expect(await leases()).toBe(2);
     await backend.access.change((state) =>

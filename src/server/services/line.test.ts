@@ -172,3 +172,37 @@ describe('a client that leaves while it waits', () => {
     expect(await line()).toEqual(['7']);
   });
 });
+
+test('a waiting claim reads no values, which would stay in memory', async () => {
+  await campaign(clientOf(), HOLDER);
+  const values: Uint8Array[] = [];
+  const spy = new EngineWrapper(engine);
+  spy.range = async (request) => {
+    const result = await engine.range(request);
+    values.push(...result.kvs.map(({ value }) => value));
+    return result;
+  };
+  const { signal } = new AbortController();
+  const expired = new HoldfastError('session-lost', 'expired');
+  const wait = { expired, signal, abandoned: signal, unmetered: engine };
+  const waiting = claim(spy, { name: NAME, lease: WAITER, value: utf8('w'), ...wait });
+  await eventually(() => values.length > 0, 'the read of the line');
+  await engine.revokeLease(HOLDER);
+  await waiting;
+  expect(values.map(text)).toEqual(['', '']);
+});
+
+test('observers of a large value are refused before they fill the memory', async () => {
+  const client = clientOf();
+  const value = new Uint8Array(200_000);
+  await client.unary(ElectionService.Campaign, { name: NAME, lease: HOLDER, value });
+  const observeMany = async (): Promise<void> => {
+    for (let i = 0; i < 900; i++) {
+      const call = client.stream(ElectionService.Observe);
+      call.send({ name: NAME });
+      call.halfClose();
+      await call.responses()[Symbol.asyncIterator]().next();
+    }
+  };
+  await expect(observeMany()).rejects.toThrow('too many requests');
+});

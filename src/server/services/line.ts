@@ -5,6 +5,8 @@
  * After the wait, a claim reads its own key again. If its lease has ended, the claim fails. If the
  * client leaves or the wait fails, its claim is deleted. Otherwise its lease could live on and acquire
  * a lock that no client would ever release.
+ *
+ * Values are never read, because each waiting call would keep a copy in memory.
  */
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
@@ -89,7 +91,7 @@ async function waitForTurn(
 ): Promise<Claim> {
   const { key, createRevision } = joined;
   await waitUntilFirst(engine, prefix, joined, signal);
-  const { kvs, header } = await engine.range({ key }, { signal });
+  const { kvs, header } = await engine.range({ key, keysOnly: true }, { signal });
   const own = kvs[0];
   if (own?.createRevision !== createRevision) throw expired;
   if (own.modRevision === joined.header.revision) return { ...joined, header };
@@ -129,7 +131,7 @@ async function join(
   const entry: TxnRequest = {
     compare: [{ key, target: 'create', result: '=', value: 0 }],
     success: [{ ...put, lease }, owner],
-    failure: [{ type: 'range', key }, takeOver, owner],
+    failure: [{ type: 'range', key, keysOnly: true }, takeOver, owner],
   };
   const { header, succeeded, results } = await engine.txn(entry, unless(abandoned));
   const former = succeeded ? undefined : first(results[0]);
@@ -157,6 +159,7 @@ async function waitUntilFirst(
         sortTarget: 'create',
         sortOrder: 'descend',
         limit: 1,
+        keysOnly: true,
         maxCreateRevision: own.createRevision - 1,
       },
       { signal },
@@ -209,6 +212,7 @@ function oldestOf(prefix: Bytes): RangeOperation {
     sortTarget: 'create',
     sortOrder: 'ascend',
     limit: 1,
+    keysOnly: true,
   };
 }
 

@@ -79,8 +79,13 @@ export function electionService(backend: Backend): Handler[] {
       reserveMemory(call, name);
       const allowed = backend.whileAllowed(call, [{ right: 'read', range: rangeOfLine(name) }]);
       const over = backend.shutdown.link(allowed.signal);
+      let largestBytes = 0;
       try {
         for await (const { header, kv } of elections.observe(view, name, over.signal)) {
+          // The last value stays in memory until the next one comes.
+          const growth = Math.max(0, kv.value.length - largestBytes);
+          if (!call.countUntilEnd(VALUE_COPIES * growth)) throw refusal('too many requests');
+          largestBytes += growth;
           yield { header: backend.header(header), kv };
         }
       } finally {
@@ -95,6 +100,8 @@ export function electionService(backend: Backend): Handler[] {
 const WAITING_BYTES = 12_288;
 /** Copies of the name in memory: in keys and ranges, here and in the engine. */
 const NAME_COPIES = 8;
+/** The value that was read first, and the newest one with its encoded form. */
+const VALUE_COPIES = 3;
 
 function reserveMemory(call: Call, name: Uint8Array): void {
   const hasRoom = call.countUntilEnd(WAITING_BYTES + NAME_COPIES * name.length);
