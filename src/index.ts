@@ -56,7 +56,8 @@ export type { Once, UniqueClaim } from './recipes/once.ts';
 export type { ReadWriteLock, ReadWriteMode } from './recipes/read-write-lock.ts';
 export type { ResumeOptions } from './recipes/resume.ts';
 export type { Permit, Semaphore } from './recipes/semaphore.ts';
-export type { HealthCheck, Renewal, Session } from './recipes/session/session.ts';
+export type { HealthCheck } from './recipes/session/health.ts';
+export type { Renewal, Session } from './recipes/session/session.ts';
 export type { ShareRecord, Stock, StockReport } from './recipes/stock.ts';
 export type {
   Cell,

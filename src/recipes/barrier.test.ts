@@ -86,3 +86,24 @@ it('a time limit that ends during an outage leaves no failed request behind', as
   // The error of a further read would have no handler, which ends a Node.js process.
   expect(requests).toEqual(['range', 'watch']);
 });
+
+it('a release whose answer was lost is not repeated after the barrier was closed again', async () => {
+  const clock = new ManualClock();
+  const engine = await openMemoryEngine({ clock });
+  const other = new Client(engine, { clock }, { ownsEngine: true });
+  const lossy = faultyEngine(engine);
+  const hf = new Client(lossy, { clock, ttl: 1_000, log: () => {} });
+  onTestFinished(() => hf.close().then(() => other.close()));
+  await hf.session();
+  await other.barrier('x').hold();
+  const outage = lossy.inject(onMethod('keepAlive', failWith('unavailable')));
+  const loss = lossy.inject(onMethod('txn', delayAnswer(60_000)));
+  const releasing = hf.barrier('x').release();
+  releasing.catch(() => {});
+  await other.barrier('x').wait();
+  await other.barrier('x').hold();
+  clock.advance(2_000);
+  outage.uninstall();
+  loss.uninstall();
+  await expect(releasing).rejects.toMatchObject({ outcome: 'unknown' });
+});

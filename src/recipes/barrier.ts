@@ -61,8 +61,9 @@ export class Barrier {
     }
   }
 
+  /** Not repeated in a new session, because another process may have changed the barrier meanwhile. */
   async #write(operation: Operation, options?: WaitOptions): Promise<void> {
-    await applyOnce(this.#context, { success: [operation], idempotent: true }, options);
+    await applyOnce(this.#context, { success: [operation] }, options);
   }
 }
 

@@ -102,7 +102,8 @@ it('the lease of a lock-delay is granted again after a failure', async () => {
 
 it('a process whose health check does not end is not healthy', async () => {
   const clock = new ManualClock();
-  const health = { healthy: () => new Promise<boolean>(() => {}) };
+  let checks = 0;
+  const health = { healthy: () => checks++ === 0 || new Promise<boolean>(() => {}) };
   const hf = new Client(engine, { clock, health, ttl: 60_000 });
   onTestFinished(() => hf.close());
   const grant = await hf.lock('x').acquire();
@@ -111,6 +112,16 @@ it('a process whose health check does not end is not healthy', async () => {
     await turn();
   }
   expect(grant.lossReason).toBe('unhealthy');
+});
+
+it('a process takes no lock until it is healthy', async () => {
+  let isHealthy = false;
+  const hf = new Client(engine, { health: { healthy: () => isHealthy }, log: () => {} });
+  onTestFinished(() => hf.close());
+  await expect(hf.lock('x').acquire({ wait: 100 })).rejects.toThrow('health check');
+  const waiting = hf.lock('x').acquire();
+  isHealthy = true;
+  expect((await waiting).held).toBe(true);
 });
 
 it('a grant that is acquired while the client closes is lost', async () => {

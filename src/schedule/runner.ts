@@ -117,14 +117,16 @@ export class ScheduleRunner implements Schedule {
   async stop(): Promise<void> {
     this.#isStopping = true;
     this.setTimer();
-    if (!this.#requests.areStarted(this.#state)) await this.#startRequested();
+    // A job may stop its own schedule. Requested ticks may be waiting for that job.
+    const isOwn = ({ grant }: { grant: Grant }): boolean => isInWorkOf(grant);
+    const mayWait = ![...this.#attempts.values()].some(isOwn);
+    if (mayWait && !this.#requests.areStarted(this.#state)) await this.#startRequested();
     this.#cancelTimer();
     // Otherwise the expression could overwrite that of the schedule which replaces this one.
     this.#stopped.abort();
     await this.#defining;
     await this.#starting;
-    // A job may stop its own schedule.
-    const others = [...this.#attempts.values()].filter(({ grant }) => !isInWorkOf(grant));
+    const others = [...this.#attempts.values()].filter((attempt) => !isOwn(attempt));
     await Promise.all(others.map(({ ended }) => ended));
   }
 

@@ -104,6 +104,17 @@ test('a job can stop its own schedule', async () => {
   expect(await finish(b.schedules.list())).toMatchObject([{ state: 'waiting', open: [] }]);
 });
 
+test('a job can stop its own schedule while another run waits for it', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', async () => {
+    await sleep(world.clock, 1_000);
+    await schedule.stop();
+    log.push('stopped');
+  });
+  void Promise.allSettled([schedule.run(), schedule.run()]);
+  await until(5);
+  expect(log).toEqual(['stopped']);
+});
+
 test('a process triggers its ticks while the store does not answer its clean-up', async () => {
   const { network, clock } = world.processes[0]!;
   const range: Engine['range'] = (request, options) =>

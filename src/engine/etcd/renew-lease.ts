@@ -40,17 +40,19 @@ export async function renewLease(
   throw new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
 }
 
-/** The number of short leases whose limits are kept. The oldest one is forgotten first. */
+/** The number of leases whose limits are kept. The oldest one is forgotten first. */
 const LIMITS_MAX = 1_000;
+/** A session does not wait longer for an answer. */
+const ANSWER_MS_MAX = 5_000;
 
 /**
- * The time limits of renewals: at most a quarter of the TTL, so that the next renewals can use another connection
- * before the lease ends.
+ * The time limits of renewals: a quarter of the TTL. A busy server has time to answer, and the next renewals can use
+ * another connection before the lease ends.
  */
 export class RenewalLimits {
   readonly #usualMs: number;
   readonly #fixedMs: number | undefined;
-  readonly #shorterMs = new Map<LeaseId, number>();
+  readonly #byLeaseMs = new Map<LeaseId, number>();
 
   constructor(usualMs: number, fixedMs: number | undefined) {
     this.#fixedMs = fixedMs;
@@ -58,13 +60,13 @@ export class RenewalLimits {
   }
 
   get(id: LeaseId): number {
-    return this.#fixedMs ?? this.#shorterMs.get(id) ?? this.#usualMs;
+    return this.#fixedMs ?? this.#byLeaseMs.get(id) ?? this.#usualMs;
   }
 
   set(id: LeaseId, ttlMs: number): void {
-    const limits = this.#shorterMs;
+    const limits = this.#byLeaseMs;
     limits.delete(id);
-    if (ttlMs / 4 < this.#usualMs) limits.set(id, ttlMs / 4);
+    limits.set(id, Math.min(ttlMs / 4, Math.max(this.#usualMs, ANSWER_MS_MAX)));
     if (limits.size > LIMITS_MAX) limits.delete(limits.keys().next().value!);
   }
 }

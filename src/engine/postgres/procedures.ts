@@ -311,7 +311,8 @@ export const CLOCK_REVISION: string =
  * The new revision comes from the clock. After a promotion the leases continue, and their keys may have lower
  * revisions than lost changes, so the era rises, too. A restored store may be older than many promotions. Its
  * leases end, and its new era is at least the number of days since 2020. This is above all lost eras, unless
- * the store had been restored before, and was promoted more than once a day since then.
+ * the store had been restored before, and has had more promotions since then than days have passed. The dump
+ * cannot show that, so the operator must raise the era.
  */
 const beginHistory = `
     restored := left(m.incarnation, -8) <> left(own, -8);

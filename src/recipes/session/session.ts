@@ -19,23 +19,16 @@ import {
   noAnswerError,
 } from '../authority/authority.ts';
 import { type Duration, milliseconds } from '../call/duration.ts';
-import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interruption.ts';
+import { type Interruption, TRY_TIMEOUT_MS } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';
 import { type Attempt, Attempts } from './attempt.ts';
 import { ClaimMonitor, type ForcedRelease, isReleased } from './claim-monitor.ts';
 import { DelayLeases } from './delay-leases.ts';
+import { type HealthCheck, isHealthy } from './health.ts';
 import { lostInFlight, Requests } from './requests.ts';
 import { type OpenedLease, openLease, revokeLeases } from './session-lease.ts';
 import type { DeadlineGuard } from './watchdog.ts';
-
-/** Renewals stop while the process is not healthy, so that another process can take over. */
-export interface HealthCheck {
-  /** The lease is not renewed if this returns false, rejects, or does not settle in time. */
-  readonly healthy?: (() => boolean | Promise<boolean>) | undefined;
-  /** The lease is not renewed while timers fire later than this. */
-  readonly loopLag?: Duration | undefined;
-}
 
 /** A confirmed renewal. */
 export interface Renewal {
@@ -71,8 +64,6 @@ export const TTL_MS_DEFAULT: number = 10_000;
 const DRIFT_DEFAULT = 0.05;
 /** The number of renewals in flight. More would not help while the authority does not answer. */
 const RENEWALS_MAX = 4;
-/** A health check may take the TTL divided by this. */
-const HEALTH_CHECK_FRACTION = 6;
 
 export class Session implements AsyncDisposable {
   readonly id: LeaseId;
@@ -142,6 +133,10 @@ export class Session implements AsyncDisposable {
     const ttlMs = milliseconds(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
     if (ttlMs <= 0) throw new HoldfastError('invalid-argument', 'ttl: must be more than 0');
     validateDrift(options);
+    // Otherwise an unhealthy process would take its locks again directly after it has lost them.
+    if (options.health && !(await isHealthy(authority.clock, options.health, ttlMs))) {
+      throw new HoldfastError('unavailable', 'the health check of this process fails');
+    }
     const opened = await openLease(authority, ttlMs, options.log);
     return new Session(authority, options, opened, await options.startWatchdog?.());
   }
@@ -358,20 +353,12 @@ export class Session implements AsyncDisposable {
     if (this.#renewals >= RENEWALS_MAX) return;
     this.#renewals++;
     try {
-      if (lagMs > this.#lagMsMax || !(await this.#healthy())) this.#problem = 'unhealthy';
+      const check = () => isHealthy(this.authority.clock, this.#options.health, this.ttlMs);
+      if (lagMs > this.#lagMsMax || !(await check())) this.#problem = 'unhealthy';
       else await this.#renew();
     } finally {
       this.#renewals--;
     }
-  }
-
-  /** A check that hangs counts as failed, and the next renewal checks again. */
-  async #healthy(): Promise<boolean> {
-    const { healthy } = this.#options.health ?? {};
-    if (!healthy) return true;
-    const check = (async () => await healthy())();
-    const answer = withTimeout(this.authority.clock, check, this.ttlMs / HEALTH_CHECK_FRACTION);
-    return (await answer.catch(() => false)) ?? false;
   }
 
   async #renew(): Promise<void> {
