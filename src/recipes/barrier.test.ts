@@ -94,8 +94,7 @@ it('a release whose answer was lost is not repeated after the barrier was closed
   const lossy = faultyEngine(engine);
   const hf = new Client(lossy, { clock, ttl: 1_000, log: () => {} });
   onTestFinished(() => hf.close().then(() => other.close()));
-  await hf.session();
-  await other.barrier('x').hold();
+  await hf.barrier('x').hold();
   const outage = lossy.inject(onMethod('keepAlive', failWith('unavailable')));
   const loss = lossy.inject(onMethod('txn', delayAnswer(60_000)));
   const releasing = hf.barrier('x').release();
