@@ -13,7 +13,8 @@ export const command: Command = {
 
 The era is the upper part of each fencing token. Raise it after an etcd or PostgreSQL was restored from a
 backup, or failed over to a replica that had not received every change: guards then accept new grants again.
-A directory needs this only if it was copied back by hand.
+A directory needs this only if it was copied back by hand. Make a new backup afterwards: older ones do
+not know the new era.
 
   --raise                raise the era by one. All locks end, and their holders acquire them again.
   --json                 for programs

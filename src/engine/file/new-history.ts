@@ -51,7 +51,12 @@ function forbidRenewals(table: OrderedTable): void {
   const records: [key: Bytes, record: Bytes][] = [];
   table.scan(LEASES_START, LEASES_END, (key, record) => records.push([key, record]) > 0);
   for (const [key, record] of records) {
-    table.put(key, encodeLease({ ...decodeLease(record), ttlMs: 0 }));
+    const { ttlMs, remainingMs } = decodeLease(record);
+    // A holder may have renewed its lease in the lost history, so the countdown starts again.
+    table.put(
+      key,
+      encodeLease({ ttlMs: 0, remainingMs: remainingMs && Math.max(ttlMs, remainingMs) }),
+    );
   }
 }
 

@@ -173,7 +173,7 @@ test('a former owner that was stopped while it wrote "era" undoes nothing', () =
   expect(line(after, 1)).toBe(line(before, 1));
   expect(line(after, 2)).not.toBe(line(before, 2));
   raiseEraFile(directory, 1, { sequence: 8 });
-  expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9 });
+  expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9, revision: 0 });
 });
 
 test('a copy of a batch in a value does not look like a later batch when the one around it is torn', () => {
@@ -435,7 +435,7 @@ test('a fault in the middle of a change leaves nothing of it on the disk', async
   expect(table.get(utf8('half'))).toBeUndefined();
 });
 
-test('a store whose journal was deleted stops within a second', async () => {
+test('a store whose journal was deleted stops', async () => {
   const engine = await openFileEngine(directory);
   await put(engine, 'k');
   rmSync(join(directory, segmentFile(segmentsIn(directory).at(-1)!)));
@@ -456,8 +456,6 @@ test('a store whose directory can no longer be reached stops, and does not end i
   // A path through this link fails with another error than a missing file.
   symlinkSync(directory, directory);
   try {
-    const check = vi.spyOn(Journal.prototype, 'isDeleted', 'get');
-    await expect.poll(() => check.mock.calls.length, { timeout: 20_000 }).toBe(1);
     await expect(put(engine, 'k')).rejects.toMatchObject({ code: 'storage-failed' });
   } finally {
     rmSync(directory);

@@ -1,9 +1,11 @@
 /** A second restore on one day keeps the era, so only the leases show that history was lost. */
+import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 import { connect } from '../../client.ts';
 import type { Engine } from '../contract.ts';
@@ -55,4 +57,32 @@ test('tokens rise after a second restore, although the clock was ahead in betwee
   const before = await nextToken();
   await restore(backup, path);
   expect(await nextToken()).toBeGreaterThan(before);
+});
+
+test('a restored lease has its whole TTL, because its holder may have renewed it since the backup', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const clock = new ManualClock();
+  const first = await openFileEngine(path, { clock });
+  const { id } = await first.grantLease({ ttlMs: 60_000 });
+  await first.close();
+  // This start stores the time from which the lease counts down.
+  const second = await openFileEngine(path, { clock });
+  const backup = await backUp(second);
+  await second.close();
+  clock.advance(50_000);
+  await restore(backup, path, { clock });
+  await using restored = await openFileEngine(path, { clock });
+  expect((await restored.leaseInfo(id)).remainingTtlMs).toBe(60_000);
+});
+
+test('a store acknowledges nothing after a copy has taken the place of its directory', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(root, { recursive: true, force: true }));
+  const engine = await openFileEngine(join(root, 'a'));
+  const put = () => engine.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
+  await put();
+  execSync('mv a b && cp -a b a', { cwd: root });
+  await expect(put()).rejects.toMatchObject({ code: 'storage-failed' });
+  await engine.close().catch(() => {});
 });

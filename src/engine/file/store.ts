@@ -44,6 +44,8 @@ const GROWTH_IN_PROPORTION = 1 / 4;
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
 const POSITION_MS = 1_000;
+/** The check takes two system calls, so batches in quick succession share one. Copying a store takes longer. */
+const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions {
   readonly directory: string;
@@ -90,6 +92,7 @@ export class FileStore implements Store {
   #idle: (() => void) | undefined;
   /** The last batch that was acknowledged. */
   #acknowledged: Position;
+  #journalCheckAtMs = 0;
   #cancelEraFileUpdate: (() => void) | undefined;
 
   constructor(options: FileStoreOptions) {
@@ -312,6 +315,7 @@ export class FileStore implements Store {
     if (this.#failure) return;
     try {
       this.#options.ownership.ensureOwned();
+      this.#ensureJournalExists();
     } catch (error) {
       this.#stop(storageFailed(error));
       return;
@@ -384,16 +388,19 @@ export class FileStore implements Store {
     await journal.removeBefore(start.isSegmentPending ? journal.segment : start.segment);
   }
 
+  /** A copy of the directory that took its place names the same owner, but has another journal. */
+  #ensureJournalExists(): void {
+    const nowMs = this.#options.clock.now();
+    if (nowMs < this.#journalCheckAtMs) return;
+    if (this.#options.journal.isDeleted) throw journalDeleted();
+    this.#journalCheckAtMs = nowMs + JOURNAL_CHECK_MS;
+  }
+
   #scheduleEraFileUpdate(): void {
     const { clock } = this.#options;
     const record = (): void => {
       this.#cancelEraFileUpdate = undefined;
-      try {
-        if (this.#options.journal.isDeleted) throw journalDeleted();
-        this.#recordPosition(this.#acknowledged, { sync: false });
-      } catch (error) {
-        this.#stop(storageFailed(error));
-      }
+      this.#recordPosition(this.#acknowledged, { sync: false });
     };
     this.#cancelEraFileUpdate ??= clock.wakeAt(clock.now() + POSITION_MS, record, true);
   }
