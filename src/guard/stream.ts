@@ -22,7 +22,12 @@ import { orderOfHolder } from '../model/grant.ts';
 import type { OptionNames } from '../model/options.ts';
 import { formatToken, type Token } from '../model/token.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, lockOf } from './grants/guard-options.ts';
+import {
+  checkGuardOptions,
+  type GuardOptions,
+  lockOf,
+  refuseSemaphore,
+} from './grants/guard-options.ts';
 import { presentedFromText } from './grants/presented-grant.ts';
 import type { VerifiedGrant } from './grants/verified-grant.ts';
 import type { MarkStore } from './marks/mark-store.ts';
@@ -100,6 +105,7 @@ export class StreamGuard {
 
   constructor(device: Duplex, marks: MarkStore, options: StreamGuardOptions) {
     checkGuardOptions(options, STREAM_OPTIONS);
+    refuseSemaphore(options, 'a stream');
     if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
       throw new HoldfastError('invalid-argument', 'onNewer: expected drain or abort');
     }

@@ -38,6 +38,7 @@ import {
   endToEndHeaders,
   type ForwardedRequest,
   forwardedRequest,
+  methodOverrides,
   SAFE_METHODS,
   toHeaderList,
 } from '../http/headers.ts';
@@ -179,8 +180,11 @@ export class CacheAgent {
     { headers, hasBody }: ForwardedRequest,
   ): void {
     headers.host = new URL(this.#options.origin).host;
+    const isRead = SAFE_METHODS.includes(request.method ?? '');
     // A cache would join the answer "not modified" with a page that was purged, if the origin tells versions apart by seconds.
-    for (const name of ['if-none-match', 'if-modified-since']) delete headers[name];
+    if (isRead) for (const name of ['if-none-match', 'if-modified-since']) delete headers[name];
+    // The agent does not guard changes, so they keep their conditions and their meaning.
+    else Object.assign(headers, methodOverrides(request));
     const purge = this.#purges.get(path);
     const out = httpRequest(this.#options.origin, {
       path: originForm(request.url ?? '/'),
@@ -211,7 +215,6 @@ export class CacheAgent {
       const headers = endToEndHeaders(incoming);
       const floor = this.#floors.get(path) ?? 0n;
       // The answer to a change must reach its client, which would otherwise repeat the change. No cache stores it.
-      const isRead = SAFE_METHODS.includes(request.method ?? '');
       const version = isRead ? versionOf(incoming) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
       const isExact = request.url === encodeURI(path) && isPlain(path);

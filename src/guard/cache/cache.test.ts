@@ -406,6 +406,16 @@ it('never asks the origin whether a page has changed, because a cache could join
   expect((await get(url, { headers })).statusCode).toBe(200);
 });
 
+it('forwards the conditions and the method of a change', async () => {
+  const origin = await listen(({ headers }, response) => {
+    response.end(`${headers['if-none-match']} ${headers['x-http-method-override']}`);
+  });
+  const agent = startAgent({ origin, caches: [] });
+  const url = await listen((request, response) => void agent.serve(request, response));
+  const headers = { 'if-none-match': '*', 'x-http-method-override': 'PUT' };
+  expect(await (await fetch(url, { method: 'POST', headers })).text()).toBe('* PUT');
+});
+
 it('cannot be opened for a semaphore, whose permits would need a floor each', () => {
   const options = {
     lock: 'pages',

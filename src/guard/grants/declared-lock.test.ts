@@ -86,7 +86,7 @@ const KINDS: Record<string, () => Act> = {
   },
 };
 
-function refusesAnotherLock(start: () => Act): void {
+function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
   it('accepts only grants of the lock that was declared first, and names it when it refuses others', async () => {
     const act = start();
     await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 5 });
@@ -103,7 +103,9 @@ function refusesAnotherLock(start: () => Act): void {
     const permit = { kind: 'semaphore', lock: 'printer', slot: 1, token: 5 };
     const lock = { lock: 'printer', token: 7 };
     const one = start();
-    await one({ kind: 'semaphore' }, permit);
+    const first = one({ kind: 'semaphore' }, permit);
+    if (hasOneClient) return await expect(first).rejects.toThrow('a semaphore cannot protect');
+    await first;
     await one({ kind: 'semaphore' }, { ...permit, slot: 0, token: 6 });
     await expect(one({}, lock)).rejects.toThrow('protected by the semaphore "printer"');
   });
@@ -117,7 +119,9 @@ function refusesAnotherLock(start: () => Act): void {
   });
 }
 
-describe.each(Object.entries(KINDS))('a guard (%s)', (_kind, start) => refusesAnotherLock(start));
+describe.each(Object.entries(KINDS))('a guard (%s)', (kind, start) =>
+  refusesAnotherLock(start, kind === 'stream'),
+);
 
 describe.skipIf(!installed('redis-server'))('a guard (redis, on a real server)', () => {
   let server: RedisServer;

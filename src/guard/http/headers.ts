@@ -89,6 +89,12 @@ export function endToEndHeaders({ headers }: IncomingMessage): Headers {
   return Object.fromEntries(kept);
 }
 
+/** The headers that replace the method, which `forwardedRequest` drops. */
+export function methodOverrides(request: IncomingMessage): Headers {
+  const all = Object.entries(endToEndHeaders(request));
+  return Object.fromEntries(all.filter(([name]) => /^x-(http-)?method/.test(name)));
+}
+
 /** Errors: `invalid-argument`. */
 export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   const headers = endToEndHeaders(request);

@@ -78,7 +78,7 @@ begin
   end if;
   select max(version) into present from holdfast_guard.version;
   if present is null or present < ${SCHEMA_VERSION} then
-    -- This lock does not conflict with reads, and other roles may only read. An advisory lock could be held by any user.
+    -- This lock does not conflict with reads. An advisory lock could be held by any user.
     lock table holdfast_guard.version in share row exclusive mode;
     select max(version) into present from holdfast_guard.version;
   end if;
