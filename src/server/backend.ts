@@ -283,8 +283,8 @@ export class Backend {
       grantLease: async (request, options) => {
         const grant = await view.grantLease(request, checked(options));
         const { user } = call.identity;
-        const hasOwner = user !== undefined && !request.id;
-        if (hasOwner) await this.leaseOwners.add(grant.id, user, { ...options, authorize });
+        if (request.id || user === undefined) this.leaseOwners.forget(grant.id);
+        else await this.leaseOwners.add(grant.id, user, { ...options, authorize });
         return grant;
       },
       revokeLease: async (id, options) => view.revokeLease(id, checked(options)),
@@ -400,13 +400,13 @@ export class Backend {
     const { state } = this.access;
     const gaps = right ? authorizer.gaps(call.identity, right) : [];
     let ranges = this.#foreignRanges(gaps, call);
-    while (ranges.length > 0) {
+    for (let round = 0; ranges.length > 0; round++) {
       const keys = await this.#keysOfLease(id, ranges, call);
       // `ranges` belongs to permissions that have changed.
       if (this.access.state !== state) return this.authorizeLease(id, use, call);
       this.#authorizeKeysOf(id, keys, right, call);
       // A remote engine has returned all keys.
-      ranges = this.engine.synchronous ? rangesAfterAttempts(ranges, keys) : [];
+      ranges = this.engine.synchronous ? rangesAfterAttempts(ranges, keys, round) : [];
     }
   }
 
@@ -428,10 +428,10 @@ export class Backend {
     if (authorizer.isOpen || authorizer.isOperator(call.identity)) return;
     const ranges = this.#foreignRanges(authorizer.gaps(call.identity, 'write'), call);
     for (const id of leases) {
-      for (let left = ranges; left.length > 0; ) {
+      for (let left = ranges, round = 0; left.length > 0; round++) {
         const keys = present.firstKeys(id, left);
         this.#authorizeKeysOf(id, keys, 'write', call);
-        left = rangesAfterAttempts(left, keys);
+        left = rangesAfterAttempts(left, keys, round);
       }
     }
   }

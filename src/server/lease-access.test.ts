@@ -199,6 +199,16 @@ describe.each(['this process', 'another process', 'another machine'])(
   },
 );
 
+test('the check of a lease ends after a few namespaces of attempt keys', async () => {
+  const own = await grant('ann', 0n);
+  const keys = Array.from(
+    { length: 100 },
+    (_, i) => `ann/a${i}.holdfast/attempt/${own.toString(16)}/0`,
+  );
+  await attachTo(own, 'ann', ...keys);
+  await expect(listKeys('ann', own)).rejects.toThrow('more than 16 namespaces');
+});
+
 test('a key that is attached behind attempt keys during the check is not deleted', async () => {
   const own = await grant('ann', 0n);
   await attachTo(own, 'ann', `ann.holdfast/attempt/${own.toString(16)}/0`);

@@ -4,6 +4,7 @@
  * leases.
  */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { AUTHORITY_KEY } from '../../model/own-keys.ts';
 import {
   contains,
@@ -268,15 +269,23 @@ function userOf(state: AccessState, { user: name, revision }: Identity): User | 
   return revision >= (user.tokensSince ?? 0) && revision <= state.revision ? user : undefined;
 }
 
+/** A session has one. Each costs a read, and a client can invent any number. */
+const ATTEMPT_NAMESPACES_MAX = 16;
+
 /**
  * Returns where a lease may have more keys that were not authorized, after `keys` were. These include the first key
  * in each of `ranges`, where the caller has no permission. So it is an attempt key, and others may follow. Both
- * lists are in key order.
+ * lists are in key order. `round` counts the calls for one lease, each of which passes one namespace.
  */
 export function rangesAfterAttempts(
   ranges: readonly KeyRange[],
   keys: readonly Bytes[],
+  round: number,
 ): readonly KeyRange[] {
+  if (round > ATTEMPT_NAMESPACES_MAX) {
+    const text = `the lease has attempt keys of more than ${ATTEMPT_NAMESPACES_MAX} namespaces`;
+    throw new HoldfastError('permission-denied', text);
+  }
   let at = 0;
   return ranges.flatMap((range) => {
     while (at < keys.length && compareBytes(keys[at]!, range.key) < 0) at++;

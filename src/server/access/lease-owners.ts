@@ -35,6 +35,11 @@ export class LeaseOwners {
     return this.#known.get(id);
   }
 
+  /** Call this for a new lease, whose id may be that of one that has ended. */
+  forget(id: LeaseId): void {
+    this.#known.delete(id);
+  }
+
   /** Returns the owner of a lease that `caller` wants to use. */
   async find(id: LeaseId, caller: string | undefined): Promise<string | undefined> {
     const known = this.#known.get(id);

@@ -337,8 +337,10 @@ class WatchStream {
   #sendProgress(): void {
     const revision = this.#progressRevision;
     if (revision === undefined || this.#isAsking) return;
-    if (this.#behind.size > 0 || this.#running.size === 0) return;
+    if (this.#behind.size > 0) return;
     this.#progressRevision = undefined;
+    // Kept for a later watch, the revision would be older than its events.
+    if (this.#running.size === 0) return;
     const { era } = this.#backend.lastHeader;
     const header = this.#backend.header({ revision, era });
     this.#send({ header, watchId: REFUSED_ID });
