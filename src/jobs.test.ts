@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { installed } from '../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../test/servers/postgres.ts';
 import { systemClock, systemRandom } from './base/system.ts';
-import { Client } from './client.ts';
+import { Client, connect } from './client.ts';
 import { openMemoryEngine } from './engine/memory/engine.ts';
 import { PostgresGuard } from './guard/postgres/guard.ts';
 import { command, inTransaction, post } from './jobs.ts';
@@ -130,6 +130,25 @@ describe.skipIf(!installed(...postgresCommands))('a transaction of PostgreSQL', 
     await attempt(unrecorded);
     await attempt(unrecorded);
     expect(await count('twice')).toBe(2);
+  });
+
+  test('is rolled back at its time limit, and done if the limit ends during the commit', async () => {
+    await using own = await connect('memory:', { namespace: 'limit/', log: () => {} });
+    const start = (note: string, statement: string) => {
+      const job = inTransaction(guard, pool, async (tx) => {
+        await tx.query('insert into bill values ($1)', [note]);
+        await tx.query(statement);
+        return 1n;
+      });
+      return own.schedule(note, '0 0 1 1 *', { timeLimit: '300ms' }, job).run();
+    };
+    const slow = start('slow', 'select pg_sleep(0.6)');
+    await expect(slow).rejects.toMatchObject({ code: 'job-failed', outcome: 'unknown' });
+    expect(await count('slow')).toBe(0);
+    // PostgreSQL reads the rows of such a cursor during the commit.
+    const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
+    expect(await late).toMatchObject({ state: 'done', result: '"1"' });
+    expect(await count('late')).toBe(1);
   });
 
   /** A pool whose first commit fails, because the connection is cut before or after it. */

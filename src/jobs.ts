@@ -10,11 +10,12 @@ import { sleep } from './base/clock.ts';
 import { checkCommand } from './cli/run/start-problem.ts';
 import { runTickCommand } from './cli/run/tick-command.ts';
 import { JobGuard, type JobRecord, PostgresJobs } from './guard/job.ts';
-import type { PostgresGuard } from './guard/postgres/guard.ts';
+import type { PostgresGuard, TransactionOptions } from './guard/postgres/guard.ts';
 import type { Transaction } from './guard/postgres/query.ts';
 import type { Database, TransactionOf } from './guard/postgres/transaction.ts';
 import { HoldfastError } from './model/errors.ts';
-import type { Job, Tick } from './schedule/tick.ts';
+import { resultAsJson } from './schedule/run-job.ts';
+import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
 
 /**
  * Runs a command, without a shell. It fails with another exit code than 0. At the signal of the tick it gets SIGTERM,
@@ -101,14 +102,16 @@ const ASK_AGAIN_MS = 1_000;
 /**
  * Runs `work` in a transaction that also stores the end of the tick, so its effects happen exactly once. If an earlier
  * attempt has committed, the job returns its result and does nothing. The result must be JSON. If the answer to the commit
- * is lost, the job ends when the database has said what happened.
+ * is lost, the job ends when the database has said what happened. If the signal of the tick aborts before the commit, the
+ * transaction is rolled back.
  */
 export function inTransaction<D extends Database, T>(
   guard: PostgresGuard,
   database: D,
   work: (tx: TransactionOf<D>, tick: Tick) => Promise<T>,
+  options: Pick<TransactionOptions, 'idleMsMax'> = {},
 ): (tick: Tick) => Promise<T> {
-  return async (tick) => {
+  const job = async (tick: Tick): Promise<T> => {
     const { lock, session } = tick.grant;
     // Programs with other namespaces may use the same database.
     const id = session.authority.namespace + tick.id;
@@ -119,11 +122,12 @@ export function inTransaction<D extends Database, T>(
       const start = await jobs.start(tick, id);
       if (start.state === 'done') return JSON.parse(start.result ?? 'null');
       const result = await work(tx, tick);
-      await jobs.finish(tick, id, JSON.stringify(result));
+      await jobs.finish(tick, id, resultAsJson(result));
+      tick.signal.throwIfAborted();
       return result;
     };
     try {
-      return await guard.transaction(database, tick, run);
+      return await guard.transaction(database, tick, run, options);
     } catch (error) {
       if (!HoldfastError.is(error, 'unavailable') || error.outcome !== 'unknown') throw error;
       // The guard lets this transaction wait for the end of the lost one, because both show the same grant.
@@ -135,6 +139,8 @@ export function inTransaction<D extends Database, T>(
       throw new HoldfastError('unavailable', text, { outcome: 'rejected', cause: error });
     }
   };
+  atomicJobs.add(job);
+  return job;
 }
 
 /** Repeats `ask` until it succeeds. Throws `error` when the tick has to end. */

@@ -4,7 +4,7 @@ import type { Clock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Grant } from '../recipes/grant.ts';
-import type { Job, Tick } from './tick.ts';
+import { atomicJobs, type Job, type Tick } from './tick.ts';
 
 /** After its signal, a job has this time to end. Then its attempt is over, and guards refuse what it still does. */
 export const STOP_MS = 10_000;
@@ -40,7 +40,7 @@ export async function runJob(
     const working = (async () => job(tick))();
     const value = await Promise.race([working, abandoned.promise]);
     // The job may have ended early because of its signal.
-    stop.signal.throwIfAborted();
+    if (!atomicJobs.has(job)) stop.signal.throwIfAborted();
     return asText(value);
   } finally {
     for (const cancel of cancels) cancel();
@@ -62,11 +62,13 @@ export function describeError(error: unknown): string {
 }
 
 /** A `bigint`, such as the value of a counter, becomes decimal text. */
+export function resultAsJson(value: unknown): string | undefined {
+  return JSON.stringify(value, (_, part) => (typeof part === 'bigint' ? String(part) : part));
+}
+
 function asText(value: unknown): string | undefined {
-  const plain = (_: string, part: unknown): unknown =>
-    typeof part === 'bigint' ? String(part) : part;
   try {
-    return JSON.stringify(value, plain)?.slice(0, RESULT_LENGTH_MAX);
+    return resultAsJson(value)?.slice(0, RESULT_LENGTH_MAX);
   } catch {
     return undefined;
   }

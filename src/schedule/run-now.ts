@@ -38,7 +38,11 @@ export function runNow(
     const cancelWarning = clock.wakeAt(clock.now() + START_MS, warn, true);
     const report = await waitForReport(context, name, atMs, signal).finally(cancelWarning);
     if (report?.state === 'done') return report;
-    if (report) throw new HoldfastError('job-failed', `${id} ${report.state}: ${report.why}`);
+    if (report) {
+      // A job that has failed may have done a part of its work.
+      const outcome = report.attempts ? 'unknown' : 'rejected';
+      throw new HoldfastError('job-failed', `${id} ${report.state}: ${report.why}`, { outcome });
+    }
     if (!interruption.timedOut) throw withOutcome(interruption.error, 'unknown');
     const text = `${id} has not ended in time, and goes on`;
     throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });

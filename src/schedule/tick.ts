@@ -51,6 +51,9 @@ export class Tick {
 
 export type Job = (tick: Tick) => unknown;
 
+/** Jobs that do all of their work or none. If one returns, its tick is done, although its signal may have aborted meanwhile. */
+export const atomicJobs: WeakSet<Job> = new WeakSet();
+
 export function tickId(name: string, atMs: number): string {
   return `${name}/${new Date(atMs).toISOString()}`;
 }
