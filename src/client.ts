@@ -328,7 +328,7 @@ export class Client implements AsyncDisposable {
   /** Returns the session of this client with the default TTL, or a new one after a loss. */
   session(options: WaitOptions = {}): Promise<Session> {
     return withLimits(this.#context, options, (interruption) =>
-      withSession(this.#context, {}, interruption, (session) => Promise.resolve(session)),
+      withSession(this.#context, { takesNoGrant: true }, interruption, async (session) => session),
     );
   }
 
@@ -411,6 +411,7 @@ export class Client implements AsyncDisposable {
       ttl,
       drift,
       health,
+      wasUnhealthy: [...this.#lostSessions].some(({ lossReason }) => lossReason === 'unhealthy'),
       identity: this.identity,
       startWatchdog: watchdog ? startWatchdog : undefined,
       log: this.#context.log,

@@ -10,6 +10,8 @@ import type { LeaseGrant, LeaseGrantRequest } from '../model/lease.ts';
 import type { LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
+import { passByClock } from '../testing/recipes/manual-time.ts';
+import { observed } from '../testing/recipes/world.ts';
 import { dropRequest, failWith, onMethod } from '../testing/verdicts.ts';
 import { turn } from '../testing/waiting.ts';
 import { DelayLeases } from './session/delay-leases.ts';
@@ -102,8 +104,7 @@ it('the lease of a lock-delay is granted again after a failure', async () => {
 
 it('a process whose health check does not end is not healthy', async () => {
   const clock = new ManualClock();
-  let checks = 0;
-  const health = { healthy: () => checks++ === 0 || new Promise<boolean>(() => {}) };
+  const health = { healthy: () => new Promise<boolean>(() => {}) };
   const hf = new Client(engine, { clock, health, ttl: 60_000 });
   onTestFinished(() => hf.close());
   const grant = await hf.lock('x').acquire();
@@ -114,14 +115,43 @@ it('a process whose health check does not end is not healthy', async () => {
   expect(grant.lossReason).toBe('unhealthy');
 });
 
-it('a process takes no lock until it is healthy', async () => {
-  let isHealthy = false;
-  const hf = new Client(engine, { health: { healthy: () => isHealthy }, log: () => {} });
+it('a run that loses its grant during the work does not say that nothing happened', async () => {
+  const hf = new Client(engine, { log: () => {} });
   onTestFinished(() => hf.close());
-  await expect(hf.lock('x').acquire({ wait: 100 })).rejects.toThrow('health check');
-  const waiting = hf.lock('x').acquire();
+  const running = hf.lock('x').run((grant) => grant.session.close());
+  await expect(running).rejects.toMatchObject({ code: 'grant-lost', outcome: 'unknown' });
+});
+
+it('a process that has lost its lock as unhealthy can write, but takes no lock until it is healthy', async () => {
+  const clock = new ManualClock();
+  const pass = (ms: number) => passByClock(clock)(ms, turn, () => true);
+  let isHealthy = false;
+  const hf = new Client(engine, { clock, health: { healthy: () => isHealthy }, log: () => {} });
+  onTestFinished(() => hf.close());
+  const grant = await hf.lock('x').acquire();
+  await pass(11_000);
+  expect(grant.lossReason).toBe('unhealthy');
+  const again = observed(hf.lock('x').acquire());
+  await pass(30_000);
+  expect(again.settled).toBe(false);
+  expect(await hf.counter('c').add(1)).toBe(1n);
   isHealthy = true;
-  expect((await waiting).held).toBe(true);
+  await pass(10_000);
+  expect(again).toMatchObject({ settled: true, error: undefined });
+});
+
+it('in a new era, a holder has time to stop before its lock is free', async () => {
+  const clock = new ManualClock();
+  const pass = (ms: number) => passByClock(clock)(ms, turn, () => true);
+  const hf = new Client(engine, { clock, ttl: 60_000, log: () => {} });
+  onTestFinished(() => hf.close());
+  const grant = await hf.lock('x').acquire();
+  await engine.raiseEra(grant.session.era + 1);
+  while (grant.held) await pass(1_000);
+  await pass(12_000);
+  expect(await hf.lock('x').tryAcquire()).toBeUndefined();
+  await pass(3_000);
+  expect(await hf.lock('x').tryAcquire()).toBeDefined();
 });
 
 it('a grant that is acquired while the client closes is lost', async () => {

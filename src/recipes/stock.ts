@@ -8,7 +8,7 @@
  */
 import { backOff } from '../base/backoff.ts';
 import { type Bytes, text, toHex } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken } from '../model/token.ts';
 import type { KeyValue, Operation, Revision } from '../model/transaction.ts';
@@ -124,8 +124,10 @@ export class Stock {
       if (!fence) return 0;
       const counting = interruption.race((async () => countUsed(fence.share))());
       const used = await counting.catch((error) => {
-        if (!interruption.timedOut) throw error;
-        throw new HoldfastError('deadline-exceeded', 'counting the used units took too long');
+        // The share is fenced already.
+        if (!interruption.timedOut) throw withOutcome(error, 'unknown');
+        const text = 'counting the used units took too long: call `reclaim` again';
+        throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
       });
       checkUsed(used, fence.share.size);
       const end = async (transaction: Transaction): Promise<number> => {

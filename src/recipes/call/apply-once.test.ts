@@ -97,10 +97,6 @@ const CALLS: Readonly<Record<string, Call>> = {
       transaction.put('config', 'new');
       lose();
     }, options),
-  'a barrier': (client, options, lose) => {
-    lose();
-    return client.barrier('gate').hold(options);
-  },
   'a unique claim': (client, options, lose) => {
     lose();
     return client.once('name').claim('ann', options);

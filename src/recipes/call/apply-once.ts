@@ -80,8 +80,11 @@ export async function applyOnceWithin(
     return !unknownLoss || request.idempotent === true || canApplyOnlyOnce(request);
   };
   try {
-    const result = await withSession(context, { mayRetry }, interruption, (session) =>
-      applyOnceOnSession(session, request, interruption),
+    const result = await withSession(
+      context,
+      { mayRetry, takesNoGrant: true },
+      interruption,
+      (session) => applyOnceOnSession(session, request, interruption),
     );
     // The comparison may have failed because the lost request was applied.
     if (unknownLoss && !result.applied && !request.idempotent) throw unknownLoss;

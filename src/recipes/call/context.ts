@@ -135,6 +135,8 @@ export interface SessionRetry {
   readonly onLost?: ((error: HoldfastError) => void) | undefined;
   /** Whether the work may start again after this loss. Default: yes. */
   readonly mayRetry?: (error: HoldfastError) => boolean;
+  /** Otherwise the work waits while the process is unhealthy, so that it does not take back what it has just lost. */
+  readonly takesNoGrant?: boolean;
 }
 
 /**
@@ -143,7 +145,7 @@ export interface SessionRetry {
  */
 export async function withSession<T>(
   { authority, session: find, log }: ClientContext,
-  { ttl, onLost, mayRetry }: SessionRetry,
+  { ttl, onLost, mayRetry, takesNoGrant }: SessionRetry,
   interruption: Interruption | undefined,
   work: (session: Session) => Promise<T>,
 ): Promise<T> {
@@ -162,6 +164,9 @@ export async function withSession<T>(
       const opening = found instanceof Promise && interruption ? interruption.race(found) : found;
       session = opening instanceof Promise ? await opening : opening;
       session.activeCalls++;
+      if (session.isUnhealthy && !takesNoGrant) {
+        throw new HoldfastError('unavailable', 'the health check of this process fails');
+      }
       return await work(session);
     } catch (error) {
       // The caller may end the process with this error, so the locks of the session must be free by then.

@@ -4,7 +4,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { refProcess, unrefProcess } from '../../base/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { ClientContext } from '../call/context.ts';
 import type { Grant } from '../grant.ts';
 import type { Line } from './line.ts';
@@ -57,8 +57,10 @@ export async function runWithGrant<G extends Grant, T>(
   const run: Run = { grant };
   const outer = RUNS.getStore()?.filter((one) => one.grant) ?? [];
   let result: T;
+  let hasBegun = false;
   try {
     grant.ensureHeld();
+    hasBegun = true;
     result = await RUNS.run([run, ...outer], () =>
       instrumentation ? instrumentation.runInHoldSpan(grant, () => work(grant)) : work(grant),
     );
@@ -67,7 +69,9 @@ export async function runWithGrant<G extends Grant, T>(
     // The error of the work takes precedence. If the release fails as well, the session repeats it.
     await grant.releaseUntil(signal).catch(() => {});
     if (closing()) await closing();
-    throw error;
+    // The work may have had effects before the loss, which a second `run` would repeat.
+    const isLoss = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'stale');
+    throw hasBegun && isLoss ? withOutcome(error, 'unknown') : error;
   } finally {
     run.grant = undefined;
     unlink();

@@ -47,6 +47,8 @@ export interface SessionOptions {
    */
   readonly drift?: number | undefined;
   readonly health?: HealthCheck | undefined;
+  /** The session before it was lost as unhealthy. This one counts as unhealthy until its first renewal. */
+  readonly wasUnhealthy?: boolean | undefined;
   readonly identity: Identity;
   /** Starts a watchdog, which the session stops at its end. */
   readonly startWatchdog?: (() => Promise<DeadlineGuard>) | undefined;
@@ -117,6 +119,7 @@ export class Session implements AsyncDisposable {
     this.ttlMs = grant.ttlMs;
     this.era = grant.header.era;
     this.log = options.log;
+    if (options.wasUnhealthy) this.#problem = 'unhealthy';
     this.#drift = validateDrift(options);
     this.#lagMsMax = milliseconds(options.health?.loopLag ?? Number.MAX_SAFE_INTEGER, 'loopLag');
     this.releaseTimeout = new SharedTimeout(authority.clock, TRY_TIMEOUT_MS);
@@ -133,10 +136,6 @@ export class Session implements AsyncDisposable {
     const ttlMs = milliseconds(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
     if (ttlMs <= 0) throw new HoldfastError('invalid-argument', 'ttl: must be more than 0');
     validateDrift(options);
-    // Otherwise an unhealthy process would take its locks again directly after it has lost them.
-    if (options.health && !(await isHealthy(authority.clock, options.health, ttlMs))) {
-      throw new HoldfastError('unavailable', 'the health check of this process fails');
-    }
     const opened = await openLease(authority, ttlMs, options.log);
     return new Session(authority, options, opened, await options.startWatchdog?.());
   }
@@ -163,6 +162,11 @@ export class Session implements AsyncDisposable {
   /** Whether the last renewal was confirmed. */
   get reachable(): boolean {
     return this.alive && this.#problem !== 'unreachable';
+  }
+
+  /** Whether the last health check failed. */
+  get isUnhealthy(): boolean {
+    return this.#problem === 'unhealthy';
   }
 
   /** Whether no call is in progress and nothing is held. */
@@ -222,8 +226,12 @@ export class Session implements AsyncDisposable {
    * Returns the error to throw.
    */
   abandon(): unknown {
+    const { clock } = this.authority;
+    const revoke = (): void => void revokeLeases(this.authority, [Promise.resolve(this.id)]);
+    // Holders get time to stop before their successors begin. `holdfast run` kills its command within it.
+    if (this.#holdings.size > 0) clock.wakeAt(clock.now() + this.ttlMs / 4, revoke, true);
+    else if (!this.#lost) revoke();
     const lost = this.#lose('revoked', 'the authority has lost a part of its history');
-    void revokeLeases(this.authority, [Promise.resolve(this.id)]);
     return lostInFlight(lost);
   }
 
