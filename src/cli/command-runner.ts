@@ -5,10 +5,7 @@ import type { Grant } from '../recipes/grant.ts';
 import { EXIT } from './exit-codes.ts';
 import { describeStartError } from './run/start-problem.ts';
 import { type SupervisedCommand, superviseCommand } from './run/supervised-command.ts';
-import { FORWARDED, type Result } from './run/supervisor.ts';
-
-/** While a command runs, these may mean something else to it, such as to read its settings again. */
-const OTHER_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
+import { FORWARDED, OTHER_SIGNALS, type Result } from './run/supervisor.ts';
 
 export class CommandRunner implements Disposable {
   readonly #command: readonly string[];

@@ -178,6 +178,18 @@ describe('holdfast run', () => {
     expect(await ran).toMatchObject({ code: 5, out: 'ended\n' });
   });
 
+  test('a program behind a script survives SIGHUP, and has time to clean up after SIGTERM', async () => {
+    const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
+    const script = `trap 'touch again' HUP; sh -c "$0" & while :; do sleep 0.05; done`;
+    const { child, ran } = start('run', 'a', '--', 'sh', '-c', script, program);
+    await untilExists('begun');
+    child.kill('SIGHUP');
+    await untilExists('again');
+    child.kill('SIGTERM');
+    await ran;
+    expect(existsSync(path('cleaned'))).toBe(true);
+  });
+
   test('a signal ends the wait', async () => {
     const first = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');

@@ -10,6 +10,7 @@ interface ProcessIds {
   readonly parent: number;
   readonly group: number;
   readonly session: number;
+  readonly hasEnded: boolean;
 }
 
 /**
@@ -23,6 +24,13 @@ export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
   const others = new Set(members.map(({ group }) => group));
   others.delete(leader);
   return [...others, leader].filter((group) => signalGroup(group, signal)).length > 0;
+}
+
+/** Whether a process other than `leader` runs in its session. */
+export function hasOtherMembers(leader: number): boolean {
+  return readProcesses().some(
+    ({ pid, session, hasEnded }) => session === leader && pid !== leader && !hasEnded,
+  );
 }
 
 function sessionsBelow(leader: number, processes: readonly ProcessIds[]): ReadonlySet<number> {
@@ -57,11 +65,11 @@ function readProcesses(): ProcessIds[] {
 
 function readProcess(pid: string): ProcessIds[] {
   try {
-    const [, parent = 0, group = 0, session = 0] = statFields(
-      readFileSync(`/proc/${pid}/stat`, 'latin1'),
-    ).map(Number);
+    const fields = statFields(readFileSync(`/proc/${pid}/stat`, 'latin1'));
+    const [, parent = 0, group = 0, session = 0] = fields.map(Number);
+    const hasEnded = fields[0] === 'Z';
     // A process that is ending shows no group. As targets of a signal, 0 and 1 would mean far more processes.
-    return group > 1 ? [{ pid: Number(pid), parent, group, session }] : [];
+    return group > 1 ? [{ pid: Number(pid), parent, group, session, hasEnded }] : [];
   } catch {
     return [];
   }

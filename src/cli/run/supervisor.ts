@@ -6,10 +6,11 @@
  * session is killed, this process included.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
+import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Command } from '../command.ts';
-import { signalSession } from './process-groups.ts';
+import { hasOtherMembers, signalSession } from './process-groups.ts';
 
 /** The messages of the process that renews the lock. */
 export type Order =
@@ -38,6 +39,10 @@ export const FORWARDED: readonly NodeJS.Signals[] =
     ? ['SIGINT', 'SIGTERM', 'SIGHUP']
     : ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2'];
 
+/** These may mean something else than to end, such as to read the settings again. Only the command gets them, not its children. */
+export const OTHER_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
+const MEMBERS_CHECK_MS = 50;
+
 export const command: Command = {
   about: undefined,
   usage: 'holdfast supervise: `holdfast run` starts this process',
@@ -49,6 +54,7 @@ class Supervisor {
   #deadlineMs = Number.NEGATIVE_INFINITY;
   #graceMs = 0;
   #isLost = false;
+  #wasToldToEnd = false;
   #cancelTimers = (): void => {};
 
   run(): Promise<number> {
@@ -81,7 +87,16 @@ class Supervisor {
     this.#child = spawn(program, args, { stdio: 'inherit', env });
     this.#endAt(this.#deadlineMs, this.#graceMs);
     this.#child.once('error', ({ code }: NodeJS.ErrnoException) => this.#report({ error: code }));
-    this.#child.once('exit', (code, signal) => this.#report({ code, signal }));
+    this.#child.once('exit', (code, signal) => void this.#onExit({ code, signal }));
+  }
+
+  /** A script or `npm run` ends at once at a signal, while the program that it has started still cleans up. */
+  async #onExit(result: Result): Promise<void> {
+    const untilMs = clock.now() + this.#graceMs;
+    while (this.#wasToldToEnd && clock.now() < untilMs && hasOtherMembers(process.pid)) {
+      await sleep(clock, MEMBERS_CHECK_MS);
+    }
+    this.#report(result);
   }
 
   #endAt(killMs: number, graceMs: number): void {
@@ -106,6 +121,11 @@ class Supervisor {
   }
 
   #signalGroup(signal: NodeJS.Signals): void {
+    if (OTHER_SIGNALS.includes(signal)) {
+      this.#child?.kill(signal);
+      return;
+    }
+    this.#wasToldToEnd = true;
     if (process.platform !== 'win32') {
       signalSession(process.pid, signal);
       return;
