@@ -145,14 +145,20 @@ begin
     check_row := case when parts is null then format('holdfast_guard.protect_statement(%L)', lock)
       else format('holdfast_guard.protect_row('''', %L, %L, %L, %L)', parts[1], parts[2], parts[3], key_type) end;
     tables := array(select holdfast_guard.tables_of(relation));
-    problem := holdfast_guard.foreign_code(tables);
+    -- Triggers have no owner, and a condition can run any code through built-in functions such as query_to_xml.
+    problem := coalesce(holdfast_guard.foreign_code(tables), (
+      select format('the role %1$s may have created the trigger %2$I on %3$s, and could write with it. If all triggers '
+        'are yours, run: revoke trigger, references on %4$s from %1$s', c.role, t.tgname, t.tgrelid::regclass, c.relation)
+      from holdfast_guard.trigger_creators(tables) c, pg_trigger t
+      where t.tgrelid = any (tables) and t.tgqual is not null and not holdfast_guard.is_trusted(coalesce(to_regrole(c.role)::oid, 0))
+      limit 1));
     if problem is not null then
       raise exception using errcode = 'HF007', message = problem;
     end if;
     -- Services call this at every start, while others use the table. So nothing is locked if nothing changes.
     if right(present, length(check_row)) = check_row and 2 * cardinality(tables) = (select count(*) from pg_trigger t
         where t.tgrelid = any (tables) and t.tgname in ('holdfast_guard', 'holdfast_guard_statement')
-          and t.tgenabled = 'O') and not exists (select from holdfast_guard.trigger_creators(tables)) then
+          and t.tgenabled = 'O' and t.tgqual is null) and not exists (select from holdfast_guard.trigger_creators(tables)) then
       return;
     end if;
     exit when is_locked;

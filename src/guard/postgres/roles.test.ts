@@ -150,6 +150,17 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     await pool.query('drop owned by writer; drop role writer');
   });
 
+  it('a trigger with a condition is refused while another role may have created it', async () => {
+    await pool.query('grant all on seat to stranger');
+    await stranger.query(`create trigger t before update on seat for each row
+      when (query_to_xml('select 1', true, true, '') is null)
+      execute function suppress_redundant_updates_trigger()`);
+    const protect = () => protectTable(pool, 'seat', 'seats');
+    await expect(protect()).rejects.toThrow('stranger may have created the trigger t');
+    await pool.query('drop trigger t on seat');
+    await protect();
+  });
+
   it('a table that runs other code of another role is refused', async () => {
     await stranger.query(`grant usage on schema own to public;
       create function own.f(int) returns int language sql immutable as 'select $1';
