@@ -188,7 +188,7 @@ export interface ClientStats {
 }
 
 export class Client implements AsyncDisposable {
-  /** The engine, for direct access to keys, leases and watches. */
+  /** The engine, for direct access to keys, leases and watches. Its watches do not keep the process running. */
   readonly engine: Engine;
   readonly identity: Identity;
   /** Shows and controls all schedules of the namespace. */

@@ -97,6 +97,35 @@ const linesOf = (name: string): string[] => {
   return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : [];
 };
 
+test('`holdfast cron` says at its start that a tick of the former expression runs', async () => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-cron-'));
+  const said = async (expression: string, pattern: RegExp): Promise<void> => {
+    const args = [
+      MAIN,
+      'cron',
+      '--url',
+      'changed',
+      expression,
+      '--name',
+      'bill',
+      '--',
+      'echo',
+      'ran',
+    ];
+    const program = spawn(process.execPath, args, { cwd: directory });
+    programs.push(program);
+    let output = '';
+    for (const stream of [program.stdout, program.stderr])
+      stream.on('data', (part) => (output += part));
+    await expect.poll(() => output, { timeout: 30_000 }).toMatch(pattern);
+    program.kill();
+    await once(program, 'exit');
+  };
+  await said('* * * * * *', /^ran$/m);
+  await new Promise((resolve) => setTimeout(resolve, 1_100));
+  await said('0 0 1 1 *', /bill runs now, because it has missed 20/);
+});
+
 test('`holdfast cron` leaves the tick of a command that it had to end to another process', async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const script = 'echo "$HOLDFAST_TICK" >> ticks; [ $(wc -l < ticks) -ge 2 ] || sleep 600';

@@ -5,6 +5,7 @@ import { systemClock } from '../base/system.ts';
 import { holdfastMetrics } from '../metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { checkExpression } from '../schedule/expression.ts';
+import type { ScheduleStatus } from '../schedule/records.ts';
 import { readSettings, type ScheduleOptions } from '../schedule/scheduler.ts';
 import type { Job } from '../schedule/tick.ts';
 import { CLIENT_OPTIONS, openClient } from './client-options.ts';
@@ -70,6 +71,8 @@ export async function runSchedules(
   const { observer } = metrics;
   const engine = { signal: stopping.signal };
   await using hf = await openClient(values, { namespace, observer, engine });
+  const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
+  const notices = stored.flatMap((status) => noticeOf(status, entries[status.name]));
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
     hf.schedule(name, cron, options, jobOf(command, stopping.signal)),
   );
@@ -77,9 +80,19 @@ export async function runSchedules(
   console.error(
     `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
   );
+  for (const notice of notices) console.error(`holdfast: ${notice}`);
   await ending;
   await Promise.all(schedules.map((schedule) => schedule.stop()));
   return 0;
+}
+
+/** Says where the stored state differs from what the expression suggests. */
+function noticeOf({ name, cron, state, next }: ScheduleStatus, entry: Entry | undefined): string[] {
+  if (!entry) return [];
+  if (state === 'paused') return [`${name} is paused; holdfast cron resume continues it`];
+  if (!next || next.getTime() > systemClock.wall() || entry.missed === 'skip') return [];
+  const tick = `${next.toISOString()} ("${cron}")`;
+  return [`${name} runs now, because it has missed ${tick}; --missed skip prevents that`];
 }
 
 /** At the end of this process, the tick of a command that has not finished is left to another one. */

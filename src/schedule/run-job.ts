@@ -68,7 +68,10 @@ export function resultAsJson(value: unknown): string | undefined {
 
 function asText(value: unknown): string | undefined {
   try {
-    return resultAsJson(value)?.slice(0, RESULT_LENGTH_MAX);
+    const json = resultAsJson(value);
+    if (json === undefined || json.length <= RESULT_LENGTH_MAX) return json;
+    // Escapes can double the length.
+    return JSON.stringify(`${json.slice(0, RESULT_LENGTH_MAX / 2 - 2)}…`);
   } catch {
     return undefined;
   }

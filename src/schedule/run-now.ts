@@ -36,7 +36,9 @@ export function runNow(
     const id = tickId(name, atMs);
     const warn = (): void => void warnUnlessStarted(context, name, atMs).catch(() => {});
     const cancelWarning = clock.wakeAt(clock.now() + START_MS, warn, true);
-    const report = await waitForReport(context, name, atMs, signal).finally(cancelWarning);
+    const report = await waitForReport(context, name, atMs, signal)
+      .catch((error) => Promise.reject(withOutcome(error, 'unknown')))
+      .finally(cancelWarning);
     if (report?.state === 'done') return report;
     if (report) {
       // A job that has failed may have done a part of its work.

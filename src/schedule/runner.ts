@@ -142,6 +142,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   async run(options?: WaitOptions): Promise<TickReport> {
+    if (this.isStopped) throw new HoldfastError('closed', `the schedule ${this.name} was stopped`);
     const request = this.#requests.begin();
     const hooks: RunHooks = {
       prepare: (limits) => this.#store(limits),
@@ -430,8 +431,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   /**
-   * Records a job that has finished although its lock was lost, as after a blocked event loop. Returns false if another
-   * attempt has started, or if the authority does not answer.
+   * Records a job that has finished although its lock was lost, as in an outage. Returns false if another attempt has started.
    */
   async #recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
     const { atMs, attempts } = attempt.tick;
@@ -440,8 +440,11 @@ export class ScheduleRunner implements Schedule {
       await deleteRunning(at, this.name, atMs, grant);
       return finish(present, this.#settings, attempt, outcome);
     };
-    const recording = changeState(this.#context, this.name, step, { wait: 0 });
-    const change = await recording.catch(() => undefined);
+    let change: Change | undefined;
+    const record = async (): Promise<void> => {
+      change = await changeState(this.#context, this.name, step, { wait: 0 });
+    };
+    await this.#persist(record, () => !this.isStopped).catch(() => {});
     if (!change?.state) return false;
     this.#reporter.onChange(change);
     this.update(change.state);

@@ -115,6 +115,26 @@ test('a job can stop its own schedule while another run waits for it', async () 
   expect(log).toEqual(['stopped']);
 });
 
+test('a job that ended at the beginning of a long outage is recorded afterwards', async () => {
+  const { network } = world.processes[0]!;
+  a.schedule('s', '*/10 * * * *', { missed: 'skip' }, () => {
+    network.partitioned = log.push('ran') === 1;
+  });
+  await world.run(world.clock.now() + 700_000, () => log.length > 0);
+  await world.run(world.clock.now() + 4 * TTL_MS);
+  network.partitioned = false;
+  await world.run(world.clock.now() + 4 * TTL_MS);
+  expect(log).toEqual(['ran']);
+  expect(await finish(b.schedules.history('s'))).toMatchObject([{ state: 'done', attempts: 1 }]);
+});
+
+test('a long result stays JSON, and a stopped schedule runs nothing', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', () => Array(500).fill('"'));
+  expect(JSON.parse((await finish(schedule.run())).result!)).toMatch(/^\[.*…$/);
+  await finish(schedule.stop());
+  await expect(schedule.run()).rejects.toMatchObject({ code: 'closed' });
+});
+
 test('a process triggers its ticks while the store does not answer its clean-up', async () => {
   const { network, clock } = world.processes[0]!;
   const range: Engine['range'] = (request, options) =>
@@ -143,6 +163,7 @@ test('an observer gets the ticks that were missed', async () => {
   expect(results).toEqual(['done', 'missed', 'done', 'done']);
   observed.schedule('long', CRON, jobOf(30));
   await until(115);
+  b.schedule('long', CRON, jobOf(30));
   clock.pause();
   await until(145);
   clock.resume();
@@ -624,8 +645,8 @@ test('the expression of a process that has ended gives way to that of the others
 test('a removed schedule is gone, with a report on each tick, and comes back with a process that has it', async () => {
   const first = a.schedule('s', CRON, { overlap: 'allow' }, jobOf(5));
   await until(1);
-  void first.stop();
   const cancelled = expect(first.run()).rejects.toMatchObject({ code: 'job-failed' });
+  void first.stop();
   await until(2);
   await finish(b.schedules.remove('s'));
   await finish(cancelled);

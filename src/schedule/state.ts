@@ -89,7 +89,7 @@ export interface TickReport {
   readonly endedMs?: number | undefined;
   readonly by?: string | undefined;
   readonly token?: string | undefined;
-  /** What the job returned, as JSON. */
+  /** What the job returned, as JSON. Above 1,000 characters it is a JSON string with their beginning. */
   readonly result?: string | undefined;
 }
 

@@ -39,7 +39,7 @@ export function isInWorkOf(grant: Grant): boolean {
 }
 
 /**
- * Acquires, runs `work`, and releases the grant. Rejects if the grant was lost or the release fails. The
+ * Acquires, runs `work`, and releases the grant. Rejects with an unknown outcome if the grant was lost or the release fails. The
  * signal of the caller also aborts the signal of the grant.
  */
 export async function runWithGrant<G extends Grant, T>(
@@ -76,7 +76,11 @@ export async function runWithGrant<G extends Grant, T>(
     run.grant = undefined;
     unlink();
   }
-  await grant.releaseUntil(signal);
+  try {
+    await grant.releaseUntil(signal);
+  } catch (error) {
+    throw withOutcome(error, 'unknown');
+  }
   return result;
 }
 
