@@ -226,12 +226,16 @@ export class Gateway {
     let cancel = (): void => {};
     let isArriving = false;
     let held = 0;
+    // The handler refers to its last request until the next one comes, and this loop to its text.
+    let takenBytes = 0;
     let count = 0;
     try {
       for await (const part of exchange.body) {
         for (const text of objects.feed(part)) {
           cancel();
           isArriving = false;
+          if (text.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
+          takenBytes = text.length > SHORT_REQUEST_BYTES ? 2 * text.length : 0;
           if (++count % REQUESTS_PER_TURN === 0) {
             await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
           }
@@ -242,8 +246,8 @@ export class Gateway {
           isArriving = true;
           cancel = this.#limitArrival(exchange);
         }
-        const hasRoom = exchange.countRequestBytes(pending - held);
-        held = pending;
+        const hasRoom = exchange.countRequestBytes(pending + takenBytes - held);
+        held = pending + takenBytes;
         if (!hasRoom) throw refusal('too many requests');
         if (objects.bytesSinceObject > SHORT_REQUEST_BYTES) {
           this.#options.callers.requireUser(call.identity);

@@ -98,6 +98,8 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
         this.#bytes = 0;
         if (wasFull) this.onRoom();
         yield* messages;
+        // The suspended reader still refers to its last message.
+        for (const message of messages) Object.assign(message, { events: undefined });
         this.#leavingBytes = 0;
         this.#onBytes(this.#bytes);
         if (this.#messages.length > 0) continue;

@@ -190,3 +190,11 @@ test('parts of a body that wait to be read count, however short they are', async
   const { clientMemory } = stage.server.backend;
   await eventually(() => clientMemory.heldBytes > 50_000, 'them to be counted');
 });
+
+test('the last request of an idle JSON stream counts', async () => {
+  stage = await Stage.open();
+  const request = { create_request: { key: 'a'.repeat(1_000_000), watch_id: 1 } };
+  overHttp2('/v3/watch', Buffer.from(JSON.stringify(request)), 'application/json');
+  const { clientMemory } = stage.server.backend;
+  await eventually(() => clientMemory.heldBytes >= 2_000_000, 'it to be counted');
+});
