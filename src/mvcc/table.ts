@@ -64,8 +64,8 @@ export interface Store {
    * only then. `work` sees all earlier commits, durable or not. The next call is allowed when `work` has
    * started.
    *
-   * If a commit fails, this and all later calls reject, and the data on disk is that of the last successful
-   * commit. An exception from `work` counts as a failure, too. `work` must check before it changes anything,
+   * If a commit fails, this and all later calls reject. The failed commit may or may not be
+   * durable. An exception from `work` counts as a failure, too. `work` must check before it changes anything,
    * so an exception means a fault in the software.
    */
   commit<T>(work: (table: Table) => T): Promise<T>;

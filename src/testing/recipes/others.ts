@@ -285,6 +285,8 @@ const ERAS = [
       const lock = await hf.lock('a').acquire();
       await world.fixture.engine.raiseEra(Number(first.token >> 48n) + 1);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
+      // The time that holders have to stop.
+      await world.pass(lock.session.ttlMs / 4);
       const again = await hf.group('g').join({ value: 'a' });
       expectTrue(again.token > first.token, 'above the token of the former era');
       expectTrue((await hf.lock('a').acquire()).token > lock.token, 'the lock as well');
