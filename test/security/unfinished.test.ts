@@ -193,7 +193,7 @@ test('parts of a body that wait to be read count, however short they are', async
 
 test('the last request of an idle JSON stream counts', async () => {
   stage = await Stage.open();
-  const request = { create_request: { key: 'a'.repeat(1_000_000), watch_id: 1 } };
+  const request = { cancel_request: { watch_id: 1 }, unknown: 'a'.repeat(1_000_000) };
   overHttp2('/v3/watch', Buffer.from(JSON.stringify(request)), 'application/json');
   const { clientMemory } = stage.server.backend;
   await eventually(() => clientMemory.heldBytes >= 2_000_000, 'it to be counted');
