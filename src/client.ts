@@ -237,8 +237,8 @@ export class Client implements AsyncDisposable {
       beginCall: (fail) => this.#beginCall(fail),
       closing: () => this.#closed,
     };
-    this.schedules = new Schedules(this.#context);
     this.#scheduler = new Scheduler(this.#context);
+    this.schedules = new Schedules(this.#context, this.#scheduler);
   }
 
   /** A fair lock: first come, first served. */

@@ -111,23 +111,21 @@ export class ScheduleRunner implements Schedule {
   }
 
   get isStopped(): boolean {
-    return this.#stopped.signal.aborted;
+    return this.#stopped.signal.aborted || this.#context.closing() !== undefined;
   }
 
   async stop(): Promise<void> {
     this.#isStopping = true;
     this.setTimer();
-    // A job may stop its own schedule. Requested ticks may be waiting for that job.
-    const isOwn = ({ grant }: { grant: Grant }): boolean => isInWorkOf(grant);
-    const mayWait = ![...this.#attempts.values()].some(isOwn);
-    if (mayWait && !this.#requests.areStarted(this.#state)) await this.#startRequested();
+    // A job may stop its own schedule. Requested ticks may be waiting for that job, and so may other jobs that stop it.
+    const isInJob = [...this.#attempts.values()].some(({ grant }) => isInWorkOf(grant));
+    if (!isInJob && !this.#requests.areStarted(this.#state)) await this.#startRequested();
     this.#cancelTimer();
     // Otherwise the expression could overwrite that of the schedule which replaces this one.
     this.#stopped.abort();
     await this.#defining;
     await this.#starting;
-    const others = [...this.#attempts.values()].filter((attempt) => !isOwn(attempt));
-    await Promise.all(others.map(({ ended }) => ended));
+    if (!isInJob) await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
   }
 
   /** During an outage, the ticks are left to the next process. */
@@ -185,10 +183,15 @@ export class ScheduleRunner implements Schedule {
     return this.#defining;
   }
 
+  async ensureStored(options?: WaitOptions): Promise<void> {
+    if (!this.#definition) await this.#store(options);
+  }
+
   async #store(options: WaitOptions = {}, ended?: string): Promise<void> {
+    const earlier = this.#definition;
     const about = {
       ...options,
-      ...(this.#definition && { earlier: this.#definition }),
+      ...(earlier && { earlier }),
       ...(ended !== undefined && { ended }),
     };
     const stored = await storeExpression(this.#context, this.name, this.#settings, about);
@@ -383,9 +386,7 @@ export class ScheduleRunner implements Schedule {
       return this.#attempt(grant, tick, stop);
     };
     // If it has begun, the grant was lost, which the attempt has reported.
-    const onFailure = async (): Promise<void> => {
-      if (!hasBegun) await this.#leave(grant, tick.atMs);
-    };
+    const onFailure = (): unknown => hasBegun || this.#leave(grant, tick.atMs);
     const end = (): void => {
       this.#attempts.delete(tick.atMs);
       resolve();
@@ -484,8 +485,7 @@ export class ScheduleRunner implements Schedule {
     const unlink = grant.abortWith(stop.signal);
     const tick = new Tick(this.name, open, grant);
     try {
-      const result = await runJob(this.#job, tick, { clock, stop, timeLimitMs });
-      return { state: 'done', result };
+      return { state: 'done', result: await runJob(this.#job, tick, { clock, stop, timeLimitMs }) };
     } catch (error) {
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
       const level = state === 'failed' ? 'error' : 'warn';

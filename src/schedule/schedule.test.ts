@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
 import { inBackground, sleep } from '../base/clock.ts';
 import { Client } from '../client.ts';
@@ -126,6 +126,40 @@ test('a job that ended at the beginning of a long outage is recorded afterwards'
   await world.run(world.clock.now() + 4 * TTL_MS);
   expect(log).toEqual(['ran']);
   expect(await finish(b.schedules.history('s'))).toMatchObject([{ state: 'done', attempts: 1 }]);
+});
+
+test('a client that closes while a tick is recorded does not go on trying', async () => {
+  const { network, clock } = world.processes[0]!;
+  const sleeps = vi.spyOn(clock, 'wakeAt');
+  a.schedule('s', CRON, () => {
+    network.partitioned = true;
+  });
+  await until(1);
+  await finish(a.close());
+  await until(20);
+  sleeps.mockClear();
+  await until(30);
+  expect(sleeps).not.toHaveBeenCalled();
+});
+
+test('overlapping jobs can each stop their schedule', async () => {
+  const schedule = a.schedule('s', CRON, { overlap: 'allow' }, async () => {
+    await until15();
+    await schedule.stop();
+    write('ends');
+  });
+  const until15 = () => sleep(world.clock, firstMs + 15_000 - world.clock.wall());
+  await until(16);
+  expect(log).toEqual(['ends 15', 'ends 15']);
+});
+
+test('a schedule can be paused directly after it was made', async () => {
+  a.schedule('s', CRON, jobOf(0));
+  await finish(a.schedules.pause('s'));
+  a.schedule('t', CRON, () => {});
+  expect(await finish(a.schedules.list())).toMatchObject([{ state: 'paused' }, { name: 't' }]);
+  await until(15);
+  expect(log).toEqual([]);
 });
 
 test('a long result stays JSON, and a stopped schedule runs nothing', async () => {

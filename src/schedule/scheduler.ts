@@ -12,6 +12,7 @@ import type { KeyValue } from '../model/transaction.ts';
 import { checkName } from '../recipes/authority/keys.ts';
 import { type ClientContext, followWhileOpen } from '../recipes/call/context.ts';
 import { type Duration, longMilliseconds } from '../recipes/call/duration.ts';
+import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
@@ -111,6 +112,13 @@ export class Scheduler {
     this.#running ??= this.#run();
     this.#define([schedule]);
     return schedule;
+  }
+
+  /** Stores the schedule of this name, or all of them, unless that has happened in the background. */
+  async ensureStored(name: string | undefined, options?: WaitOptions): Promise<void> {
+    const own = name === undefined ? this.#schedules.values() : [this.#schedules.get(name)];
+    for (const schedule of own)
+      if (schedule && !schedule.isStopped) await schedule.ensureStored(options);
   }
 
   #checkMoments(name: string, settings: Settings): void {

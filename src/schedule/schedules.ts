@@ -4,6 +4,7 @@ import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Member } from '../recipes/group.ts';
 import { SCHEDULERS, type ScheduleStatus, statusOf } from './records.ts';
 import { runNow } from './run-now.ts';
+import type { Scheduler } from './scheduler.ts';
 import { pause, remove, resume, type ScheduleState, type TickReport } from './state.ts';
 import {
   addPeriod,
@@ -21,12 +22,16 @@ export interface HistoryOptions extends WaitOptions {
 
 export class Schedules {
   readonly #context: ClientContext;
+  readonly #scheduler: Scheduler;
 
-  constructor(context: ClientContext) {
+  /** `scheduler` has the schedules of this client, which may not be stored yet. */
+  constructor(context: ClientContext, scheduler: Scheduler) {
+    this.#scheduler = scheduler;
     this.#context = context;
   }
 
   async list(options?: WaitOptions): Promise<ScheduleStatus[]> {
+    await this.#scheduler.ensureStored(undefined, options);
     const wallMs = this.#context.authority.clock.wall();
     const found = await readSchedules(this.#context, options);
     return found.map((schedule) => statusOf(schedule, wallMs));
@@ -57,6 +62,7 @@ export class Schedules {
    * it has ended. Errors: `job-failed`; `invalid-argument`. A time limit ends the wait, but not the tick.
    */
   async run(name: string, options?: WaitOptions): Promise<TickReport> {
+    await this.#scheduler.ensureStored(name, options);
     return await runNow(this.#context, name, options);
   }
 
@@ -66,6 +72,7 @@ export class Schedules {
    * of a schedule can wait. Errors: `invalid-argument`, also if the history of this time was removed.
    */
   async backfill(name: string, from: Date, until: Date, options?: WaitOptions): Promise<Date[]> {
+    await this.#scheduler.ensureStored(name, options);
     return await addPeriod(this.#context, name, { from, until }, options);
   }
 
@@ -74,6 +81,7 @@ export class Schedules {
    * still has the schedule makes it again within a minute. Errors: `invalid-argument`.
    */
   async remove(name: string, options?: WaitOptions): Promise<void> {
+    await this.#scheduler.ensureStored(name, options);
     const { clock } = this.#context.authority;
     const step = (present: ScheduleState | undefined): Change =>
       remove(ensureExists(present, name), clock.wall());
@@ -85,6 +93,7 @@ export class Schedules {
     change: (state: ScheduleState) => ScheduleState,
     options?: WaitOptions,
   ): Promise<void> {
+    await this.#scheduler.ensureStored(name, options);
     const step = (present: ScheduleState | undefined): Change => ({
       state: change(ensureExists(present, name)),
     });

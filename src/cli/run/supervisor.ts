@@ -101,6 +101,7 @@ class Supervisor {
 
   #endAt(killMs: number, graceMs: number): void {
     this.#cancelTimers();
+    this.#graceMs = graceMs;
     const terminate = (): void => {
       this.#isLost = true;
       this.#signalGroup('SIGTERM');
