@@ -1,13 +1,14 @@
 /**
- * Stops or kills `holdfast run` while its command works. The command ignores SIGTERM. It must be dead when the next holder
- * gets the lock. Every tenth lock is in a directory of its own, the others are on a server.
+ * Stops or kills `holdfast run` while its command works. In a third of the rounds, its clock is first moved by an hour,
+ * with libfaketime. The command ignores SIGTERM. It must be dead when the next holder gets the lock. Every tenth lock is in a
+ * directory of its own, the others are on a server.
  *
  * Then many processes increment a number in a file at the same time, each under the lock. No increment may be lost.
  *
  * The control starts the same command from a program that only holds the lock. While that program is stopped, the command
  * lives on beside the next holder.
  */
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -27,6 +28,7 @@ export const experiment: Experiment = {
 /** Each round takes as long as a lease, and mostly waits. So more rounds may be under way. */
 const STARTS_AT_ONCE = 6;
 const START_MS_MAX = 600_000;
+const HOUR_SECONDS = 3_600;
 /** Ends only with SIGKILL. */
 const WORK = `trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.5; done`;
 const INCREMENT = 'n=$(cat number); sleep 0.01; echo $((n + 1)) > number';
@@ -50,6 +52,7 @@ async function run(context: Context): Promise<Report> {
   const control = await begin(context, 'control', url, startWithoutSupervisor);
   const broke = survives(control, 'SIGSTOP');
   const survivors = { SIGSTOP: 0, SIGKILL: 0 };
+  const movedClocks = { rounds: 0, survivors: 0 };
   let done = 0;
   const endings: Promise<void>[] = [];
   const numbers = Array.from({ length: rounds }, (_, i) => i);
@@ -57,10 +60,14 @@ async function run(context: Context): Promise<Report> {
     numbers,
     async (i) => {
       const own = i % 10 === 0 ? join(scratch, `locks-${i}`) : url;
-      const round = await begin(context, String(i), own, startRun);
+      const movesClock = i % 3 === 0;
+      const round = await begin(context, String(i), own, movesClock ? startWithOwnClock : startRun);
+      if (movesClock) moveClock(round.directory, i % 2 === 0 ? -HOUR_SECONDS : HOUR_SECONDS);
       const fault = i % 4 < 2 ? 'SIGSTOP' : 'SIGKILL';
       const ending = survives(round, fault).then((isAlive) => {
         if (isAlive) survivors[fault]++;
+        if (movesClock) movedClocks.rounds++;
+        if (movesClock && isAlive) movedClocks.survivors++;
         if (++done % 20 === 0) log(`${done} rounds, survivors: ${JSON.stringify(survivors)}`);
       });
       endings.push(ending);
@@ -78,6 +85,7 @@ async function run(context: Context): Promise<Report> {
       rounds,
       'alive beside the next holder after SIGSTOP': survivors.SIGSTOP,
       'alive beside the next holder after SIGKILL': survivors.SIGKILL,
+      'of these, after the clock was moved': `${movedClocks.survivors} in ${movedClocks.rounds} rounds`,
       'increments by concurrent commands, locks on a server': `${onServer} of ${rounds}`,
       'increments by concurrent commands, locks in a directory': `${inDirectory} of ${rounds}`,
     },
@@ -132,10 +140,41 @@ function lockOf(directory: string): string {
   return directory.slice(1);
 }
 
-function startRun(directory: string, url: string, script: string): ChildProcess {
+function startRun(directory: string, url: string, script: string, env = process.env): ChildProcess {
   const options = ['--url', url, '--wait', '1h'];
   const args = [MAIN, 'run', ...options, lockOf(directory), '--', 'sh', '-c', script];
-  return spawn(process.execPath, args, { cwd: directory, stdio: ['ignore', 'ignore', 'pipe'] });
+  return spawn(process.execPath, args, {
+    cwd: directory,
+    env,
+    stdio: ['ignore', 'ignore', 'pipe'],
+  });
+}
+
+/** Processes with this environment add the number in the file `clock` to the wall clock. */
+function ownClock(directory: string): NodeJS.ProcessEnv {
+  return {
+    ...process.env,
+    // The loader replaces $LIB.
+    LD_PRELOAD: '/usr/$LIB/faketime/libfaketimeMT.so.1',
+    FAKETIME_TIMESTAMP_FILE: join(directory, 'clock'),
+    FAKETIME_NO_CACHE: '1',
+    FAKETIME_DONT_FAKE_MONOTONIC: '1',
+  };
+}
+
+function startWithOwnClock(directory: string, url: string, script: string): ChildProcess {
+  writeFileSync(join(directory, 'clock'), '+0');
+  return startRun(directory, url, script, ownClock(directory));
+}
+
+function moveClock(directory: string, seconds: number): void {
+  writeFileSync(join(directory, 'clock'), `${seconds > 0 ? '+' : ''}${seconds}`);
+  const shownMs = execFileSync(process.execPath, ['-p', 'String(Date.now())'], {
+    env: ownClock(directory),
+  });
+  const movedSeconds = (Number(shownMs) - Date.now()) / 1_000;
+  if (Math.abs(movedSeconds - seconds) < 60) return;
+  throw new Error('the clock has not moved: install the package libfaketime');
 }
 
 function startWithoutSupervisor(directory: string, url: string, script: string): ChildProcess {
