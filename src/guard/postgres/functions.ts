@@ -305,8 +305,15 @@ ${PROTECTION}-- Allows a role to show grants. With an invented high token, a rol
 create or replace function holdfast_guard.allow(role regrole) returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
-  -- Several processes may do this at the same time when they start, and PostgreSQL refuses concurrent grants.
-  lock table holdfast_guard.version in share row exclusive mode;
+  -- Services call this at every start, and any role can hold a lock that conflicts with the one below.
+  if (select count(*) from pg_proc p, aclexplode(p.proacl) a where a.grantee = role
+      and p.oid in ('holdfast_guard.admit'::regproc, 'holdfast_guard.admit_read'::regproc)) = 2
+    and (select bool_and(has_table_privilege(role, 'holdfast_guard.job', r)) from unnest('{select,insert,update}'::text[]) r)
+  then
+    return;
+  end if;
+  -- Several processes may do this at the same time, and PostgreSQL refuses concurrent grants.
+  perform holdfast_guard.lock_table('holdfast_guard.version', 'share row exclusive');
   execute format('grant execute on function holdfast_guard.admit, holdfast_guard.admit_read to %s', role);
   execute format('grant select, insert, update on holdfast_guard.job to %s', role);
 end

@@ -7,13 +7,13 @@ export const HINT_RENAMED: string =
   'If it was renamed, call holdfast_guard.unprotect, then holdfast_guard.protect with the new name.';
 
 export const PROTECTION: string = `-- All later statements on a table wait behind this lock, so the wait for a running transaction is short.
-create or replace function holdfast_guard.lock_table(relation regclass) returns void
+create or replace function holdfast_guard.lock_table(relation regclass, mode text default 'access exclusive') returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   is_unlimited boolean := current_setting('lock_timeout') = '0';
 begin
   perform set_config('lock_timeout', '${TABLE_WAIT_MAX}', true) where is_unlimited;
-  execute format('lock table %s in access exclusive mode', relation);
+  execute format('lock table %s in %s mode', relation, mode);
   perform set_config('lock_timeout', '0', true) where is_unlimited;
 exception when lock_not_available then
   raise exception using errcode = 'lock_not_available',

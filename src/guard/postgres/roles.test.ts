@@ -61,6 +61,21 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     await stranger.query('drop table imitation');
   });
 
+  it('a role that can only connect cannot keep a service from starting', async () => {
+    await pool.query('create role service; create role newcomer');
+    await PostgresGuard.install(pool, { roles: ['service'] });
+    // This locks the table, and rights are checked only when it is executed.
+    await stranger.query('begin; prepare p as delete from holdfast_guard.version');
+    try {
+      await PostgresGuard.install(pool, { roles: ['service'] });
+      await expect(PostgresGuard.install(pool, { roles: ['newcomer'] })).rejects.toMatchObject({
+        code: 'deadline-exceeded',
+      });
+    } finally {
+      await stranger.query('rollback');
+    }
+  });
+
   it('a role cannot run code with the rights of the guard by means of an operator', async () => {
     await pool.query('create database planted');
     const connectionString = server.url.replace(/postgres$/, 'planted');

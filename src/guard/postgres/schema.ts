@@ -11,7 +11,7 @@ import { ownerAdvice, SEARCH_PATH, untrustedOwner } from '../../base/schema-owne
 import { FUNCTIONS } from './functions.ts';
 
 /** Earlier versions were never released. */
-export const SCHEMA_VERSION = 16;
+export const SCHEMA_VERSION = 17;
 
 const TABLES = `
 create table holdfast_guard.mark (
