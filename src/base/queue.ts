@@ -8,12 +8,14 @@ import { type Deferred, deferred } from './deferred.ts';
 export class AsyncQueue<T> implements AsyncIterable<T> {
   #items: (T | undefined)[] = [];
   #head = 0;
+  /** Not computed from `#items`: an event for thousands of watches would load as many arrays into the cache. */
+  #size = 0;
   #waiter: Deferred<IteratorResult<T>> | undefined;
   /** The result of `next` after the last item; `undefined` while the queue is open. */
   #end: (() => Promise<IteratorResult<T>>) | undefined;
 
   get size(): number {
-    return this.#items.length - this.#head;
+    return this.#size;
   }
 
   /** Whether the consumer waits for an item. */
@@ -32,7 +34,7 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
       const waiter = this.#waiter;
       this.#waiter = undefined;
       waiter.resolve({ done: false, value: item });
-    } else this.#items.push(item);
+    } else this.#size = this.#items.push(item) - this.#head;
   }
 
   end(): void {
@@ -47,6 +49,7 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
   clear(): void {
     this.#items = [];
     this.#head = 0;
+    this.#size = 0;
   }
 
   /** Takes the first queued item without waiting. Returns `undefined` if there is none. */
@@ -54,6 +57,7 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
     if (this.size === 0) return undefined;
     const item = this.#items[this.#head];
     this.#items[this.#head++] = undefined;
+    this.#size--;
     if (this.#head > 1_024 && this.#head * 2 > this.#items.length) {
       this.#items = this.#items.slice(this.#head);
       this.#head = 0;

@@ -36,7 +36,7 @@ class Listener {
     this.received.push(header.revision);
   }
 
-  onEnd(error: HoldfastError): void {
+  onError(error: HoldfastError): void {
     this.received.push(error);
   }
 }

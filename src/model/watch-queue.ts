@@ -85,18 +85,23 @@ export class WatchQueue implements ListenedWatch {
 
   /** Like `push`, but returns false if the reader is not ready and there is no memory for the batch. */
   offer(batch: WatchBatch): boolean {
-    if (!this.isReady) {
+    const { isReady } = this;
+    if (!isReady) {
       const { bytesMax, usedBytes } = this.#memory;
       if (this.#sizeBytes + weighEvents(batch.events) > bytesMax - usedBytes) return false;
     }
-    this.push(batch);
+    this.#give(batch, isReady);
     return true;
   }
 
   /** Gives a batch to the reader, or queues it until the reader is ready. */
   push(batch: WatchBatch): void {
+    this.#give(batch, this.isReady);
+  }
+
+  #give(batch: WatchBatch, isReady: boolean): void {
     if (this.hasEnded) return;
-    if (this.#listener && !this.#listener.full && this.isEmpty) {
+    if (isReady && this.#listener) {
       this.#notify(this.#listener, batch);
       return;
     }
@@ -137,7 +142,7 @@ export class WatchQueue implements ListenedWatch {
         return;
       } else {
         this.#listener = undefined;
-        if (this.#error) reader.onEnd(this.#error);
+        if (this.#error) reader.onError(this.#error);
       }
     }
   }

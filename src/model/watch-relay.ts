@@ -30,7 +30,7 @@ export function relayWatch(source: Watch, options: RelayOptions): Watch {
     onBatch(batch) {
       for (const converted of convert(batch)) queue.push(converted);
     },
-    onEnd: (error) => queue.fail(error),
+    onError: (error) => queue.fail(error),
   });
   return queue;
 }

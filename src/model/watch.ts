@@ -63,7 +63,7 @@ export interface WatchListener {
   readonly full: boolean;
   onBatch(batch: WatchBatch): void;
   /** The watch has failed. All earlier batches have been delivered. */
-  onEnd(error: HoldfastError): void;
+  onError(error: HoldfastError): void;
 }
 
 /** A watch that supports a listener instead of iteration. */

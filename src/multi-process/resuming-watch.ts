@@ -9,7 +9,13 @@
  */
 import { HoldfastError } from '../model/errors.ts';
 import type { Revision } from '../model/transaction.ts';
-import type { ListenedWatch, Watch, WatchBatch, WatchRequest } from '../model/watch.ts';
+import type {
+  ListenedWatch,
+  Watch,
+  WatchBatch,
+  WatchListener,
+  WatchRequest,
+} from '../model/watch.ts';
 import { type WatchProducer, WatchQueue } from '../model/watch-queue.ts';
 import { supportListener } from '../model/watch-relay.ts';
 
@@ -26,7 +32,7 @@ export function openResumingWatch(request: WatchRequest, source: WatchSource): W
   return watch.queue;
 }
 
-class ResumingWatch implements WatchProducer {
+class ResumingWatch implements WatchProducer, WatchListener {
   readonly queue: WatchQueue = new WatchQueue(this);
   readonly #source: WatchSource;
   readonly #request: WatchRequest;
@@ -51,10 +57,11 @@ class ResumingWatch implements WatchProducer {
       if (this.#next === 0) this.#next = header.revision + 1;
       this.#inner = inner;
       this.queue.confirm(header);
-      if (this.queue.hasEnded) this.onEnd();
-      else this.#relay(inner);
+      if (this.queue.hasEnded) return this.onEnd();
+      if (this.#progressWanted) inner.requestProgress();
+      inner.listen(this);
     } catch (error) {
-      this.#failed(HoldfastError.from(error));
+      this.onError(HoldfastError.from(error));
     }
   }
 
@@ -78,22 +85,16 @@ class ResumingWatch implements WatchProducer {
     return { ...this.#request, startRevision: this.#next, progressNotify: true };
   }
 
-  #relay(inner: ListenedWatch): void {
-    const { queue } = this;
-    if (this.#progressWanted) inner.requestProgress();
-    inner.listen({
-      get full() {
-        return !queue.isReady && !inner.hasEnded;
-      },
-      onBatch: (batch) => {
-        const fresh = this.#fresh(batch);
-        if (fresh) queue.push(fresh);
-      },
-      onEnd: (error) => this.#failed(error),
-    });
+  get full(): boolean {
+    return !this.queue.isReady && !this.#inner?.hasEnded;
   }
 
-  #failed(error: HoldfastError): void {
+  onBatch(batch: WatchBatch): void {
+    const fresh = this.#fresh(batch);
+    if (fresh) this.queue.push(fresh);
+  }
+
+  onError(error: HoldfastError): void {
     this.#inner = undefined;
     if (this.queue.hasEnded) return;
     if (this.#source.isGone(error)) void this.open();

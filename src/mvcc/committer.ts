@@ -176,11 +176,7 @@ export class Committer {
     const isBehind = revision < leastRevision;
     const state = isBehind ? { ...this.#state, revision: leastRevision } : this.#state;
     const writer = new Writer(table, state, leases);
-    for (const pending of this.#take()) {
-      taken.push(pending);
-      pending.taken = !pending.cancelled;
-      if (pending.taken) attempt(pending, writer);
-    }
+    this.#take(writer, taken);
     if (!this.#backlog.isEmpty) this.#begin();
     if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));
     this.#state = writer.state;
@@ -188,23 +184,28 @@ export class Committer {
     return { taken, state: writer.state, revisions, afterCommit };
   }
 
-  /** The requests of one round. The others form another one. */
-  *#take(): Generator<Pending> {
+  /** Evaluates the requests of one round. The others form another one. */
+  #take(writer: Writer, taken: Pending[]): void {
     const arrived = this.#arrived;
+    const backlog = this.#backlog;
     this.#arrived = [];
-    const { store } = this.#options;
-    let [next, taken] = [0, 0];
-    const hasRoom = (): boolean =>
-      taken++ === 0 || (taken <= ROUND_REQUESTS_MAX && !store.isBatchFull && !this.#isTurnOver);
+    let next = 0;
     try {
       // Usually there is no backlog, and nothing has to be sorted by client.
-      while (this.#backlog.isEmpty && next < arrived.length && hasRoom()) yield arrived[next++]!;
+      while (backlog.isEmpty && next < arrived.length && this.#hasRoom(taken)) {
+        attempt(arrived[next++]!, writer, taken);
+      }
     } finally {
       for (const pending of arrived.slice(next)) {
-        if (!pending.cancelled) pending.entry = this.#backlog.add(pending.client, pending);
+        if (!pending.cancelled) pending.entry = backlog.add(pending.client, pending);
       }
     }
-    while (!this.#backlog.isEmpty && hasRoom()) yield this.#backlog.next()!;
+    while (!backlog.isEmpty && this.#hasRoom(taken)) attempt(backlog.next()!, writer, taken);
+  }
+
+  #hasRoom({ length }: readonly Pending[]): boolean {
+    if (length === 0) return true;
+    return length < ROUND_REQUESTS_MAX && !this.#options.store.isBatchFull && !this.#isTurnOver;
   }
 
   #finish({ taken, state, revisions, afterCommit }: Round): void {
@@ -249,7 +250,10 @@ export function commitFailed(error: unknown): HoldfastError {
  * A HoldfastError is the answer to the request. Any other error is a fault in the software and stops the
  * store.
  */
-function attempt(pending: Pending, writer: Writer): void {
+function attempt(pending: Pending, writer: Writer, taken: Pending[]): void {
+  taken.push(pending);
+  if (pending.cancelled) return;
+  pending.taken = true;
   try {
     pending.authorize?.(writer);
   } catch (error) {

@@ -45,7 +45,7 @@ class Crowd {
       upTo = header.revision;
     };
     const watch = engine.watch({ key: utf8(key), progressNotify: true }) as ListenedWatch;
-    watch.listen({ full: false, onBatch, onEnd: () => {} });
+    watch.listen({ full: false, onBatch, onError: () => {} });
     this.watches.push(watch);
     this.revisions.push(seen);
   }

@@ -73,7 +73,10 @@ export class WatchHub implements WatchSource {
 
   get size(): number {
     let size = this.#live.size + this.#behind.size;
-    for (const { watchers } of this.#due) size += watchers.size;
+    for (const group of this.#due) {
+      // A group keeps the watches that it has served, because removing them takes as long as serving them.
+      for (const one of group.watchers) if (one.group === group && !this.#behind.has(one)) size++;
+    }
     return size;
   }
 
@@ -206,21 +209,20 @@ export class WatchHub implements WatchSource {
   *#serveInSteps(): Steps<void> {
     let served = 0;
     for (const group of this.#due) {
+      let events = this.#dueEvents.get(group);
+      let next: WatchGroup | undefined;
       for (const watcher of group.watchers) {
-        group.watchers.delete(watcher);
-        this.#serve(watcher, group);
-        if (++served % STEP_WATCHES === 0) yield;
+        if (events) {
+          next = this.#live.add(watcher, next);
+          watcher.group = next;
+          watcher.offer(events);
+        } else watcher.fallBehind(group.dueFrom!);
+        if (++served % STEP_WATCHES > 0) continue;
+        yield;
+        events = this.#dueEvents.get(group);
       }
       this.#due.delete(group);
     }
-  }
-
-  #serve(watcher: Watcher, group: WatchGroup): void {
-    const events = this.#dueEvents.get(group);
-    if (events) {
-      this.#addLive(watcher);
-      watcher.offer(events);
-    } else watcher.fallBehind(group.dueFrom!);
   }
 
   /** The changes that live watches report, all of them and those in the range of each group. */

@@ -11,12 +11,15 @@ import type { Watcher } from './watcher.ts';
 export interface WatchGroup {
   readonly range: Interval;
   readonly watchers: Set<Watcher>;
+  isIndexed: boolean;
   /** If the watches get the events of a commit later: its first revision. The group is in no index then. */
-  dueFrom?: Revision;
+  dueFrom: Revision | undefined;
 }
 
 export class WatchIndex {
   readonly #keys = new Map<string, WatchGroup>();
+  /** How many of these keys have each length. Most changes then need no lookup, which would make a string. */
+  readonly #lengths = new Map<number, number>();
   readonly #ranges = new RangeTree<WatchGroup>();
   #size = 0;
 
@@ -24,10 +27,10 @@ export class WatchIndex {
     return this.#size;
   }
 
-  /** Returns the group of the watch. */
-  add(watcher: Watcher): WatchGroup {
+  /** Returns the group of the watch. `known` is a group of the same range, which saves the search. */
+  add(watcher: Watcher, known?: WatchGroup): WatchGroup {
     const { range } = watcher;
-    const group = this.#find(range) ?? this.#create(range);
+    const group = known?.isIndexed ? known : (this.#find(range) ?? this.#create(range));
     group.watchers.add(watcher);
     this.#size++;
     return group;
@@ -42,15 +45,17 @@ export class WatchIndex {
   }
 
   /** Removes a group with its watches, however many there are, at once. */
-  deleteGroup({ range, watchers }: WatchGroup): void {
+  deleteGroup(group: WatchGroup): void {
+    const { range, watchers } = group;
+    group.isIndexed = false;
     this.#size -= watchers.size;
-    if (range.single) this.#keys.delete(binaryString(range.start));
-    else this.#ranges.delete(range);
+    if (!range.single) this.#ranges.delete(range);
+    else if (this.#keys.delete(binaryString(range.start))) this.#countLength(range.start, -1);
   }
 
   /** Visits each group whose range contains the key. */
   match(key: Bytes, visit: (group: WatchGroup) => void): void {
-    const exact = this.#keys.size > 0 && this.#keys.get(binaryString(key));
+    const exact = this.#lengths.has(key.length) && this.#keys.get(binaryString(key));
     if (exact) visit(exact);
     this.#ranges.visit(key, visit);
   }
@@ -66,9 +71,17 @@ export class WatchIndex {
   }
 
   #create(range: Interval): WatchGroup {
-    const group = { range, watchers: new Set<Watcher>() };
-    if (range.single) this.#keys.set(binaryString(range.start), group);
-    else this.#ranges.add(group);
+    const group = { range, watchers: new Set<Watcher>(), isIndexed: true, dueFrom: undefined };
+    if (range.single) {
+      this.#keys.set(binaryString(range.start), group);
+      this.#countLength(range.start, 1);
+    } else this.#ranges.add(group);
     return group;
+  }
+
+  #countLength({ length }: Bytes, change: number): void {
+    const count = (this.#lengths.get(length) ?? 0) + change;
+    if (count > 0) this.#lengths.set(length, count);
+    else this.#lengths.delete(length);
   }
 }

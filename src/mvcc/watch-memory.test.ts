@@ -32,7 +32,7 @@ test('watches of different ranges share the events', async () => {
   const listener = {
     full: false,
     onBatch: (batch: WatchBatch) => void batches.push(batch),
-    onEnd: () => {},
+    onError: () => {},
   };
   for (const end of ['k1', 'k2', 'l', 'm']) {
     const watch = engine.watch({ key: utf8('k'), end: utf8(end), prevKv: end === 'l' });
@@ -77,7 +77,7 @@ test('past events for readers that do not read take limited memory, too', async 
     },
     onBatch: ({ events }: WatchBatch) =>
       void received.push(...events.map(({ kv }) => text(kv.key))),
-    onEnd: () => {},
+    onError: () => {},
   };
   const watches = names.map((key) => {
     const watch = engine.watch({ key: utf8(key), startRevision: 2 }) as WatchQueue;

@@ -1,15 +1,8 @@
 /** The journal of one owner: one write and one sync make a batch durable. */
-import { closeSync, fdatasyncSync, fstatSync, statSync, writeSync } from 'node:fs';
-import { join } from 'node:path';
+import { closeSync, fdatasyncSync, statSync, writeSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import { storageFailed } from './errors.ts';
-import {
-  isBefore,
-  removeSegmentsBefore,
-  type SegmentName,
-  segmentFile,
-  segmentsIn,
-} from './files.ts';
+import { isBefore, removeSegmentsBefore, type SegmentName, segmentsIn } from './files.ts';
 import {
   BATCH_HEAD,
   type Position,
@@ -94,10 +87,9 @@ export class Journal {
   /** Whether another program has deleted or replaced the current segment, or moved the directory away. */
   get isDeleted(): boolean {
     if (this.#isRestarting) return false;
-    const path = join(this.#options.directory, segmentFile(this.#segment));
+    const { path, ino, dev } = this.#segment;
     const present = statSync(path, { throwIfNoEntry: false });
-    const open = fstatSync(this.#segment.fd);
-    return present?.ino !== open.ino || present.dev !== open.dev;
+    return present?.ino !== ino || present.dev !== dev;
   }
 
   /** The last batch that was written. */

@@ -2,7 +2,7 @@
  * Segments of the journal. Each is a file of zeros that batches are written into. Its disk blocks are allocated
  * in advance, so a sync writes data and no metadata, and a write cannot fail on a full disk.
  */
-import { existsSync, openSync, statSync } from 'node:fs';
+import { existsSync, fstatSync, openSync, type Stats } from 'node:fs';
 import { type FileHandle, open, rename, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setPermissions, syncDirectory } from '../../base/directories.ts';
@@ -17,14 +17,17 @@ const SEGMENT_PIECE_BYTES = 2 ** 16;
 const STEP_BYTES = 2 ** 20;
 const ZEROS = new Uint8Array(STEP_BYTES);
 
-export interface Segment extends SegmentName {
+export interface Segment extends SegmentName, Pick<Stats, 'ino' | 'dev'> {
+  readonly path: string;
   readonly fd: number;
   readonly bytes: number;
 }
 
 function openSegment(directory: string, name: SegmentName): Segment {
   const path = join(directory, segmentFile(name));
-  return { ...name, fd: openSync(path, 'r+'), bytes: statSync(path).size };
+  const fd = openSync(path, 'r+');
+  const { size, ino, dev } = fstatSync(fd);
+  return { ...name, path, fd, bytes: size, ino, dev };
 }
 
 /** Creates a segment. It gets its name when it is complete and durable. */

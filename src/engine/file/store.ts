@@ -44,7 +44,7 @@ const GROWTH_IN_PROPORTION = 1 / 4;
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
 const POSITION_MS = 1_000;
-/** The check takes two system calls, so batches in quick succession share one. Copying a store takes longer. */
+/** The check takes a system call, so batches in quick succession share one. Copying a store takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions {
@@ -199,7 +199,7 @@ export class FileStore implements Store {
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    if (!this.#hadTurn) queueMicrotask(() => this.#turn());
+    if (!this.#hadTurn) void Promise.resolve().then(this.#turnIfScheduled);
   }
 
   #turn(): void {

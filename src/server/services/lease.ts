@@ -84,9 +84,12 @@ async function* keepAlives(
 
 function framedKeepAlives(backend: Backend, frames: StreamCall, call: Call): Promise<void> {
   return backend.shutdown.abortable(call.signal, async () => {
-    for await (const { ID } of frames.requests<LeaseKeepAliveRequest>()) {
-      const response = keepAliveSync(backend, ID, call) ?? (await keepAlive(backend, ID, call));
-      if (!frames.send(response)) await frames.drained();
+    for await (const first of frames.requests<LeaseKeepAliveRequest>()) {
+      for (let next: typeof first | undefined = first; next; next = frames.nextRequestSync()) {
+        const { ID } = next;
+        const response = keepAliveSync(backend, ID, call) ?? (await keepAlive(backend, ID, call));
+        if (!frames.send(response)) await frames.drained();
+      }
     }
   });
 }

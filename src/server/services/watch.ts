@@ -104,6 +104,29 @@ interface RunningWatch {
   sentRevision: Revision;
 }
 
+/** A class, because a getter in an object literal is slow, and each event of each watch calls it. */
+class Listener implements WatchListener {
+  readonly #stream: WatchStream;
+  readonly #running: RunningWatch;
+
+  constructor(stream: WatchStream, running: RunningWatch) {
+    this.#stream = stream;
+    this.#running = running;
+  }
+
+  get full(): boolean {
+    return this.#stream.full;
+  }
+
+  onBatch(batch: WatchBatch): void {
+    this.#stream.deliver(this.#running, batch);
+  }
+
+  onError(error: HoldfastError): void {
+    this.#stream.cancelFailed(this.#running, error);
+  }
+}
+
 class WatchStream {
   readonly #backend: Backend;
   readonly #call: Call;
@@ -201,19 +224,12 @@ class WatchStream {
     };
     this.#running.set(id, running);
     this.#send({ header: this.#backend.header(header), watchId: id, created: true });
-    watch.listen(this.#listener(running));
+    watch.listen(new Listener(this, running));
     this.#askForProgress(running);
   }
 
-  #listener(running: RunningWatch): WatchListener {
-    const isFull = (): boolean => this.#rechecks > 0 || this.#outlet.full;
-    return {
-      get full() {
-        return isFull();
-      },
-      onBatch: (batch) => this.#deliver(running, batch),
-      onEnd: (error) => this.#cancelFailed(running, error),
-    };
+  get full(): boolean {
+    return this.#rechecks > 0 || this.#outlet.full;
   }
 
   #reasonToRefuse({
@@ -254,7 +270,7 @@ class WatchStream {
     }
   }
 
-  #deliver(running: RunningWatch, batch: WatchBatch): void {
+  deliver(running: RunningWatch, batch: WatchBatch): void {
     const isProgressDue = this.#progressRevision !== undefined;
     running.sentRevision = batch.header.revision;
     if (batch.events.length > 0) this.#outlet.sendEvents(running, batch);
@@ -269,7 +285,7 @@ class WatchStream {
   }
 
   /** Tells the client that a watch has failed, and why. The other watches continue. */
-  #cancelFailed(running: RunningWatch, error: unknown): void {
+  cancelFailed(running: RunningWatch, error: unknown): void {
     if (!this.#remove(running)) return;
     const { compactRevision } = HoldfastError.is(error, 'compacted') ? error.details : {};
     this.#send({

@@ -60,6 +60,8 @@ export class StreamCall extends ServerCall {
   #arrivingSinceMs = Number.POSITIVE_INFINITY;
   /** Received bytes without credit, because the queue was full. */
   #owed = 0;
+  /** Requests that the handler has taken since it last waited for its turn. */
+  #takenInTurn = 0;
   #isStarted = false;
 
   constructor(
@@ -98,20 +100,31 @@ export class StreamCall extends ServerCall {
   }
 
   async *#iterate<Request extends object>(): AsyncGenerator<Request, void, void> {
-    let count = 0;
-    for await (const { request, bytes } of this.#queue) {
-      if (++count % REQUESTS_PER_TURN === 0) {
+    for await (const queued of this.#queue) {
+      if (this.#takenInTurn >= REQUESTS_PER_TURN) {
         await this.owner.timeSlicer.turn(this.session.queueKey, endOf(this));
+        this.#takenInTurn = 0;
       }
-      this.#queuedBytes -= bytes;
-      this.#takenBytes = bytes;
-      this.#noteHeld();
-      if (this.#owed > 0 && this.#queuedBytes < QUEUE_BYTES) {
-        this.stream.credit(this.#owed);
-        this.#owed = 0;
-      }
-      yield request as Request;
+      yield this.#take(queued) as Request;
     }
+  }
+
+  /** The next request, if it needs no wait. Within a loop over `requests`, this saves several promises. */
+  nextRequestSync<Request extends object>(): Request | undefined {
+    const queued = this.#takenInTurn < REQUESTS_PER_TURN ? this.#queue.shift() : undefined;
+    return queued && (this.#take(queued) as Request);
+  }
+
+  #take({ request, bytes }: Queued): object {
+    this.#takenInTurn++;
+    this.#queuedBytes -= bytes;
+    this.#takenBytes = bytes;
+    this.#noteHeld();
+    if (this.#owed > 0 && this.#queuedBytes < QUEUE_BYTES) {
+      this.stream.credit(this.#owed);
+      this.#owed = 0;
+    }
+    return request;
   }
 
   protected get arrivingSinceMs(): number {
