@@ -21,14 +21,12 @@ export const experiment: Experiment = {
 
 const FOUND_MIN = 0.9;
 const TESTS_SECONDS_MAX = 240;
-const COPIED = ['src', 'test', 'scripts', 'console', 'examples', 'docs', 'prove', 'bench'];
-const FILES = ['package.json', 'tsconfig.json', 'vitest.config.ts', 'README.md', 'CHANGELOG.md'];
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed } = context;
   const count = Number(options.count ?? (long ? 60 : 4));
   const copy = join(scratch, 'copy');
-  for (const name of [...COPIED, ...FILES]) cpSync(name, join(copy, name), { recursive: true });
+  for (const name of trackedFiles('.')) cpSync(name, join(copy, name), { recursive: true });
   symlinkSync(join(process.cwd(), 'node_modules'), join(copy, 'node_modules'));
   const folder = typeof options.folder === 'string' ? options.folder : 'src';
   const mutations = choose(folder, count, seededRandom(seed));
@@ -53,12 +51,15 @@ async function run(context: Context): Promise<Report> {
   };
 }
 
+function trackedFiles(pattern: string): string[] {
+  const { stdout } = spawnSync('git', ['ls-files', pattern], { encoding: 'utf8' });
+  return stdout.split('\n').filter((file) => file !== '');
+}
+
 /** Any file is as likely as any other, whatever its length. */
 function choose(folder: string, count: number, random: Random): Mutation[] {
-  const listed = spawnSync('git', ['ls-files', `${folder}/*.ts`], { encoding: 'utf8' }).stdout;
-  const files = listed
-    .split('\n')
-    .filter((file) => file.endsWith('.ts') && !/\.test\.ts$|^src\/testing\/|\/gen\//.test(file))
+  const files = trackedFiles(`${folder}/*.ts`)
+    .filter((file) => !/\.test\.ts$|^src\/testing\/|\/gen\//.test(file))
     .map((file) => mutationsOf(file, readFileSync(file, 'utf8')))
     .filter((mutations) => mutations.length > 0);
   return Array.from({ length: count }, () => random.pick(random.pick(files)));
