@@ -215,7 +215,7 @@ export class CacheAgent {
       const headers = endToEndHeaders(incoming);
       const floor = this.#floors.get(path) ?? 0n;
       // The answer to a change must reach its client, which would otherwise repeat the change. No cache stores it.
-      const version = isRead ? versionOf(incoming) : undefined;
+      const version = isRead ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
       const isExact = request.url === encodeURI(path) && isPlain(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
@@ -327,8 +327,8 @@ async function servedVersion(
   const check = { [CHECK_HEADER]: '1' };
   const { headers, body } = await fetch(url, { signal, redirect: 'manual', headers: check });
   for await (const _ of body ?? []);
-  const version = headers.get(TOKEN_HEADER);
-  if (version !== null) return { served: parseToken(version), purge: headers.get(PURGE_HEADER) };
+  const version = versionOf(headers.get(TOKEN_HEADER));
+  if (version !== undefined) return { served: version, purge: headers.get(PURGE_HEADER) };
   return { served: headers.get('cache-control')?.includes('no-store') ? undefined : 0n };
 }
 
@@ -338,8 +338,8 @@ function isForAll(request: IncomingMessage, { headers }: IncomingMessage): boole
   return SHARED.test(headers['cache-control'] ?? '');
 }
 
-function versionOf({ headers }: IncomingMessage): Token | undefined {
-  const version = headers[TOKEN_HEADER];
+/** A header that is no token counts as none. */
+function versionOf(version: unknown): Token | undefined {
   if (typeof version !== 'string') return undefined;
   try {
     return parseToken(version);

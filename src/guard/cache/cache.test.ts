@@ -248,6 +248,15 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     expect(await get()).toBe('content 0007');
   });
 
+  it.skipIf(!present)('removes content whose token is not valid with a purge', async () => {
+    const { origin, agent, get } = await setUp(kind);
+    Object.assign(origin.state, { isVersioned: false, headers: { 'holdfast-token': '0' } });
+    await get();
+    Object.assign(origin.state, { version: 7, isVersioned: true, headers: {} });
+    await agent.purge(held(7n), '/page');
+    expect(await get()).toBe('content 0007');
+  });
+
   it.skipIf(!present)(
     'does not cache an answer from before a second purge of a token',
     async () => {

@@ -5,6 +5,11 @@ import { HINT_RENAMED, PROTECTION } from './protection.ts';
 /** How long a grant or a job waits for the transaction of an earlier holder, if the session has no `lock_timeout`. */
 const WAIT_MAX = '60s';
 
+/** True if every role may show grants, which is the default for functions from a dump without privileges. */
+export const HAS_LOST_RIGHTS = `exists (select from pg_proc p join pg_namespace n on n.oid = p.pronamespace
+    where n.nspname = 'holdfast_guard' and p.proname in ('admit', 'admit_read')
+      and has_function_privilege('public', p.oid, 'execute'))`;
+
 export const FUNCTIONS: string = `
 -- The time of the present statement, if it may be the only one of its transaction. Null in two cases: a function that
 -- calls admit may write in the same statement; and several statements in one text are one transaction, also without
@@ -357,10 +362,19 @@ begin
   return coalesce((
     select format('the role %s may create triggers on the protected table %s, or foreign keys to it, and so write without '
       'a grant. Call protectTable again, which revokes these rights', c.role, c.relation)
-    from holdfast_guard.trigger_creators(tables) c limit 1), holdfast_guard.foreign_code(tables), verdict);
+    from holdfast_guard.trigger_creators(tables) c limit 1), holdfast_guard.foreign_code(tables), (
+    select format('a trigger of the protected table %s was replaced. Call protectTable again', s.part)
+    from pg_trigger t, holdfast_guard.statement_triggers(t.tgrelid, obj_description(t.oid, 'pg_trigger')) s
+    where t.tgname = 'holdfast_guard' and t.tgrelid = any (tables) and obj_description(t.oid, 'pg_trigger') is not null
+      and not s.is_intact limit 1), (
+    select 'every role may show grants, as after a restore without privileges. Call PostgresGuard.install as the owner'
+    where ${HAS_LOST_RIGHTS}), verdict);
 end
 $body$;
+`;
 
+/** Sets the rights of all roles to those after a new installation. */
+export const RIGHTS: string = `
 revoke all on all functions in schema holdfast_guard from public;
 revoke all on all tables in schema holdfast_guard from public;
 -- Default privileges of the database may allow other roles to use new objects.
@@ -384,5 +398,5 @@ grant usage on schema holdfast_guard to public;
 grant execute on function holdfast_guard.mark_of, holdfast_guard.probe, holdfast_guard.require_pass, holdfast_guard.put_job,
   holdfast_guard.protect_statement, holdfast_guard.protect_row, holdfast_guard.protect,
   holdfast_guard.unprotect, holdfast_guard.lock_table, holdfast_guard.trigger_creators, holdfast_guard.is_trusted,
-  holdfast_guard.foreign_code, holdfast_guard.tables_of to public;
+  holdfast_guard.foreign_code, holdfast_guard.tables_of, holdfast_guard.statement_triggers to public;
 `;

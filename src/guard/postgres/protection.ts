@@ -98,6 +98,19 @@ language sql stable set search_path = pg_catalog, pg_temp as $body$
   ) select id::regclass from tables
 $body$;
 
+-- The triggers for statements on a table and its partitions, and whether each is the one that protect creates for this lock.
+-- A role with the right TRIGGER can replace them. The types are the bits of "before truncate", and of all events.
+create or replace function holdfast_guard.statement_triggers(relation regclass, lock text)
+returns table (part regclass, is_intact boolean, is_enabled boolean)
+language sql stable set search_path = pg_catalog, pg_temp as $body$
+  select t.tgrelid::regclass, t.tgfoid = 'holdfast_guard.protect_statement'::regproc and t.tgqual is null
+      and cardinality(t.tgattr::int2[]) = 0 and t.tgtype = case when lock ~ '[{}]' then 34 else 62 end
+      and t.tgargs = convert_to(case when lock ~ '[{}]' then '' else lock end, getdatabaseencoding()) || decode('00', 'hex'),
+    t.tgenabled = 'O'
+  from pg_trigger t
+  where t.tgname = 'holdfast_guard_statement' and t.tgrelid in (select holdfast_guard.tables_of(relation))
+$body$;
+
 -- Declares the lock of a table, or of each row: 'orders/{id}', where id is a column.
 --
 -- Only triggers for rows run for a write through a parent table. They run after the other triggers, and so check the row
@@ -156,9 +169,14 @@ begin
       raise exception using errcode = 'HF007', message = problem;
     end if;
     -- Services call this at every start, while others use the table. So nothing is locked if nothing changes.
-    if right(present, length(check_row)) = check_row and 2 * cardinality(tables) = (select count(*) from pg_trigger t
-        where t.tgrelid = any (tables) and t.tgname in ('holdfast_guard', 'holdfast_guard_statement')
-          and t.tgenabled = 'O' and t.tgqual is null) and not exists (select from holdfast_guard.trigger_creators(tables)) then
+    -- Only the owner can comment on a trigger, so one with the comment is not an imitation.
+    if declared = lock and right(present, length(check_row)) = check_row
+      and cardinality(tables) = (select count(*) from pg_trigger t
+        where t.tgrelid = any (tables) and t.tgname = 'holdfast_guard' and t.tgenabled = 'O')
+      and cardinality(tables) = (select count(*) from holdfast_guard.statement_triggers(relation, lock)
+        where is_intact and is_enabled)
+      and not exists (select from holdfast_guard.trigger_creators(tables))
+    then
       return;
     end if;
     exit when is_locked;

@@ -1,6 +1,8 @@
 /** What other roles of the database can do to a protected table and its holders. */
+import { execFileSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { locate } from '../../../scripts/packages.mjs';
 import { installed } from '../../../test/servers/daemon.ts';
 import {
   PLANT_OPERATORS,
@@ -174,6 +176,55 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     await expect(protect()).rejects.toThrow('stranger may have created the trigger t');
     await pool.query('drop trigger t on seat');
     await protect();
+  });
+
+  it('triggers that only look like those of the guard are replaced', async () => {
+    const asStranger = async (sql: string): Promise<void> => {
+      await pool.query('grant all on seat to stranger');
+      await stranger.query(sql);
+      await pool.query('revoke trigger, references on seat from stranger');
+    };
+    const statementTrigger = (events: string, call: string): string =>
+      `create or replace trigger holdfast_guard_statement before ${events} on seat execute function ${call}`;
+    await pool.query('insert into seat values (1)');
+    await asStranger(`create constraint trigger holdfast_guard after insert on seat for each row
+      execute function holdfast_guard.protect_row('', 'seats/', 'id', '', 'integer');
+      ${statementTrigger('truncate', `holdfast_guard.protect_statement('')`)}`);
+    await protectTable(pool, 'seat', 'seats/{id}');
+    await expect(stranger.query('delete from seat')).rejects.toMatchObject({ code: 'HF002' });
+
+    for (const imitation of [
+      statementTrigger('truncate', 'suppress_redundant_updates_trigger()'),
+      statementTrigger('insert', `holdfast_guard.protect_statement('')`),
+      statementTrigger('truncate', `holdfast_guard.protect_statement('other')`),
+    ]) {
+      await asStranger(imitation);
+      await expect(PostgresGuard.open(pool), imitation).rejects.toThrow('was replaced');
+      await protectTable(pool, 'seat', 'seats/{id}');
+      await PostgresGuard.open(pool);
+      await expect(stranger.query('truncate seat')).rejects.toThrow('cannot be truncated');
+    }
+  });
+
+  it('install repairs the rights after a restore without privileges', async () => {
+    await pool.query('create database restored');
+    const url = server.url.replace(/postgres$/, 'restored');
+    const dump = ['--no-acl', '--no-owner', '--schema=holdfast_guard', server.url];
+    execFileSync(locate('psql')!, [url], { input: execFileSync(locate('pg_dump')!, dump) });
+    const owner = new pg.Pool({ connectionString: url });
+    const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
+    const grant = { lock: 'restored', token: 1n };
+    try {
+      await expect(PostgresGuard.open(owner)).rejects.toThrow('every role may show grants');
+      await PostgresGuard.install(owner);
+      const guard = await PostgresGuard.open(other);
+      const write = () => guard.transaction(other, grant, async () => {});
+      await expect(write()).rejects.toMatchObject({ code: 'permission-denied' });
+      await PostgresGuard.install(owner, { roles: ['stranger'] });
+      await write();
+    } finally {
+      await Promise.all([owner.end(), other.end()]);
+    }
   });
 
   it('a table that runs other code of another role is refused', async () => {

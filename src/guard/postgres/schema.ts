@@ -1,6 +1,6 @@
 /**
  * Installs the SQL objects of the guard: the tables, and the functions (functions.ts). All of this is one statement, so
- * that any query function can run it. Existing objects are not changed.
+ * that any query function can run it. Existing objects are not changed, except for rights that a restore has lost.
  *
  * Triggers must know whether a transaction has shown a grant. `admit` writes the id of its transaction into the row of the
  * mark, which only the functions here can write. A transaction-local setting would not be safe, because every role can
@@ -8,7 +8,7 @@
  * transaction of a pooled connection.
  */
 import { ownerAdvice, SEARCH_PATH, untrustedOwner } from '../../base/schema-owner.ts';
-import { FUNCTIONS } from './functions.ts';
+import { FUNCTIONS, HAS_LOST_RIGHTS, RIGHTS } from './functions.ts';
 
 /** Earlier versions were never released. */
 export const SCHEMA_VERSION = 17;
@@ -77,7 +77,7 @@ begin
     raise exception '%', format('${ownerAdvice('holdfast_guard', '%1$s')}', stranger);
   end if;
   select max(version) into present from holdfast_guard.version;
-  if present is null or present < ${SCHEMA_VERSION} then
+  if present is null or present < ${SCHEMA_VERSION} or ${HAS_LOST_RIGHTS} then
     -- This lock does not conflict with reads. An advisory lock could be held by any user.
     lock table holdfast_guard.version in share row exclusive mode;
     select max(version) into present from holdfast_guard.version;
@@ -90,6 +90,9 @@ begin
   if present is null then
     execute $holdfast$${TABLES}${FUNCTIONS}$holdfast$;
     insert into holdfast_guard.version values (${SCHEMA_VERSION});
+  end if;
+  if present is null or ${HAS_LOST_RIGHTS} then
+    execute $holdfast$${RIGHTS}$holdfast$;
   end if;
   -- The caller may have a transaction, which continues.
   perform pg_catalog.set_config('search_path', path, true);
