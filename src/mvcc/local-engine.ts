@@ -10,6 +10,7 @@ import { getInt64 } from '../base/bytes.ts';
 import { type Clock, waitAtMost } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions, OnGrowth, StoreHash, TxnOptions } from '../engine/contract.ts';
+import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { abortError, HoldfastError, withOutcome } from '../model/errors.ts';
 import type {
   LeaseGrant,
@@ -36,13 +37,12 @@ import { backupTooSlow, dump } from './backup.ts';
 import { checkNumber, checkRange, checkTxn, type Limits, type TxnCounts } from './check.ts';
 import { Committer } from './committer.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
-import { ConcurrencyLimit } from './concurrency-limit.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
 import { dataBytes, decodeState, headerOf, IDENTITY_KEY, STATE_KEY } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { PastTables } from './past.ts';
 import { compactedError, readRevision } from './read.ts';
-import { Reader } from './reader.ts';
+import { Reader, withinLimit } from './reader.ts';
 import { READS_MUCH } from './reads-much.ts';
 import { Space } from './space.ts';
 import { StepRunner } from './step-runner.ts';
@@ -172,7 +172,7 @@ export class LocalEngine {
 
   /** The options of a call that goes back to earlier revisions. */
   #limited<T extends CallOptions>(call: T): T {
-    return { ...call, inTurn: this.#pastReads.within(call) };
+    return { ...call, inTurn: withinLimit(this.#pastReads, call) };
   }
 
   /** Returns `undefined` if the answer would block the event loop for too long. */

@@ -3,7 +3,8 @@
  * in slices, so that no amount of data blocks the event loop.
  */
 import type { Bytes } from '../base/bytes.ts';
-import type { CallOptions, StoreHash } from '../engine/contract.ts';
+import type { CallOptions, InTurn, StoreHash } from '../engine/contract.ts';
+import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import type { LeaseKeysRequest } from '../model/lease.ts';
 import { interval, isSingle, prefixRange } from '../model/range.ts';
 import {
@@ -16,7 +17,6 @@ import {
   type TxnRequest,
   type TxnResult,
 } from '../model/transaction.ts';
-import { AT_ONCE, ConcurrencyLimit } from './concurrency-limit.ts';
 import {
   attachmentEnd,
   attachmentKey,
@@ -44,6 +44,20 @@ const EVERY_KEY = prefixRange(new Uint8Array(0));
 
 /** A read of one view of the table. */
 type Read<T> = (table: TableReader, state: State) => Steps<T>;
+
+/** For callers that do not schedule long reads. */
+const AT_ONCE: InTurn = (read) => read(() => {});
+
+/**
+ * Combines a limit with the caller's own scheduling. The caller's comes first, so that a read that waits there takes no
+ * place in the limit.
+ */
+export function withinLimit(
+  limit: ConcurrencyLimit,
+  { inTurn = AT_ONCE, signal }: CallOptions,
+): InTurn {
+  return (read) => inTurn((onGrowth) => limit.run(() => read(onGrowth), signal));
+}
 
 export class Reader {
   readonly #store: Store;
@@ -112,7 +126,7 @@ export class Reader {
       }
       return keys;
     };
-    return this.#run(read, { ...call, inTurn: this.#keyLists.within(call) });
+    return this.#run(read, { ...call, inTurn: withinLimit(this.#keyLists, call) });
   }
 
   hash(revision: Revision, call: CallOptions): Promise<StoreHash> {

@@ -46,6 +46,9 @@ interface PageRequest {
 /** Alarms that a health check can ignore. Other queries have no effect. */
 const EXCLUDABLE = ['NOSPACE', 'CORRUPT'];
 
+/** Not parsed as a URL, which takes milliseconds for a long name with other characters. */
+const HOST = /^([\w.-]{1,254}|\[[\da-f:.]{2,45}\])(?::\d{0,5})?$/;
+
 export class Endpoints {
   readonly #options: EndpointOptions;
   readonly #pages: ReadonlyMap<string, MakePage>;
@@ -135,10 +138,9 @@ export class Endpoints {
   #isSameOrigin(exchange: Exchange): boolean {
     const origin = exchange.header('origin');
     if (origin === undefined) return true;
-    if (!URL.canParse(origin)) return false;
-    const { protocol, host } = new URL(origin);
+    const { host, tls } = exchange;
     // Without TLS on this server, a proxy in front of it may use TLS.
-    return host === exchange.host && (protocol === 'https:' || !exchange.tls);
+    return origin === `https://${host}` || (!tls && origin === `http://${host}`);
   }
 
   /**
@@ -146,7 +148,7 @@ export class Endpoints {
    */
   #isOwnName({ host }: Exchange): boolean {
     if (host === undefined) return true;
-    const name = nameOf(`http://${host}`);
+    const [, name = ''] = HOST.exec(host.toLowerCase()) ?? [];
     return this.#options.hostNames.has(name) || isIP(name.replace(/^\[|\]$/g, '')) !== 0;
   }
 
@@ -161,7 +163,7 @@ export class Endpoints {
     const { backend, readiness } = this.#options;
     if (!readiness.ready) return 'server is shutting down';
     try {
-      const { alarms } = await backend.engine.status();
+      const { alarms } = await backend.reads.status();
       if (alarms.includes('no-space') && !excluded.includes('NOSPACE')) return 'ALARM NOSPACE';
       if (alarms.includes('corrupt') && !excluded.includes('CORRUPT')) return 'ALARM CORRUPT';
       await backend.tryRead();
@@ -175,7 +177,7 @@ export class Endpoints {
   async #check(ready: boolean): Promise<Page> {
     const { backend, readiness } = this.#options;
     try {
-      await backend.engine.status();
+      await backend.reads.status();
       if (!ready || readiness.ready) return page(200, 'text/plain', 'ok\n');
       return page(503, 'text/plain', 'shutting down\n');
     } catch (error) {
@@ -199,8 +201,4 @@ function version(): Page {
   const cluster = EMULATED_VERSION.replace(/\d+$/, '0');
   const body = JSON.stringify({ etcdserver: EMULATED_VERSION, etcdcluster: cluster });
   return page(200, 'application/json', body);
-}
-
-function nameOf(url: string): string {
-  return URL.canParse(url) ? new URL(url).hostname : '';
 }

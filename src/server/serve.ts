@@ -8,7 +8,7 @@ import type { Server as HttpServer } from 'node:http';
 import { isIP, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { TlsOptions } from 'node:tls';
-import { type Clock, sleep, waitAtMost } from '../base/clock.ts';
+import { type Clock, inBackground, sleep, waitAtMost } from '../base/clock.ts';
 import { Metrics } from '../base/metrics.ts';
 import { systemClock } from '../base/system.ts';
 import type { Tracer } from '../base/tracer.ts';
@@ -76,6 +76,7 @@ const LOOPBACK = '127.0.0.1';
 const DEFAULT_PORT = 2379;
 /** Room in a message beside the keys and values that the engine allows, as in etcd. */
 const MESSAGE_OVERHEAD_BYTES = 2 ** 19;
+const ACCESS_RELOAD_MS = 2_000;
 const CLOSE_GRACE_MS = 5_000;
 /** Time limit for the last entries of the audit log. */
 const LAST_ENTRIES_MS = 2_000;
@@ -258,6 +259,7 @@ class Running implements RunningServer {
     };
     registerServerMetrics(this.metrics, { http2: this.#http2, grpc, budget });
     void this.#followAccess();
+    if (this.backend.reads.remoteCalls) void this.#reloadAccess();
     if (options.audit === false) await this.backend.recordAuditOff();
     this.#log('info', 'serving', { url: this.url, engine: options.engine.capabilities.name });
   }
@@ -399,6 +401,17 @@ class Running implements RunningServer {
         });
         await sleep(this.#clock, 1_000, signal).catch(() => {});
       }
+    }
+  }
+
+  /** A watch of a remote engine can be late, and a user that was deleted must not keep its access for long. */
+  async #reloadAccess(): Promise<void> {
+    const { signal } = this.#followAbort;
+    while (!signal.aborted) {
+      // `#followAccess` reports failures.
+      await sleep(inBackground(this.#clock), ACCESS_RELOAD_MS, signal)
+        .then(() => this.backend.access.reload())
+        .catch(() => {});
     }
   }
 

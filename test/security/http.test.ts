@@ -61,6 +61,13 @@ describe('a browser', () => {
     }
   });
 
+  test('names are not decoded, because that takes milliseconds for a long one', async () => {
+    const own = `localhost:${stage.server.port}`;
+    const encoded = own.replace('l', '%6c');
+    expect(await ask('/health', { host: encoded }, 'GET')).toBe(403);
+    expect(await ask('/health', { host: own, origin: `http://${encoded}` }, 'GET')).toBe(403);
+  });
+
   test('a name that resolves to this server is refused on every address, unless it is advertised', async () => {
     const advertise = ['http://holdfast.internal:2379'];
     for (const host of ['127.0.0.1', '0.0.0.0']) {

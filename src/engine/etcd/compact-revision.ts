@@ -4,7 +4,7 @@ import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_KEY } from '../../model/own-keys.ts';
 import type { Revision } from '../../model/transaction.ts';
-import { WatchService } from '../../wire/messages/methods.ts';
+import { KVService, WatchService } from '../../wire/messages/methods.ts';
 import type { Channel } from './channel.ts';
 
 /** How long to wait for the compact revision. etcd serves watches that are behind ten times a second. */
@@ -15,6 +15,7 @@ const COMPACT_REVISION_MS = 500;
  * does not happen within `COMPACT_REVISION_MS`, nothing is compacted.
  */
 export async function findCompactRevision(channel: Channel, clock: Clock): Promise<Revision> {
+  if (await hasFirstRevision(channel)) return 0;
   const found = deferred<Revision>();
   const { call } = await channel.stream(WatchService.Watch, {
     onMessage: ({ canceled, compactRevision }) => {
@@ -31,4 +32,12 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
     cancel();
     call.cancel();
   }
+}
+
+/** Saves the wait for a watch that is never cancelled. */
+function hasFirstRevision(channel: Channel): Promise<boolean> {
+  return channel.unary(KVService.Range, { key: ERA_KEY, revision: 1 }, { effect: 'read' }).then(
+    () => true,
+    () => false,
+  );
 }

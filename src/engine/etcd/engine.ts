@@ -175,7 +175,7 @@ export class EtcdEngine implements Engine {
     }
   }
 
-  /** The same as in `status`, which takes half a second if nothing was compacted. */
+  /** The same as in `status`, which takes several requests. */
   get clusterId(): bigint {
     return this.#history.clusterId;
   }

@@ -31,11 +31,13 @@ export async function renewLease(
     const response = await answer.promise;
     if (response.TTL > 0) return response;
   } catch (error) {
+    call.cancel();
     channel.replace(connection);
     throw error;
   } finally {
     cancel();
-    call.cancel();
+    // Servers limit how many calls a client may cancel.
+    call.halfClose();
   }
   throw new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
 }

@@ -54,6 +54,9 @@ const RETRY_MS_MAX = 1_000;
 /** etcd ignores requests for progress while a watch is behind, so they are repeated. */
 const PROGRESS_AGAIN_MS = 250;
 
+/** A request that is too long for the server ends the stream of all watches. Every server accepts twice this. */
+const KEY_BYTES_MAX = 256 * 1024;
+
 export class Watches {
   readonly #options: WatchesOptions;
   readonly #watches = new Set<EtcdWatch>();
@@ -77,6 +80,8 @@ export class Watches {
       readerEnded: (own) => this.#readerEnded(own),
       progress: () => this.#askProgress(),
     });
+    const keyBytes = request.key.length + (request.end?.length ?? 0);
+    if (keyBytes > KEY_BYTES_MAX) watch.queue.fail(keyTooLarge(keyBytes));
     if (watch.queue.hasEnded) return watch;
     this.#watches.add(watch);
     this.#create(watch);
@@ -296,6 +301,11 @@ export class Watches {
     this.#stream = undefined;
     stream?.call.then(({ call }) => call.cancel()).catch(() => {});
   }
+}
+
+function keyTooLarge(bytes: number): HoldfastError {
+  const message = `the range of the watch has ${bytes} bytes; ${KEY_BYTES_MAX} are allowed: watch a shorter prefix`;
+  return new HoldfastError('request-too-large', message);
 }
 
 function outdated(): HoldfastError {

@@ -37,7 +37,7 @@ export function auditService(backend: Backend): Handler[] {
     }),
     unary(AuditService.Prune, async ({ before }, call) => {
       const removed = await log(call).prune(before, backend.audit.actor(call));
-      return { header: backend.header((await backend.engine.status()).header), removed };
+      return { header: backend.header((await backend.reads.status()).header), removed };
     }),
   ];
 }

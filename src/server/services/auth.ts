@@ -27,7 +27,7 @@ type HeaderOnly = { readonly header: ReturnType<Backend['header']> };
 
 export function authService(backend: Backend): Handler[] {
   const header = async (): Promise<HeaderOnly> => ({
-    header: backend.header((await backend.engine.status()).header),
+    header: backend.header((await backend.reads.status()).header),
   });
   /** Stores an operator's change. A permission that it revokes ends before the response is sent. */
   const change = async (call: Call, act: Act, transition: Transition): Promise<HeaderOnly> => {

@@ -11,7 +11,7 @@ export function authorityService(backend: Backend): Handler[] {
     unary(AuthorityService.RaiseEra, async ({ era }, call) => {
       if (era === 0) {
         backend.authorizer.requireUser(call.identity);
-        return { header: backend.header((await backend.engine.status()).header) };
+        return { header: backend.header((await backend.reads.status()).header) };
       }
       backend.requireOperator(call);
       return { header: backend.header(await backend.engine.raiseEra(era)) };
@@ -19,7 +19,7 @@ export function authorityService(backend: Backend): Handler[] {
     unary(AuthorityService.Identify, async (_request, call) => {
       backend.authorizer.requireUser(call.identity);
       const name = await backend.authorityName(call);
-      return { header: backend.header((await backend.engine.status()).header), name };
+      return { header: backend.header((await backend.reads.status()).header), name };
     }),
     unary(AuthorityService.SealToken, async (request, call) => {
       const { header, seal: sealed, claims, validMs } = await seal(backend, request, call);
@@ -36,7 +36,7 @@ export function authorityService(backend: Backend): Handler[] {
         return backend.sealKeys.rotate(request.discard, makeAddition);
       });
       return {
-        header: backend.header((await backend.engine.status()).header),
+        header: backend.header((await backend.reads.status()).header),
         keyId: keyring.signing.id,
         published: publicKeys(keyring, backend.options.clock.wall()).map(({ id }) => id),
       };

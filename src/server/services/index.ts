@@ -27,7 +27,9 @@ export function services(backend: Backend, readiness: Readiness): ReadonlyMap<st
     ...healthService(readiness, backend.shutdown),
     ...authorityService(backend),
     ...auditService(backend),
-  ].map((handler) => audited(handler, backend));
+  ]
+    .map((handler) => audited(handler, backend))
+    .map((handler) => backend.reads.remoteCalls?.limited(handler) ?? handler);
   const table = new Map(handlers.map((handler) => [handler.method.path, handler]));
   for (const { path } of METHODS) {
     if (!table.has(path)) throw new Error(`no service implements ${path}`);

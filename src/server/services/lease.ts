@@ -37,7 +37,7 @@ export function leaseService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const operator = backend.reads.operator(call);
       if (!operator) throw new HoldfastError('unsupported', 'this engine does not list its leases');
-      const [ids, { header }] = [await operator.leases(), await backend.engine.status()];
+      const [ids, { header }] = [await operator.leases(), await backend.reads.status()];
       return { header: backend.header(header), leases: ids.map((ID) => ({ ID })) };
     }),
     stream(LeaseService.LeaseKeepAlive, (requests, call) => keepAlives(backend, requests, call), {
@@ -66,7 +66,7 @@ async function timeToLive(
     };
   } catch (error) {
     if (!HoldfastError.is(error, 'lease-not-found')) throw error;
-    const { header } = await backend.engine.status();
+    const { header } = await backend.reads.status();
     return { header: backend.header(header), ID, TTL: -1 };
   }
 }
@@ -106,7 +106,12 @@ function keepAliveSync(
   return renewal && { header: backend.header(renewal.header), ID, TTL: ttlToWire(renewal.ttlMs) };
 }
 
-async function keepAlive(
+function keepAlive(backend: Backend, ID: bigint, call: Call): Promise<LeaseKeepAliveResponseInit> {
+  const run = () => renew(backend, ID, call);
+  return backend.reads.remoteCalls?.run(LeaseService.LeaseKeepAlive.path, call, run) ?? run();
+}
+
+async function renew(
   backend: Backend,
   ID: bigint,
   call: Call,
@@ -117,7 +122,7 @@ async function keepAlive(
     return { header: backend.header(renewal.header), ID, TTL: ttlToWire(renewal.ttlMs) };
   } catch (error) {
     if (!HoldfastError.is(error, 'lease-not-found')) throw error;
-    const { header } = await backend.engine.status();
+    const { header } = await backend.reads.status();
     return { header: backend.header(header), ID };
   }
 }

@@ -30,7 +30,7 @@ export function maintenanceService(backend: Backend): Handler[] {
     );
   };
   const header = async (): Promise<ReturnType<Backend['header']>> =>
-    backend.header((await backend.engine.status()).header);
+    backend.header((await backend.reads.status()).header);
   return [
     unary(MaintenanceService.Status, (_request, call) => status(backend, call)),
     unary(MaintenanceService.Alarm, async (request, call) => {
@@ -52,7 +52,7 @@ export function maintenanceService(backend: Backend): Handler[] {
     unary(MaintenanceService.HashKV, async (request, call) => {
       backend.requireOperator(call);
       const { hash, revision, compactRevision } = await engineAdmin(call).hash(request.revision);
-      const own = backend.header({ ...(await backend.engine.status()).header, revision });
+      const own = backend.header({ ...(await backend.reads.status()).header, revision });
       return { header: own, hash, compactRevision, hashRevision: revision };
     }),
     unary(MaintenanceService.MoveLeader, async (_request, call) => {
@@ -69,7 +69,7 @@ export function maintenanceService(backend: Backend): Handler[] {
 
 async function status(backend: Backend, call: Call): Promise<object> {
   backend.authorizer.requireUser(call.identity);
-  const found = await backend.engine.status({ signal: call.signal });
+  const found = await backend.reads.status();
   const header = backend.header(found.header);
   const index = found.header.revision;
   return {
@@ -103,7 +103,7 @@ async function alarm(
   const names = ALARM_NAMES.filter(
     (name) => request.alarm === AlarmType.NONE || request.alarm === AlarmType[ALARM_TYPES[name]],
   );
-  const { alarms } = await backend.engine.status();
+  const { alarms } = await backend.reads.status();
   const raised = names.filter((name) => alarms.includes(name));
   const members = (list: readonly AlarmName[]): AlarmMemberInit[] =>
     list.map((name) => ({ memberID: memberId, alarm: AlarmType[ALARM_TYPES[name]] }));

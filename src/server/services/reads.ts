@@ -8,6 +8,7 @@
 import type { Clock } from '../../base/clock.ts';
 import type { Engine, InTurn, Operator, TxnOptions } from '../../engine/contract.ts';
 import type { LeaseInfo } from '../../model/lease.ts';
+import type { Status } from '../../model/status.ts';
 import type {
   LeaseId,
   RangeRequest,
@@ -18,9 +19,11 @@ import type {
 import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
+import { SharedReads } from '../shared-reads.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
 import { ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
+import { RemoteCalls } from './remote-calls.ts';
 import { WriteMemory } from './write-memory.ts';
 
 export interface ReadsOptions {
@@ -52,6 +55,9 @@ export class Reads {
   /** The parts of snapshots. */
   readonly #snapshots: LongReads;
   readonly #writes: WriteMemory;
+  readonly #statusReads = new SharedReads<Status>();
+  /** Absent for an embedded engine. */
+  readonly remoteCalls: RemoteCalls | undefined;
 
   constructor(options: ReadsOptions) {
     const { clock, budget, engine, authorizer, authorizeAgain } = options;
@@ -70,6 +76,12 @@ export class Reads {
     this.#txns = newQueue();
     this.#snapshots = newQueue();
     this.#writes = new WriteMemory(budget.connectionBytesMax);
+    this.remoteCalls = engine.synchronous ? undefined : new RemoteCalls(clock);
+  }
+
+  /** Concurrent calls share one, because a remote engine needs several requests for it. */
+  status(): Promise<Status> {
+    return this.#statusReads.get('', () => this.#options.engine.status());
   }
 
   /** Authorize the request first. It is authorized again if it has to wait. */

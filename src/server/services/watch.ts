@@ -322,7 +322,7 @@ class WatchStream {
   async #requestProgress(): Promise<void> {
     // With a remote engine, each request is a call to it.
     if (!this.#backend.authorizer.isLoggedIn(this.#call.identity)) return;
-    const { header } = await abortable(this.#backend.engine.status(), this.#call.signal);
+    const { header } = await abortable(this.#backend.reads.status(), this.#call.signal);
     // The response to an earlier request answers this one, too.
     if (this.#progressRevision === header.revision) return;
     this.#progressRevision = header.revision;

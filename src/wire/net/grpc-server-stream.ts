@@ -60,8 +60,6 @@ export class StreamCall extends ServerCall {
   #arrivingSinceMs = Number.POSITIVE_INFINITY;
   /** Received bytes without credit, because the queue was full. */
   #owed = 0;
-  /** Requests that the handler has taken since it last waited for its turn. */
-  #takenInTurn = 0;
   #isStarted = false;
 
   constructor(
@@ -100,10 +98,14 @@ export class StreamCall extends ServerCall {
   }
 
   async *#iterate<Request extends object>(): AsyncGenerator<Request, void, void> {
+    const { session } = this;
+    let isFirst = true;
     for await (const queued of this.#queue) {
-      if (this.#takenInTurn >= REQUESTS_PER_TURN) {
-        await this.owner.timeSlicer.turn(this.session.queueKey, endOf(this));
-        this.#takenInTurn = 0;
+      // The first request costs no more than a unary call.
+      if (isFirst) isFirst = false;
+      else if (session.streamRequests++ >= REQUESTS_PER_TURN) {
+        await this.owner.timeSlicer.turn(session.queueKey, endOf(this));
+        session.streamRequests = 1;
       }
       yield this.#take(queued) as Request;
     }
@@ -111,12 +113,12 @@ export class StreamCall extends ServerCall {
 
   /** The next request, if it needs no wait. Within a loop over `requests`, this saves several promises. */
   nextRequestSync<Request extends object>(): Request | undefined {
-    const queued = this.#takenInTurn < REQUESTS_PER_TURN ? this.#queue.shift() : undefined;
-    return queued && (this.#take(queued) as Request);
+    if (this.#queue.size === 0 || this.session.streamRequests++ >= REQUESTS_PER_TURN)
+      return undefined;
+    return this.#take(this.#queue.shift()!) as Request;
   }
 
   #take({ request, bytes }: Queued): object {
-    this.#takenInTurn++;
     this.#queuedBytes -= bytes;
     this.#takenBytes = bytes;
     this.#noteHeld();

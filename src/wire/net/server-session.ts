@@ -87,6 +87,8 @@ export class ServerSession implements CountedConnection {
   readonly socket: Socket;
   readonly connection: Connection;
   readonly budget: ClientMemoryBudget;
+  /** Requests that the handlers of streams have taken since one of them waited for its turn. */
+  streamRequests = 0;
   readonly #driver: SocketDriver;
   readonly #handler: ServerStreamHandler;
   #callBytes = 0;

@@ -1,10 +1,6 @@
 /** Runs a bounded number of tasks at a time. The others wait in order, and have not begun yet. */
 import { onAbort } from '../base/abort.ts';
-import type { CallOptions, InTurn } from '../engine/contract.ts';
-import { abortError } from '../model/errors.ts';
-
-/** For callers that do not schedule long reads. */
-export const AT_ONCE: InTurn = (read) => read(() => {});
+import { abortError } from './errors.ts';
 
 export class ConcurrencyLimit {
   readonly #max: number;
@@ -13,6 +9,10 @@ export class ConcurrencyLimit {
 
   constructor(max: number) {
     this.#max = max;
+  }
+
+  get isIdle(): boolean {
+    return this.#running === 0;
   }
 
   /** Rejects at once when the signal aborts while the task waits. Later the task heeds it itself. */
@@ -26,14 +26,6 @@ export class ConcurrencyLimit {
       if (next) next();
       else this.#running--;
     }
-  }
-
-  /**
-   * Combines this limit with the caller's own scheduling. The caller's comes first, so that a read that waits there
-   * takes no place here.
-   */
-  within({ inTurn = AT_ONCE, signal }: CallOptions): InTurn {
-    return (read) => inTurn((onGrowth) => this.run(() => read(onGrowth), signal));
   }
 
   /** Resolves when a task that has ended leaves its place to this one. */

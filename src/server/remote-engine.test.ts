@@ -1,0 +1,100 @@
+/** One client must not delay the others on a server whose engine is an etcd. */
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { installed } from '../../test/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../test/servers/etcd.ts';
+import { utf8 } from '../base/bytes.ts';
+import { deferred } from '../base/deferred.ts';
+import type { Engine } from '../engine/contract.ts';
+import { open } from '../engine/etcd/open.ts';
+import { eventually } from '../testing/waiting.ts';
+import { AuthService, LeaseService, MaintenanceService } from '../wire/messages/methods.ts';
+import { GrpcClient } from '../wire/net/grpc-client.ts';
+import { type RunningServer, serve } from './serve.ts';
+import { REMOTE_CALLS_MAX } from './services/remote-calls.ts';
+
+let etcd: Etcd;
+
+interface Gateway {
+  readonly server: RunningServer;
+  readonly client: GrpcClient;
+}
+
+async function openEngine(): Promise<Engine> {
+  const engine = await open(`etcd://127.0.0.1:${etcd.port}`);
+  onTestFinished(() => engine.close());
+  return engine;
+}
+
+async function startGateway(engine: Engine): Promise<Gateway> {
+  const server = await serve({ engine, listen: { port: 0 }, passwordCost: 2 });
+  const client = new GrpcClient({ port: server.port });
+  onTestFinished(async () => {
+    client.destroy();
+    await server.close();
+  });
+  return { server, client };
+}
+
+const times = <T>(length: number, call: () => Promise<T>): Promise<T[]> =>
+  Promise.all(Array.from({ length }, call));
+
+describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
+  beforeAll(async () => {
+    etcd = await startEtcd();
+  });
+  afterAll(() => etcd?.stop());
+
+  test('passes a limited number of calls on at a time, and renewals pass those that wait', async () => {
+    const engine = await openEngine();
+    const { client } = await startGateway(engine);
+    const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
+    const [leaseInfo, answer] = [engine.leaseInfo.bind(engine), deferred<void>()];
+    let begun = 0;
+    engine.leaseInfo = (id) => {
+      begun++;
+      return answer.promise.then(() => leaseInfo(id));
+    };
+    const flood = times(500, () => client.unary(LeaseService.LeaseTimeToLive, { ID }));
+    await eventually(() => begun >= REMOTE_CALLS_MAX, 'the first calls');
+    const renewals = client.stream(LeaseService.LeaseKeepAlive);
+    renewals.send({ ID });
+    renewals.halfClose();
+    for await (const { TTL } of renewals.responses()) expect(TTL).toBe(60);
+    expect(begun).toBe(REMOTE_CALLS_MAX);
+    answer.resolve();
+    expect(await flood).toHaveLength(500);
+  });
+
+  test('reads the status once for many calls', async () => {
+    const engine = await openEngine();
+    const { client } = await startGateway(engine);
+    const status = engine.status.bind(engine);
+    let [running, most] = [0, 0];
+    engine.status = () => {
+      most = Math.max(most, ++running);
+      return status().finally(() => running--);
+    };
+    await times(100, () => client.unary(MaintenanceService.Status, {}));
+    expect(most).toBe(1);
+  });
+
+  test('a watch of a very long key fails alone', async () => {
+    const engine = await openEngine();
+    await using other = engine.watch({ key: utf8('other') });
+    await other.created;
+    const long = engine.watch({ key: new Uint8Array(2_300_000).fill(1) });
+    await expect(long.created).rejects.toMatchObject({ code: 'request-too-large' });
+    await engine.txn({ success: [{ type: 'put', key: utf8('other') }] });
+    expect((await other[Symbol.asyncIterator]().next()).value.events).toHaveLength(1);
+  });
+
+  test('learns of changed users although its watch reports nothing', async () => {
+    const engine = await openEngine();
+    const watch = engine.watch.bind(engine);
+    engine.watch = (_request, options) => watch({ key: utf8('quiet') }, options);
+    const { server } = await startGateway(engine);
+    const { client } = await startGateway(await openEngine());
+    await client.unary(AuthService.UserAdd, { name: 'ann', password: 'secret' });
+    await eventually(() => server.backend.access.state.users.has('ann'), 'the user', 20_000);
+  });
+});
