@@ -49,6 +49,15 @@ function behaves(run: With): void {
     expect(start).toEqual({ state: 'run', attempt: 1 });
   });
 
+  it('keeps the authority of a lock when a grant names none', async () => {
+    const all = { lock: 'monthly' };
+    const start = (id: string, token: bigint, authorityName?: string) =>
+      run((jobs) => jobs.start({ ...held('monthly', token), authorityName }, id), all);
+    await start('may', 5n, 'a'.repeat(16));
+    await start('june', 6n);
+    await expect(start('july', 7n, 'b'.repeat(16))).rejects.toMatchObject({ code: 'wrong-lock' });
+  });
+
   it('cannot have a name that is reserved for the mark of a lock', async () => {
     const [all, name] = [{ lock: 'weekly' }, '.holdfast/all//weekly'];
     await run((jobs) => jobs.start(held('weekly', 5n), 'report'), all);

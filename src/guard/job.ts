@@ -84,7 +84,7 @@ export class JobGuard {
    * record without attempts. While the lock belongs to one job, its `result` is the id of that job, so that both can be removed.
    */
   async #raiseLockMark(grant: VerifiedGrant, id: string): Promise<Refusal | undefined> {
-    const { token, lock, lockMark = '', authority } = grant;
+    const { token, lock, lockMark = '' } = grant;
     return await this.#store.update<Refusal | undefined>(lockMark, (present) => {
       if (present) ensureComparable(present, grant);
       if (present && (token < present.token || isOutOfOrder(grant, present)))
@@ -95,6 +95,7 @@ export class JobGuard {
       const isSame =
         present?.token === token && present.order === order && present.result === result;
       if (isSame) return { answer: undefined };
+      const authority = grant.authority ?? present?.authority;
       return {
         next: { token, order, attempts: 0, done: false, result, lock, authority },
         answer: undefined,

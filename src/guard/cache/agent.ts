@@ -21,6 +21,7 @@ import { unescape as decode } from 'node:querystring';
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
@@ -217,7 +218,7 @@ export class CacheAgent {
       // The answer to a change must reach its client, which would otherwise repeat the change. No cache stores it.
       const version = isRead ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
-      const isExact = request.url === encodeURI(path) && isPlain(path);
+      const isExact = request.url === encodeURI(path) && canBePurged(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
       const isStorable =
         isPurgeable && (version !== undefined || floor === 0n) && isForAll(request, incoming);
@@ -292,11 +293,15 @@ function pagePath(target: string): string {
   return withoutLastSlash(decode(path).replace(/\/+/g, '/'));
 }
 
+function canBePurged(path: string): boolean {
+  return path.length <= NAME_LENGTH_MAX && isPlain(path);
+}
+
 /** Errors: `invalid-argument` for a path of which caches store nothing. */
 export function purgeablePath(target: string): string {
   const path = pagePath(target);
-  if (isPlain(path)) return path;
-  const text = `caches store nothing for the path ${JSON.stringify(path.slice(0, 200))}, so it needs no purge: it has other characters than letters, digits and _ - . : @ ~`;
+  if (canBePurged(path)) return path;
+  const text = `caches store nothing for the path ${JSON.stringify(path.slice(0, 200))}, so it needs no purge: it is longer than ${NAME_LENGTH_MAX} characters, or has others than letters, digits and _ - . : @ ~`;
   throw new HoldfastError('invalid-argument', text);
 }
 
@@ -308,7 +313,8 @@ export function nameOfPage(target: string): string {
 /** Returns the grant with the token of the earlier purge that it repeats. */
 function withFloor(grant: VerifiedGrant, floor: Token = grant.token): VerifiedGrant {
   if (floor === grant.token) return grant;
-  if (floor < grant.token) return { ...grant, token: floor, order: undefined };
+  // A later holder comes after all operations under the earlier token, also if that grant was resumed.
+  if (floor < grant.token) return { ...grant, token: floor, order: Number.MAX_SAFE_INTEGER };
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
   throw new HoldfastError('invalid-argument', text);
 }

@@ -13,6 +13,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { type HttpServer, startNginx, startVarnish } from '../../../test/servers/cache.ts';
 import { installed } from '../../../test/servers/daemon.ts';
 import { listening } from '../../../test/support/listening.ts';
+import { ORDERS_PER_HOLDER } from '../../model/grant.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { CacheAgent, type CacheAgentOptions, type CacheTarget } from './agent.ts';
 import { nginxCache, nginxLocation, varnishCache, varnishVcl } from './targets.ts';
@@ -322,6 +323,24 @@ it('a purge is repeated while a cache serves stored content without a token', as
   const agent = startAgent({ origin, caches: [{ url: cache, purge }] });
   await agent.purge(held(7n), '/page');
   expect(purges).toBe(2);
+});
+
+it('a later holder repeats the purge of a grant that was resumed', async () => {
+  const agent = startAgent({ origin: 'http://127.0.0.1:1', caches: [] });
+  await agent.purge({ ...held(7n), order: ORDERS_PER_HOLDER }, '/page');
+  for (const token of [8n, 9n]) await agent.purge(held(token), '/page', 7n);
+  expect(await agent.floor('/page')).toBe(7n);
+});
+
+it('a page whose path is too long for a purge is not stored', async () => {
+  const headers = { 'cache-control': 'max-age=60' };
+  const origin = await listen((_, response) => response.writeHead(200, headers).end());
+  const agent = startAgent({ origin, caches: [] });
+  const url = await listen((request, response) => void agent.serve(request, response));
+  const caching = async (length: number): Promise<unknown> =>
+    (await fetch(`${url}/${'a'.repeat(length - 1)}`)).headers.get('cache-control');
+  await agent.purge(held(7n), `/${'b'.repeat(511)}`);
+  expect([await caching(512), await caching(513)]).toEqual(['max-age=60', 'no-store']);
 });
 
 it('a purge fails with the reason when a cache still serves old content after some time', async () => {

@@ -4,6 +4,8 @@ import { HoldfastError } from '../../model/errors.ts';
 
 /** The guard's own folder. */
 export const PRIVATE = '.holdfast';
+/** Begins the names of the files with which a guard tests the directory. */
+export const PROBE_PREFIX = '.holdfast-';
 
 /** `path` is the name of a file directly in the directory. */
 export type FileChange =
@@ -33,7 +35,9 @@ export function checkName(name: unknown): asserts name is string {
   if (typeof name !== 'string') throw invalid('path: expected the name of a file');
   // The disk stores each ill-formed character as U+FFFD, so several names would be one file.
   const isName = name === basename(name) && name.isWellFormed() && !name.includes('\0');
-  if (isName && !['', '.', '..', PRIVATE].includes(foldCase(name))) return;
+  const isReserved = (folded: string): boolean =>
+    ['', '.', '..', PRIVATE].includes(folded) || folded.startsWith(PROBE_PREFIX);
+  if (isName && !isReserved(foldCase(name))) return;
   const text = `${JSON.stringify(name)} is not the name of a file directly in this directory: each folder needs a guard of its own`;
   throw invalid(text);
 }

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { PROBE_PREFIX } from './changes.ts';
 
 /** Within this time, a file can change twice without another time of its last change. */
 const SETTLED_MS = 1_000;
@@ -34,8 +35,10 @@ export class FileStates {
 
   /** The plain files directly in the directory, sorted by name. They must not change meanwhile. */
   async read(): Promise<readonly FileState[]> {
-    const files = readdirSync(this.#root, { withFileTypes: true }).filter((entry) =>
-      entry.isFile(),
+    const files = readdirSync(this.#root, { withFileTypes: true }).filter(
+      (entry) =>
+        // Another process that opens the directory creates such a file for a moment.
+        entry.isFile() && !entry.name.startsWith(PROBE_PREFIX),
     );
     const found = new Map<string, Known>();
     for (const name of files.map((file) => file.name).sort()) {

@@ -79,6 +79,14 @@ describe('a fenced directory', () => {
     await directory.close();
   });
 
+  it('does not list the file with which another process tests the directory', async () => {
+    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    const before = await directory.state();
+    writeFileSync(join(root, '.holdfast-1'), 'probe');
+    expect(await directory.state()).toEqual(before);
+    await expect(directory.write(held(1n), '.holdfast-2', '')).rejects.toThrow('is not the name');
+  });
+
   it('is the same when it is named by a URL', async () => {
     const path = join(root, 'my dir');
     await using one = await FencedDirectory.open(path, { lock: 'r' });

@@ -23,7 +23,7 @@ import { makeDirectory, syncDirectory, toPath } from '../../base/directories.ts'
 import { type LocalSocket, listenIn, probeSocket } from '../../base/local-socket.ts';
 import type { Random } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { PRIVATE } from './changes.ts';
+import { PRIVATE, PROBE_PREFIX } from './changes.ts';
 
 export class StagingFolder {
   /**
@@ -149,7 +149,7 @@ export class StagingFolder {
 
   async #probe(): Promise<void> {
     const [file, other] = [this.freshName(), this.freshName()];
-    const moved = join(this.root, `${PRIVATE}-${other}`);
+    const moved = join(this.root, PROBE_PREFIX + other);
     try {
       await this.write(file, 'probe');
       await link(this.pathOf(file), this.pathOf(other));

@@ -5,10 +5,8 @@ import { HINT_RENAMED, PROTECTION } from './protection.ts';
 /** How long a grant or a job waits for the transaction of an earlier holder, if the session has no `lock_timeout`. */
 const WAIT_MAX = '60s';
 
-/** True if every role may show grants, which is the default for functions from a dump without privileges. */
-export const HAS_LOST_RIGHTS = `exists (select from pg_proc p join pg_namespace n on n.oid = p.pronamespace
-    where n.nspname = 'holdfast_guard' and p.proname in ('admit', 'admit_read')
-      and has_function_privilege('public', p.oid, 'execute'))`;
+/** Before a row is written, the result of the guard's trigger functions would make PostgreSQL skip it silently. */
+const MISUSED = `'the trigger %I on %s misuses a function of the guard: drop it'`;
 
 export const FUNCTIONS: string = `
 -- The time of the present statement, if it may be the only one of its transaction. Null in two cases: a function that
@@ -229,6 +227,9 @@ $body$;
 create or replace function holdfast_guard.protect_statement() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
+  if tg_level = 'ROW' and tg_when <> 'AFTER' then
+    raise exception using errcode = 'HF007', message = format(${MISUSED}, tg_name, tg_relid::regclass);
+  end if;
   if tg_argv[0] = '' then
     raise exception using errcode = 'HF002',
       message = format('table %s is protected row by row and cannot be truncated', tg_relid::regclass),
@@ -251,6 +252,9 @@ declare
   lock text;
   passed text;
 begin
+  if tg_level = 'ROW' and tg_when <> 'AFTER' then
+    raise exception using errcode = 'HF007', message = format(${MISUSED}, tg_name, tg_relid::regclass);
+  end if;
   begin
     contents := array[to_jsonb(old), to_jsonb(new)];
   exception when others then
@@ -332,7 +336,7 @@ declare
   name text := 'holdfast probe ' || pg_current_xact_id()::text || ' ' || clock_timestamp()::text;
   verdict text := 'it admitted an older token';
   -- Any role can create a table that looks protected. Only the owner of a table can comment on its triggers.
-  tables regclass[] := array(select holdfast_guard.tables_of(c.oid)
+  tables regclass[] := array(select holdfast_guard.tables_of(c.oid::regclass)
     from pg_trigger t join pg_class c on c.oid = t.tgrelid
     where t.tgname = 'holdfast_guard' and obj_description(t.oid, 'pg_trigger') is not null
       and holdfast_guard.is_trusted(c.relowner));
@@ -366,37 +370,7 @@ begin
     select format('a trigger of the protected table %s was replaced. Call protectTable again', s.part)
     from pg_trigger t, holdfast_guard.statement_triggers(t.tgrelid, obj_description(t.oid, 'pg_trigger')) s
     where t.tgname = 'holdfast_guard' and t.tgrelid = any (tables) and obj_description(t.oid, 'pg_trigger') is not null
-      and not s.is_intact limit 1), (
-    select 'every role may show grants, as after a restore without privileges. Call PostgresGuard.install as the owner'
-    where ${HAS_LOST_RIGHTS}), verdict);
+      and not s.is_intact limit 1), verdict);
 end
 $body$;
-`;
-
-/** Sets the rights of all roles to those after a new installation. */
-export const RIGHTS: string = `
-revoke all on all functions in schema holdfast_guard from public;
-revoke all on all tables in schema holdfast_guard from public;
--- Default privileges of the database may allow other roles to use new objects.
-do $body$
-declare
-  role regrole;
-begin
-  for role in
-    select a.grantee from pg_class c, aclexplode(c.relacl) a
-      where c.relnamespace = 'holdfast_guard'::regnamespace and a.grantee <> c.relowner
-    union select a.grantee from pg_proc p, aclexplode(p.proacl) a
-      where p.pronamespace = 'holdfast_guard'::regnamespace and a.grantee <> p.proowner
-  loop
-    execute format('revoke all on all tables in schema holdfast_guard from %s', role);
-    execute format('revoke all on all functions in schema holdfast_guard from %s', role);
-  end loop;
-end
-$body$;
-grant select on holdfast_guard.version to public;
-grant usage on schema holdfast_guard to public;
-grant execute on function holdfast_guard.mark_of, holdfast_guard.probe, holdfast_guard.require_pass, holdfast_guard.put_job,
-  holdfast_guard.protect_statement, holdfast_guard.protect_row, holdfast_guard.protect,
-  holdfast_guard.unprotect, holdfast_guard.lock_table, holdfast_guard.trigger_creators, holdfast_guard.is_trusted,
-  holdfast_guard.foreign_code, holdfast_guard.tables_of, holdfast_guard.statement_triggers to public;
 `;

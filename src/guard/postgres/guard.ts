@@ -21,7 +21,7 @@ import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts'
 import type { Mark } from '../marks/mark.ts';
 import { locksOfCall, runUnderLocks } from './nesting.ts';
 import { ensureTransaction, type QueryFunction, queryOf, type Transaction } from './query.ts';
-import { installSql, SCHEMA_VERSION, UNTRUSTED_OWNER } from './schema.ts';
+import { foreignObjectAdvice, installSql, SCHEMA_VERSION, TRUST_QUERY } from './schema.ts';
 import {
   type Database,
   type IdleLimit,
@@ -262,15 +262,20 @@ function checkLock(lock: string | undefined): void {
   throw new HoldfastError('invalid-argument', text);
 }
 
+const WRONG_RIGHTS =
+  'the rights on the schema holdfast_guard have changed, as in a restore: call PostgresGuard.install as its owner';
+
 async function testObjects(target: Transaction): Promise<void> {
   const query = queryOf(target);
   let version: unknown;
   let verdict: unknown;
   try {
-    const [{ owner } = {}] = await query(`select ${UNTRUSTED_OWNER} as owner`, []);
+    const [{ owner, object, rights } = {}] = await query(TRUST_QUERY, []);
     if (owner) throw unsuitable(ownerAdvice('holdfast_guard', String(owner)));
+    if (object) throw unsuitable(foreignObjectAdvice(String(object)));
     [{ version } = { version: 0 }] = await query('select version from holdfast_guard.version', []);
     if (Number(version) < SCHEMA_VERSION) throw unsuitable(`its objects are version ${version}`);
+    if (rights) throw unsuitable(WRONG_RIGHTS);
     verdict = await probe(query);
   } catch (cause) {
     throw sqlState(cause) === '42P01' ? notInstalled(cause) : databaseError(cause);

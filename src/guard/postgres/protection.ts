@@ -158,12 +158,13 @@ begin
     check_row := case when parts is null then format('holdfast_guard.protect_statement(%L)', lock)
       else format('holdfast_guard.protect_row('''', %L, %L, %L, %L)', parts[1], parts[2], parts[3], key_type) end;
     tables := array(select holdfast_guard.tables_of(relation));
-    -- Triggers have no owner, and a condition can run any code through built-in functions such as query_to_xml.
+    -- Triggers have no owner, and built-in functions can change rows, or run any code in a condition.
     problem := coalesce(holdfast_guard.foreign_code(tables), (
       select format('the role %1$s may have created the trigger %2$I on %3$s, and could write with it. If all triggers '
         'are yours, run: revoke trigger, references on %4$s from %1$s', c.role, t.tgname, t.tgrelid::regclass, c.relation)
       from holdfast_guard.trigger_creators(tables) c, pg_trigger t
-      where t.tgrelid = any (tables) and t.tgqual is not null and not holdfast_guard.is_trusted(coalesce(to_regrole(c.role)::oid, 0))
+      where t.tgrelid = any (tables) and not t.tgisinternal and (t.tgqual is not null or t.tgname not in ('holdfast_guard', 'holdfast_guard_statement'))
+        and not holdfast_guard.is_trusted(coalesce(to_regrole(c.role)::oid, 0))
       limit 1));
     if problem is not null then
       raise exception using errcode = 'HF007', message = problem;

@@ -215,7 +215,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
     const grant = { lock: 'restored', token: 1n };
     try {
-      await expect(PostgresGuard.open(owner)).rejects.toThrow('every role may show grants');
+      await expect(PostgresGuard.open(owner)).rejects.toThrow('have changed, as in a restore');
       await PostgresGuard.install(owner);
       const guard = await PostgresGuard.open(other);
       const write = () => guard.transaction(other, grant, async () => {});
@@ -225,6 +225,65 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     } finally {
       await Promise.all([owner.end(), other.end()]);
     }
+  });
+
+  it('default privileges give no rights on the objects of the guard, also after a restore', async () => {
+    await pool.query('create database generous');
+    await pool.query('create role holder');
+    const url = server.url.replace(/postgres$/, 'generous');
+    const owner = new pg.Pool({ connectionString: url });
+    const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
+    const overload = `create function holdfast_guard.tables_of(oid) returns int language sql as 'select 1'`;
+    const expectNoRights = async (): Promise<void> => {
+      await PostgresGuard.open(owner);
+      const admit = `select holdfast_guard.admit('a', 1)`;
+      for (const sql of [overload, admit, 'update holdfast_guard.mark set mark = 0']) {
+        await expect(other.query(sql), sql).rejects.toMatchObject({ code: '42501' });
+      }
+      const { rows } = await owner.query(`select holdfast_guard.is_trusted('holder'::regrole)`);
+      expect(rows).toEqual([{ is_trusted: true }]);
+    };
+    try {
+      for (const kind of ['schemas', 'tables', 'functions']) {
+        await owner.query(`alter default privileges grant all on ${kind} to stranger`);
+      }
+      await PostgresGuard.install(owner, { roles: ['holder'] });
+      await expectNoRights();
+      const dump = execFileSync(locate('pg_dump')!, ['--clean', '--schema=holdfast_guard', url]);
+      const changes = [
+        () => execFileSync(locate('psql')!, [url], { input: dump }),
+        () => owner.query('grant update (mark) on holdfast_guard.mark to stranger'),
+        () => owner.query('revoke usage on schema holdfast_guard from public'),
+      ];
+      for (const change of changes) {
+        await change();
+        await expect(PostgresGuard.open(owner)).rejects.toThrow('have changed, as in a restore');
+        await PostgresGuard.install(owner);
+        await expectNoRights();
+      }
+      await owner.query('grant create on schema holdfast_guard to stranger');
+      await other.query(overload);
+      const advice = 'tables_of(oid) belongs to another role';
+      await expect(PostgresGuard.open(owner)).rejects.toThrow(advice);
+      await expect(PostgresGuard.install(owner)).rejects.toThrow(advice);
+    } finally {
+      await Promise.all([owner.end(), other.end()]);
+    }
+  });
+
+  it('a trigger of another role cannot discard rows with a function of the guard', async () => {
+    await pool.query('grant all on seat to stranger');
+    await stranger.query(`create trigger audit before insert on seat for each row
+      execute function holdfast_guard.protect_statement('seats')`);
+    const protect = () => protectTable(pool, 'seat', 'seats');
+    await expect(protect()).rejects.toThrow('stranger may have created the trigger audit');
+    await pool.query('revoke all on seat from stranger');
+    await protect();
+    const guard = await PostgresGuard.open(pool);
+    const writing = guard.transaction(pool, { lock: 'seats', token: 5n }, (tx) =>
+      tx.query('insert into seat values (1)'),
+    );
+    await expect(writing).rejects.toThrow('the trigger audit on public.seat misuses');
   });
 
   it('a table that runs other code of another role is refused', async () => {

@@ -1,6 +1,6 @@
 /**
  * Installs the SQL objects of the guard: the tables, and the functions (functions.ts). All of this is one statement, so
- * that any query function can run it. Existing objects are not changed, except for rights that a restore has lost.
+ * that any query function can run it. Existing objects are not changed, except for their rights (rights.ts).
  *
  * Triggers must know whether a transaction has shown a grant. `admit` writes the id of its transaction into the row of the
  * mark, which only the functions here can write. A transaction-local setting would not be safe, because every role can
@@ -8,7 +8,8 @@
  * transaction of a pooled connection.
  */
 import { ownerAdvice, SEARCH_PATH, untrustedOwner } from '../../base/schema-owner.ts';
-import { FUNCTIONS, HAS_LOST_RIGHTS, RIGHTS } from './functions.ts';
+import { FUNCTIONS } from './functions.ts';
+import { FOREIGN_OBJECT, HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
 
 /** Earlier versions were never released. */
 export const SCHEMA_VERSION = 17;
@@ -55,7 +56,15 @@ create table holdfast_guard.job (
 `;
 
 /** The owner of the present objects if they must not be used, otherwise null. */
-export const UNTRUSTED_OWNER: string = untrustedOwner('holdfast_guard');
+const UNTRUSTED_OWNER: string = untrustedOwner('holdfast_guard');
+
+/** Returns one row. The objects may be used if all of its columns are null or false. */
+export const TRUST_QUERY: string = `select ${UNTRUSTED_OWNER} as owner, ${FOREIGN_OBJECT} as object,
+  ${HAS_WRONG_RIGHTS} as rights`;
+
+export function foreignObjectAdvice(object: string): string {
+  return `the ${object} belongs to another role, and could run with the rights of the guard: drop it`;
+}
 
 /** Returns one statement, which needs the right to create schemas. */
 export function installSql(): string {
@@ -76,8 +85,12 @@ begin
   if stranger is not null then
     raise exception '%', format('${ownerAdvice('holdfast_guard', '%1$s')}', stranger);
   end if;
+  stranger := ${FOREIGN_OBJECT};
+  if stranger is not null then
+    raise exception using errcode = 'HF007', message = format('${foreignObjectAdvice('%s')}', stranger);
+  end if;
   select max(version) into present from holdfast_guard.version;
-  if present is null or present < ${SCHEMA_VERSION} or ${HAS_LOST_RIGHTS} then
+  if present is null or present < ${SCHEMA_VERSION} or ${HAS_WRONG_RIGHTS} then
     -- This lock does not conflict with reads. An advisory lock could be held by any user.
     lock table holdfast_guard.version in share row exclusive mode;
     select max(version) into present from holdfast_guard.version;
@@ -91,8 +104,8 @@ begin
     execute $holdfast$${TABLES}${FUNCTIONS}$holdfast$;
     insert into holdfast_guard.version values (${SCHEMA_VERSION});
   end if;
-  if present is null or ${HAS_LOST_RIGHTS} then
-    execute $holdfast$${RIGHTS}$holdfast$;
+  if ${HAS_WRONG_RIGHTS} then
+    ${SET_RIGHTS}
   end if;
   -- The caller may have a transaction, which continues.
   perform pg_catalog.set_config('search_path', path, true);

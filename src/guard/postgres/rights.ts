@@ -1,0 +1,61 @@
+/**
+ * The rights on the objects of the guard. They can change without an intention: default privileges of the database apply
+ * to every new object, also in a restore, and a dump may lack the rights. So `install` sets them whenever they differ, and
+ * `open` refuses the database until then. The expressions read only the catalog, and run no code of the schema. `open` has the search path of
+ * its caller, so both sides of each operator have the exact type; see `base/schema-owner.ts`.
+ */
+
+const PUBLIC_FUNCTIONS = [
+  ...['mark_of', 'probe', 'require_pass', 'put_job', 'protect_statement', 'protect_row', 'protect'],
+  ...['unprotect', 'lock_table', 'trigger_creators', 'is_trusted', 'foreign_code', 'tables_of'],
+  'statement_triggers',
+];
+
+const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
+const OWNER = `(select relowner from pg_catalog.pg_class where relnamespace = ${SCHEMA} and relname = 'version')`;
+
+/** The rights of other roles than the owners, as rows of kind, name, grantee and privilege. Public is the grantee 0. */
+const GRANTED = `(select o.kind, o.name::text, a.grantee, a.privilege_type as privilege from (
+    select 'schema', nspname, nspowner, nspacl from pg_catalog.pg_namespace where oid = ${SCHEMA}
+    union all select 'function', proname, proowner, coalesce(proacl, pg_catalog.acldefault('f', proowner))
+      from pg_catalog.pg_proc where pronamespace = ${SCHEMA}
+    union all select 'table', c.relname, c.relowner, acl.items from pg_catalog.pg_class c, lateral (
+      select c.relacl union all select attacl from pg_catalog.pg_attribute where attrelid = c.oid
+    ) acl (items) where c.relnamespace = ${SCHEMA}
+  ) o (kind, name, owner, items), pg_catalog.aclexplode(o.items) a
+  where a.grantee <> o.owner and a.grantee <> ${OWNER})`;
+
+/** The roles that were named in `install`. A role that may call a private function, too, has got its rights otherwise. */
+const ALLOWED = `(select grantee from ${GRANTED} g where kind = 'function' and name = 'admit' and grantee <> 0::oid
+  except select grantee from ${GRANTED} g where kind = 'function' and name = 'refuse')`;
+
+/** True if a role may do more than it should, or if rights of all roles are missing. Reading is harmless. */
+export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee = 0::oid and kind = 'function')
+      <> ${PUBLIC_FUNCTIONS.length} or count(*) filter (where grantee = 0::oid and kind = 'schema') = 0
+    or bool_or(privilege not in ('USAGE', 'SELECT') and not (kind = 'function' and name = any ('{${PUBLIC_FUNCTIONS}}')) and not (
+      grantee in ${ALLOWED} and name in ('admit', 'admit_read', 'job') and privilege not in ('TRIGGER', 'REFERENCES')))
+  from ${GRANTED} g)`;
+
+/** An object of another role in the schema, or null. Such a function can take the place of one with the same name. */
+export const FOREIGN_OBJECT: string = `(select pg_catalog.pg_describe_object(d.classid, d.objid, 0)
+  from pg_catalog.pg_depend d
+  join pg_catalog.pg_shdepend s on s.classid = d.classid and s.objid = d.objid and s.deptype = 'o'
+  join pg_catalog.pg_database b on b.oid = s.dbid and b.datname = current_database()
+  join pg_catalog.pg_namespace n on n.oid = d.refobjid and n.tableoid = d.refclassid
+  where n.nspname = 'holdfast_guard' and s.refobjid <> n.nspowner and s.refobjid <> ${OWNER} limit 1)`;
+
+/** A block of PL/pgSQL that sets the rights. */
+export const SET_RIGHTS: string = `declare
+  allowed oid[] := array${ALLOWED};
+  role text;
+begin
+  for role in select distinct case grantee when 0 then 'public' else grantee::regrole::text end from ${GRANTED} g loop
+    execute format('revoke all on all tables in schema holdfast_guard from %s cascade', role);
+    execute format('revoke all on all functions in schema holdfast_guard from %s cascade', role);
+    execute format('revoke create on schema holdfast_guard from %s cascade', role);
+  end loop;
+  grant select on holdfast_guard.version to public;
+  grant usage on schema holdfast_guard to public;
+  grant execute on function ${PUBLIC_FUNCTIONS.map((name) => `holdfast_guard.${name}`)} to public;
+  perform holdfast_guard.allow(one::regrole) from unnest(allowed) one;
+end;`;
