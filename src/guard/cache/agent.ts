@@ -104,7 +104,9 @@ export class CacheAgent {
     this.#verifier = new GrantVerifier('cache', options);
     this.#marks = marks;
     this.#options = options;
-    serviceAddress(options.origin);
+    if (serviceAddress(options.origin).protocol !== 'http:') {
+      throw new HoldfastError('invalid-argument', 'origin: expected an address with http://');
+    }
   }
 
   /**

@@ -2,6 +2,16 @@ import type { IncomingMessage } from 'node:http';
 import { expect, it } from 'vitest';
 import { forwardedRequest } from './headers.ts';
 
+function requestWith(headers: object): IncomingMessage {
+  const rawHeaders = Object.entries(headers).flat();
+  return { method: 'GET', headers, rawHeaders } as IncomingMessage;
+}
+
+it('refuses a request with so many headers that Node.js may have left some out', () => {
+  const headers = Object.fromEntries(Array.from({ length: 1_000 }, (_, i) => [`h${i}`, '']));
+  expect(() => forwardedRequest(requestWith(headers))).toThrow('1000 headers or more');
+});
+
 it('drops headers that replace the method or the path, and all names with underscores', () => {
   const headers = {
     'x-original-url': '/admin',
@@ -14,13 +24,12 @@ it('drops headers that replace the method or the path, and all names with unders
     path_info: '/admin',
     'x-request-id': '7',
   };
-  const forwarded = forwardedRequest({ method: 'GET', headers } as unknown as IncomingMessage);
+  const forwarded = forwardedRequest(requestWith(headers));
   expect(forwarded.headers).toEqual({ 'x-request-id': '7' });
 });
 
 it('refuses a host that would replace the path when a service builds its URL', () => {
-  const forward = (headers: object) => () =>
-    forwardedRequest({ method: 'GET', headers } as unknown as IncomingMessage);
+  const forward = (headers: object) => () => forwardedRequest(requestWith(headers));
   for (const host of ['a/orders/42?', 'a\\orders', 'a#', 'u@a', '']) {
     expect(forward({ host })).toThrow('`host` is not valid');
     expect(forward({ 'x-forwarded-host': host })).toThrow('is not valid');

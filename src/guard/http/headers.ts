@@ -95,8 +95,14 @@ export function methodOverrides(request: IncomingMessage): Headers {
   return Object.fromEntries(all.filter(([name]) => /^x-(http-)?method/.test(name)));
 }
 
+/** Node.js leaves out the later ones, which may say that the request has a body. */
+const HEADERS_MAX = 1_000;
+
 /** Errors: `invalid-argument`. */
 export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
+  if (request.rawHeaders.length >= 2 * HEADERS_MAX) {
+    throw new HoldfastError('invalid-argument', `the request has ${HEADERS_MAX} headers or more`);
+  }
   const headers = endToEndHeaders(request);
   for (const name of Object.keys(headers)) {
     if (OVERRIDES.has(name) || !USUAL_NAME.test(name)) delete headers[name];

@@ -20,7 +20,8 @@ language sql set search_path = pg_catalog, pg_temp as $body$
 $body$;
 
 -- Raises the mark of a lock to the token, or raises an error. The row of the mark is locked until the transaction
--- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised.
+-- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised. The rule 'read' raises
+-- the mark, but allows no write, and does not use up a token that acts once.
 create or replace function holdfast_guard.admit(
   lock text, token bigint, rule text default 'reusable', holder text default null,
   ord bigint default null, authority text default null
@@ -32,12 +33,13 @@ declare
   stack text;
   alone_at timestamptz;
   is_unlimited boolean := current_setting('lock_timeout') = '0';
-  is_reusable boolean := rule = 'reusable';
+  is_reusable boolean := rule <> 'single-use';
+  is_read boolean := rule = 'read';
 begin
   if token is null or token < 1 then
     raise exception using errcode = 'HF003', message = format('%s is not a token', token);
   end if;
-  if rule is null or rule not in ('reusable', 'single-use') then
+  if rule is null or rule not in ('reusable', 'single-use', 'read') then
     raise exception using errcode = 'HF003', message = format('%s is not a rule', rule);
   end if;
   get diagnostics stack = pg_context;
@@ -45,9 +47,9 @@ begin
   -- An earlier holder may be paused for ever in its transaction.
   perform set_config('lock_timeout', '${WAIT_MAX}', true) where is_unlimited;
   insert into holdfast_guard.mark as m
-    (resource, mark, holder, at, passed_in, passed_at, ord, authority, alone_at)
-  values (admit.lock, admit.token, admit.holder, clock_timestamp(), pg_current_xact_id(), now(),
-    admit.ord, admit.authority, alone_at)
+    (resource, mark, holder, at, passed_in, passed_at, ord, authority, alone_at, is_unused)
+  values (admit.lock, admit.token, admit.holder, clock_timestamp(), case when not is_read then pg_current_xact_id() end, now(),
+    admit.ord, admit.authority, alone_at, is_read)
   on conflict on constraint mark_pkey do update
     set mark = excluded.mark,
         holder = case when m.mark = excluded.mark then coalesce(excluded.holder, m.holder)
@@ -56,12 +58,13 @@ begin
         ord = case when m.mark = excluded.mark then greatest(m.ord, excluded.ord)
                    else excluded.ord end,
         authority = coalesce(excluded.authority, m.authority),
-        passed_in = excluded.passed_in,
-        passed_at = excluded.passed_at,
+        passed_in = case when is_read then m.passed_in else excluded.passed_in end,
+        passed_at = case when is_read then m.passed_at else excluded.passed_at end,
+        is_unused = is_read and (m.is_unused or m.mark < excluded.mark or coalesce(m.ord, 0) < excluded.ord),
         alone_at = excluded.alone_at
     where (m.authority = excluded.authority) is not false
       and (m.mark < excluded.mark or (m.mark = excluded.mark and (
-        coalesce(excluded.ord, 0) > coalesce(m.ord, 0) or is_reusable and (excluded.ord = m.ord
+        coalesce(excluded.ord, 0) > coalesce(m.ord, 0) or (is_reusable or m.is_unused) and (excluded.ord = m.ord
           -- The operation has no number, and is of the same holder; see ORDERS_PER_HOLDER.
           or coalesce(excluded.ord, 0) % ${ORDERS_PER_HOLDER} = 0 and coalesce(excluded.ord, 0) / ${ORDERS_PER_HOLDER} =
             coalesce(m.ord, 0) / ${ORDERS_PER_HOLDER}))))
@@ -366,7 +369,8 @@ begin
   return coalesce((
     select format('the role %s may create triggers on the protected table %s, or foreign keys to it, and so write without '
       'a grant. Call protectTable again, which revokes these rights', c.role, c.relation)
-    from holdfast_guard.trigger_creators(tables) c limit 1), holdfast_guard.foreign_code(tables), (
+    from holdfast_guard.trigger_creators(tables) c where not holdfast_guard.is_trusted(coalesce(to_regrole(c.role)::oid, 0))
+    limit 1), holdfast_guard.foreign_code(tables), holdfast_guard.default_rights(tables), (
     select format('a trigger of the protected table %s was replaced. Call protectTable again', s.part)
     from pg_trigger t, holdfast_guard.statement_triggers(t.tgrelid, obj_description(t.oid, 'pg_trigger')) s
     where t.tgname = 'holdfast_guard' and t.tgrelid = any (tables) and obj_description(t.oid, 'pg_trigger') is not null

@@ -505,6 +505,23 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await write(held('r', 6n));
   });
 
+  it('a read under a resumed grant allows no write, and does not use up its token', async () => {
+    await protectTable(pool, 'seat', 'r');
+    const resumed = { ...held('r', 5n), order: ORDERS_PER_HOLDER };
+    const read = () => transaction((tx) => guard.admitRead(tx, resumed));
+    const writeOnce = () =>
+      guard.transaction(pool, resumed, async () => {}, { rule: 'single-use' });
+    const writeAsReader = transaction(async (tx) => {
+      await guard.admitRead(tx, resumed);
+      await tx.query('delete from seat');
+    });
+    await expect(writeAsReader).rejects.toMatchObject({ code: 'HF002' });
+    await read();
+    await writeOnce();
+    await read();
+    await expect(writeOnce()).rejects.toThrow('each token acts only once');
+  });
+
   it('does not compare the tokens of two authorities', async () => {
     const show = (authorityName: string): Promise<unknown> =>
       guard.transaction(pool, { ...held('r', 5n), authorityName }, async () => {});
@@ -570,18 +587,19 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       ['event', 'event_1'],
     ] as const) {
       await protectTable(pool, table, 'seats');
-      for (const role of ['app', 'public']) {
+      for (const role of ['reporter', 'public']) {
         await pool.query(`grant all on ${part} to ${role}`);
         await expect(PostgresGuard.open(pool)).rejects.toMatchObject({
           code: 'resource-unsuitable',
           message: expect.stringContaining(`role ${role} may create triggers on the protected`),
         });
-        const replaced = await server.psql(`set role app; create or replace trigger holdfast_guard
+        const replaced =
+          await server.psql(`set role reporter; create or replace trigger holdfast_guard
           after insert on ${part} for each row when (false)
           execute function holdfast_guard.protect_statement('seats')`);
         expect(replaced.stderr).toContain('ERROR');
         expect(
-          (await server.psql(`set role app; insert into ${part} values (1)`)).stderr,
+          (await server.psql(`set role reporter; insert into ${part} values (1)`)).stderr,
         ).toContain('is protected');
         await protectTable(pool, table, 'seats');
         await PostgresGuard.open(pool);

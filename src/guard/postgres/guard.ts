@@ -153,7 +153,7 @@ export class PostgresGuard {
     const [grant] = await this.#admitAll(tx, presented, undefined, (one) => {
       // Only the mark of the writers tells the holders of a grant apart that has passed on.
       if (!one.isReader && orderOfHolder(one.order) !== undefined) {
-        return admission({ ...one, order: orderOfHolder(one.order) }, 'reusable');
+        return admission({ ...one, order: orderOfHolder(one.order) }, 'read');
       }
       return [
         'select holdfast_guard.admit_read($1::text, $2::bigint, $3::text, $4::text)',
@@ -248,7 +248,7 @@ async function ensureBegun(tx: Transaction): Promise<void> {
 /** Refuses placeholders, because this guard does not know which rows a transaction will write. */
 function admission(
   { resource, token, holder, order, authority }: VerifiedGrant,
-  rule: TokenRule,
+  rule: TokenRule | 'read',
 ): [text: string, params: readonly unknown[]] {
   return [
     'select holdfast_guard.admit($1::text, $2::bigint, $3::text, $4::text, $5::bigint, $6::text)',
@@ -371,7 +371,9 @@ export function databaseError(error: unknown): HoldfastError {
   // There is no such function or schema.
   if (state === '42883' || state === '3F000') return notInstalled(error);
   if (state === '42501') {
-    const text = `${message}: call PostgresGuard.install(pool, { roles: [ROLE] }) as its owner`;
+    const text = /holdfast_guard|admit|table job/.test(message)
+      ? `${message}: call PostgresGuard.install(pool, { roles: [ROLE] }) as its owner`
+      : `${message}: connect as its owner`;
     return new HoldfastError('permission-denied', text, { cause: error });
   }
   if (state === '40001' || state === '40P01') {

@@ -88,6 +88,21 @@ language sql stable set search_path = pg_catalog, pg_temp as $body$
   limit 1
 $body$;
 
+-- Describes default privileges with which another role could write to a partition that is added later. Null if there are none.
+create or replace function holdfast_guard.default_rights(tables regclass[]) returns text
+language sql stable set search_path = pg_catalog, pg_temp as $body$
+  select format('the role %1$s could write to new partitions of the protected table %2$s without a grant. Run: alter default '
+    'privileges for role %3$s%4$s revoke trigger, references, truncate on tables from %1$s',
+    case a.grantee when 0 then 'public' else a.grantee::regrole::text end, c.oid::regclass, d.defaclrole::regrole,
+    ' in schema ' || nullif(d.defaclnamespace, 0)::regnamespace::text)
+  from pg_class c, pg_default_acl d, aclexplode(d.defaclacl) a
+  where c.oid = any (tables) and c.relkind = 'p' and d.defaclobjtype = 'r' and pg_has_role(d.defaclrole, c.relowner, 'member')
+    and (d.defaclnamespace = 0 or d.defaclnamespace in (select p.relnamespace from pg_class p where p.oid = any (tables)))
+    and a.privilege_type in ('TRIGGER', 'REFERENCES', 'TRUNCATE') and a.grantee not in (d.defaclrole, c.relowner)
+    and not holdfast_guard.is_trusted(a.grantee)
+  limit 1
+$body$;
+
 -- The table and its partitions. pg_partition_tree would wait for a transaction that has locked one, such as "vacuum full".
 create or replace function holdfast_guard.tables_of(relation regclass) returns setof regclass
 language sql stable set search_path = pg_catalog, pg_temp as $body$
@@ -159,7 +174,7 @@ begin
       else format('holdfast_guard.protect_row('''', %L, %L, %L, %L)', parts[1], parts[2], parts[3], key_type) end;
     tables := array(select holdfast_guard.tables_of(relation));
     -- Triggers have no owner, and built-in functions can change rows, or run any code in a condition.
-    problem := coalesce(holdfast_guard.foreign_code(tables), (
+    problem := coalesce(holdfast_guard.foreign_code(tables), holdfast_guard.default_rights(tables), (
       select format('the role %1$s may have created the trigger %2$I on %3$s, and could write with it. If all triggers '
         'are yours, run: revoke trigger, references on %4$s from %1$s', c.role, t.tgname, t.tgrelid::regclass, c.relation)
       from holdfast_guard.trigger_creators(tables) c, pg_trigger t

@@ -5,10 +5,16 @@
  * its caller, so both sides of each operator have the exact type; see `base/schema-owner.ts`.
  */
 
+import { FUNCTIONS } from './functions.ts';
+
+/** Other roles can put objects into the schema without any right on it, such as extensions. These are left alone. */
+const OWN_TABLES = ['version', 'mark', 'reader', 'job'];
+const OWN_FUNCTIONS = FUNCTIONS.match(/(?<=^create or replace function holdfast_guard\.)\w+/gm)!;
+
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'put_job', 'protect_statement', 'protect_row', 'protect'],
   ...['unprotect', 'lock_table', 'trigger_creators', 'is_trusted', 'foreign_code', 'tables_of'],
-  'statement_triggers',
+  ...['statement_triggers', 'default_rights'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
@@ -18,10 +24,10 @@ const OWNER = `(select relowner from pg_catalog.pg_class where relnamespace = ${
 const GRANTED = `(select o.kind, o.name::text, a.grantee, a.privilege_type as privilege from (
     select 'schema', nspname, nspowner, nspacl from pg_catalog.pg_namespace where oid = ${SCHEMA}
     union all select 'function', proname, proowner, coalesce(proacl, pg_catalog.acldefault('f', proowner))
-      from pg_catalog.pg_proc where pronamespace = ${SCHEMA}
+      from pg_catalog.pg_proc where pronamespace = ${SCHEMA} and proname = any ('{${OWN_FUNCTIONS}}')
     union all select 'table', c.relname, c.relowner, acl.items from pg_catalog.pg_class c, lateral (
       select c.relacl union all select attacl from pg_catalog.pg_attribute where attrelid = c.oid
-    ) acl (items) where c.relnamespace = ${SCHEMA}
+    ) acl (items) where c.relnamespace = ${SCHEMA} and c.relname = any ('{${OWN_TABLES}}')
   ) o (kind, name, owner, items), pg_catalog.aclexplode(o.items) a
   where a.grantee <> o.owner and a.grantee <> ${OWNER})`;
 
@@ -36,13 +42,9 @@ export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee 
       grantee in ${ALLOWED} and name in ('admit', 'admit_read', 'job') and privilege not in ('TRIGGER', 'REFERENCES')))
   from ${GRANTED} g)`;
 
-/** An object of another role in the schema, or null. Such a function can take the place of one with the same name. */
-export const FOREIGN_OBJECT: string = `(select pg_catalog.pg_describe_object(d.classid, d.objid, 0)
-  from pg_catalog.pg_depend d
-  join pg_catalog.pg_shdepend s on s.classid = d.classid and s.objid = d.objid and s.deptype = 'o'
-  join pg_catalog.pg_database b on b.oid = s.dbid and b.datname = current_database()
-  join pg_catalog.pg_namespace n on n.oid = d.refobjid and n.tableoid = d.refclassid
-  where n.nspname = 'holdfast_guard' and s.refobjid <> n.nspowner and s.refobjid <> ${OWNER} limit 1)`;
+/** A function of another role that can take the place of one of the guard, because it has its name. Null if there is none. */
+export const FOREIGN_OBJECT: string = `(select pg_catalog.pg_describe_object(tableoid, oid, 0) from pg_catalog.pg_proc
+  where pronamespace = ${SCHEMA} and proname = any ('{${OWN_FUNCTIONS}}') and proowner <> ${OWNER} limit 1)`;
 
 /** A block of PL/pgSQL that sets the rights. */
 export const SET_RIGHTS: string = `declare
@@ -50,12 +52,16 @@ export const SET_RIGHTS: string = `declare
   role text;
 begin
   for role in select distinct case grantee when 0 then 'public' else grantee::regrole::text end from ${GRANTED} g loop
-    execute format('revoke all on all tables in schema holdfast_guard from %s cascade', role);
-    execute format('revoke all on all functions in schema holdfast_guard from %s cascade', role);
+    execute format('revoke all on table ${qualified(OWN_TABLES)} from %s cascade', role);
+    execute format('revoke all on function ${qualified(OWN_FUNCTIONS)} from %s cascade', role);
     execute format('revoke create on schema holdfast_guard from %s cascade', role);
   end loop;
   grant select on holdfast_guard.version to public;
   grant usage on schema holdfast_guard to public;
-  grant execute on function ${PUBLIC_FUNCTIONS.map((name) => `holdfast_guard.${name}`)} to public;
+  grant execute on function ${qualified(PUBLIC_FUNCTIONS)} to public;
   perform holdfast_guard.allow(one::regrole) from unnest(allowed) one;
 end;`;
+
+function qualified(names: readonly string[]): string {
+  return names.map((name) => `holdfast_guard.${name}`).join(', ');
+}

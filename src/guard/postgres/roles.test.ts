@@ -63,6 +63,40 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     await stranger.query('drop table imitation');
   });
 
+  it('a role cannot keep a guard from opening by putting objects into its schema', async () => {
+    await pool.query('grant create on database postgres to stranger');
+    await stranger.query(`create extension citext schema holdfast_guard;
+      alter default privileges in schema holdfast_guard grant select on tables to public`);
+    try {
+      await PostgresGuard.install(pool);
+      await PostgresGuard.open(pool);
+    } finally {
+      await pool.query('drop owned by stranger; revoke create on database postgres from stranger');
+    }
+  });
+
+  it('default privileges must not give another role triggers on later partitions', async () => {
+    await pool.query(`drop table seat; create table seat (id int) partition by list (id);
+      create role partner`);
+    await PostgresGuard.install(pool, { roles: ['partner'] });
+    await protectTable(pool, 'seat', 'seats');
+    await pool.query(
+      'alter default privileges in schema public grant all on tables to stranger, partner',
+    );
+    try {
+      const advice =
+        'alter default privileges for role postgres in schema public revoke trigger, references, truncate on tables from stranger';
+      await expect(PostgresGuard.open(pool)).rejects.toThrow(advice);
+      await expect(protectTable(pool, 'seat', 'seats')).rejects.toThrow(advice);
+      await pool.query(`${advice}; create table seat_1 partition of seat for values in (1)`);
+      await PostgresGuard.open(pool);
+    } finally {
+      await pool.query(
+        'alter default privileges in schema public revoke all on tables from stranger, partner',
+      );
+    }
+  });
+
   it('a role that can only connect cannot keep a service from starting', async () => {
     await pool.query('create role service; create role newcomer');
     await PostgresGuard.install(pool, { roles: ['service'] });

@@ -29,7 +29,9 @@ create table holdfast_guard.mark (
   ord bigint,
   authority text,
   -- The time of the statement that called admit, if it may be the only one of its transaction. See refuse_alone.
-  alone_at timestamptz
+  alone_at timestamptz,
+  -- The holder of the mark has only read.
+  is_unused boolean not null default false
 );
 
 -- The newest readers since the last writer. A writer must pass them, too. Readers never change the row of the mark, because
