@@ -581,7 +581,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query(`drop table if exists event;
       create table event (id int) partition by list (id);
       create table event_1 partition of event for values in (1)`);
-    await pool.query(createApp);
+    await pool.query('create role reporter');
     for (const [table, part] of [
       ['seat', 'seat'],
       ['event', 'event_1'],

@@ -25,7 +25,7 @@ export class AccessStore {
   #state: AccessState = NO_ACCESS_CONTROL;
   #modRevision = 0;
   readonly #listeners = new Set<Listener>();
-  #settled: Promise<unknown> = Promise.resolve();
+  #settled: Promise<void> = Promise.resolve();
 
   static async open(engine: Engine, key: Bytes): Promise<AccessStore> {
     const store = new AccessStore(engine, key);
@@ -134,7 +134,8 @@ export class AccessStore {
     this.#modRevision = modRevision;
     // All at once: no event may reach a watch that has lost its permission.
     const handled = [...this.#listeners].map((listener) => listener(state));
-    this.#settled = Promise.allSettled([this.#settled, ...handled]);
+    // Without the results, each of which would keep all earlier ones in memory.
+    this.#settled = Promise.allSettled([this.#settled, ...handled]).then(() => {});
   }
 }
 

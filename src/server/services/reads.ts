@@ -104,10 +104,12 @@ export class Reads {
   }
 
   /** Runs a transaction on `view`. Authorize it first; `authorize` runs again if it has to wait. */
-  txn(view: Engine, request: TxnRequest, call: Call, options?: TxnOptions): Promise<TxnResult> {
-    return this.#writes.run(call.queueKey.group, request, () => {
+  txn(view: Engine, request: TxnRequest, call: Call, given?: TxnOptions): Promise<TxnResult> {
+    // Without a client, it would share a queue with the expiry of leases and other work of the server.
+    const options = given?.client ? given : { ...given, client: call.queueKey };
+    return this.#writes.run(options.client!.group, request, () => {
       if (!readsSeveralKeys(request)) return view.txn(request, options);
-      const inTurn = this.#txns.inTurn(call, options?.authorize);
+      const inTurn = this.#txns.inTurn(call, options.authorize);
       // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
       return view.txn(request, Object.assign({}, options, { inTurn }));
     });
@@ -141,7 +143,8 @@ export class Reads {
   unmetered(call: Call): Pick<Engine, 'txn'> {
     const { authorizer, tenants, view } = this.#options;
     const tenant = authorizer.tenantOf(call.identity);
-    return tenant === undefined ? view(call) : tenants.unmetered(tenant);
+    const engine = tenant === undefined ? view(call) : tenants.unmetered(tenant);
+    return { txn: (request) => engine.txn(request, { client: call.queueKey }) };
   }
 
   /** The engine as the caller sees it, for functions that read and write several times. */

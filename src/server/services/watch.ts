@@ -39,15 +39,11 @@ const KEY_COPIES = 3;
 
 export function watchService(backend: Backend): Handler[] {
   const encoder = new BatchEncoder(backend);
-  const timeSlicer = new TimeSlicer(backend.options.clock);
+  const streams = new WatchStreams(backend);
   return [
-    stream(
-      WatchService.Watch,
-      (requests, call) => serveObjects(backend, requests, call, timeSlicer),
-      {
-        runOnFrames: (frames, call) => serveFrames(backend, frames, call, { encoder, timeSlicer }),
-      },
-    ),
+    stream(WatchService.Watch, (requests, call) => serveObjects(backend, requests, call, streams), {
+      runOnFrames: (frames, call) => serveFrames(backend, frames, call, { encoder, streams }),
+    }),
   ];
 }
 
@@ -55,10 +51,10 @@ async function* serveObjects(
   backend: Backend,
   requests: AsyncIterable<WatchRequest>,
   call: Call,
-  timeSlicer: TimeSlicer,
+  streams: WatchStreams,
 ): AsyncGenerator<WatchResponseInit> {
   const outlet = new ObjectOutlet(backend, (bytes) => call.countAnswerBytes(bytes));
-  const watches = new WatchStream(backend, call, outlet, timeSlicer);
+  const watches = new WatchStream(backend, call, outlet, streams);
   // Not awaited: the client may keep its side of the stream open after the end.
   watches.read(requests).catch((error: unknown) => outlet.end(error));
   const over = backend.shutdown.link(call.signal);
@@ -77,9 +73,9 @@ async function serveFrames(
   backend: Backend,
   frames: StreamCall,
   call: Call,
-  { encoder, timeSlicer }: { readonly encoder: BatchEncoder; readonly timeSlicer: TimeSlicer },
+  { encoder, streams }: { readonly encoder: BatchEncoder; readonly streams: WatchStreams },
 ): Promise<void> {
-  const watches = new WatchStream(backend, call, new FramedOutlet(frames, encoder), timeSlicer);
+  const watches = new WatchStream(backend, call, new FramedOutlet(frames, encoder), streams);
   try {
     await backend.shutdown.abortable(call.signal, async (over) => {
       await watches.read(frames.requests<WatchRequest>());
@@ -102,6 +98,28 @@ interface RunningWatch {
   readonly bytes: number;
   /** All events up to this revision have been sent. */
   sentRevision: Revision;
+}
+
+/** The open streams of a server. */
+class WatchStreams {
+  readonly open = new Set<WatchStream>();
+  readonly timeSlicer: TimeSlicer;
+
+  constructor(backend: Backend) {
+    this.timeSlicer = new TimeSlicer(backend.options.clock);
+    backend.access.onChange(() => this.#recheck());
+  }
+
+  /** One computation for all streams: with a turn for each, thousands of them would delay a change for minutes. */
+  async #recheck(): Promise<void> {
+    const streams = [...this.open];
+    if (streams.length === 0) return;
+    for (const one of streams) one.pauseForRecheck();
+    function* steps(): Generator<void, void> {
+      for (const one of streams) yield* one.recheck();
+    }
+    await this.timeSlicer.run(steps(), { group: '', member: this }, () => false);
+  }
 }
 
 /** A class, because a getter in an object literal is slow, and each event of each watch calls it. */
@@ -131,10 +149,9 @@ class WatchStream {
   readonly #backend: Backend;
   readonly #call: Call;
   readonly #outlet: WatchOutlet;
-  readonly #removeListener: () => void;
   readonly #running = new Map<number, RunningWatch>();
   #nextId = 0;
-  readonly #timeSlicer: TimeSlicer;
+  readonly #streams: WatchStreams;
   /** Revision of the store when the client requested progress. */
   #progressRevision: Revision | undefined;
   /** The watches that were asked for progress and have not reached that revision. */
@@ -149,13 +166,13 @@ class WatchStream {
   #rechecks = 0;
   #closed = false;
 
-  constructor(backend: Backend, call: Call, outlet: WatchOutlet, timeSlicer: TimeSlicer) {
-    this.#timeSlicer = timeSlicer;
+  constructor(backend: Backend, call: Call, outlet: WatchOutlet, streams: WatchStreams) {
+    this.#streams = streams;
     this.#backend = backend;
     this.#call = call;
     this.#outlet = outlet;
     outlet.onRoom = () => this.#resume();
-    this.#removeListener = backend.access.onChange(() => this.#recheck());
+    streams.open.add(this);
   }
 
   /**
@@ -177,7 +194,7 @@ class WatchStream {
 
   async close(): Promise<void> {
     this.#closed = true;
-    this.#removeListener();
+    this.#streams.open.delete(this);
     const running = [...this.#running.values()];
     this.#running.clear();
     this.#room?.resolve();
@@ -203,7 +220,7 @@ class WatchStream {
       this.#authorize(view, range);
       watch = supportListener(view.watch(range, { signal: this.#call.signal }));
       header = await watch.created;
-      // Again, because `#recheck` does not know this watch until it is in `#running`.
+      // Again, because `recheck` does not know this watch until it is in `#running`.
       this.#authorize(view, range);
     } catch (error) {
       this.#call.countUntilEnd(-bytes);
@@ -329,7 +346,12 @@ class WatchStream {
     this.#isAsking = true;
     const isOver = (): boolean => this.#closed;
     const { queueKey } = this.#call;
-    await this.#timeSlicer.run(this.#askAllForProgress(), queueKey, isOver, endOf(this.#call));
+    await this.#streams.timeSlicer.run(
+      this.#askAllForProgress(),
+      queueKey,
+      isOver,
+      endOf(this.#call),
+    );
     this.#isAsking = false;
     this.#sendProgress();
   }
@@ -362,16 +384,13 @@ class WatchStream {
     this.#send({ header, watchId: REFUSED_ID });
   }
 
-  /** Ends the watches that a change of users or roles no longer permits. */
-  async #recheck(): Promise<void> {
+  /** Stops all events until the steps of `recheck` have run. */
+  pauseForRecheck(): void {
     this.#rechecks++;
-    const isOver = (): boolean => this.#closed;
-    const { queueKey } = this.#call;
-    await this.#timeSlicer.run(this.#recheckAll(), queueKey, isOver, endOf(this.#call));
-    if (--this.#rechecks === 0) this.#resume();
   }
 
-  *#recheckAll(): Generator<void, void> {
+  /** Ends the watches that a change of users or roles no longer permits. */
+  *recheck(): Generator<void, void> {
     for (const running of this.#running.values()) {
       yield;
       if (this.#mayRead(running)) continue;
@@ -383,6 +402,8 @@ class WatchStream {
         cancelReason: 'etcdserver: permission denied',
       });
     }
+    if (--this.#rechecks === 0) this.#resume();
+    yield;
   }
 
   #authorize(view: ServiceEngine, range: KeyRange): void {

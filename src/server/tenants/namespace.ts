@@ -292,10 +292,15 @@ function countedTxn(
 
 /** A range with a lower limit is short. */
 const LONG_RANGE_KEYS = 2_048;
+/** More ranges may read much even if each has a single key, because values can have a megabyte. */
+const SHORT_RANGES_MAX = 16;
 
 function mayReadMuch(request: TxnRequest): boolean {
+  let ranges = 0;
   return someOperation(request, (operation) => {
-    if (operation.type !== 'range' || isSingle(operation) || operation.countOnly) return false;
+    if (operation.type !== 'range' || operation.countOnly) return false;
+    if (++ranges > SHORT_RANGES_MAX) return true;
+    if (isSingle(operation)) return false;
     const { limit = 0 } = operation;
     return limit === 0 || limit > LONG_RANGE_KEYS;
   });

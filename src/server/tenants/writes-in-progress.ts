@@ -14,7 +14,7 @@ interface Generation {
 export class WritesInProgress {
   #generation: Generation = { running: 0 };
   /** Resolves when the writes of all earlier generations have ended. */
-  #earlier: Promise<unknown> = Promise.resolve();
+  #earlier: Promise<void> = Promise.resolve();
 
   /** Returns the promise of the write. */
   add<T>(write: Promise<T>): Promise<T> {
@@ -59,7 +59,7 @@ export class WritesInProgress {
     const generation = this.#generation;
     if (generation.running > 0) {
       generation.ended = deferred();
-      this.#earlier = Promise.all([this.#earlier, generation.ended.promise]);
+      this.#earlier = Promise.all([this.#earlier, generation.ended.promise]).then(() => {});
       this.#generation = { running: 0 };
     }
     await this.#earlier;
