@@ -192,7 +192,6 @@ export class MemoryMarks implements MarkStore {
     return this.#marks.get(resource) ?? { token: NO_MARK };
   }
 
-  async close(): Promise<void> {
-    this.#marks.clear();
-  }
+  /** Keeps the marks, so that a late call does not admit an old token. */
+  async close(): Promise<void> {}
 }

@@ -21,7 +21,7 @@ import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts'
 import type { Mark } from '../marks/mark.ts';
 import { locksOfCall, runUnderLocks } from './nesting.ts';
 import { ensureTransaction, type QueryFunction, queryOf, type Transaction } from './query.ts';
-import { foreignObjectAdvice, installSql, SCHEMA_VERSION, TRUST_QUERY } from './schema.ts';
+import { foreignObjectAdvice, installSql, SCHEMA_VERSION, TOO_OLD, TRUST_QUERY } from './schema.ts';
 import {
   type Database,
   type IdleLimit,
@@ -270,7 +270,8 @@ async function testObjects(target: Transaction): Promise<void> {
   let version: unknown;
   let verdict: unknown;
   try {
-    const [{ owner, object, rights } = {}] = await query(TRUST_QUERY, []);
+    const [{ old, owner, object, rights } = {}] = await query(TRUST_QUERY, []);
+    if (old) throw unsuitable(TOO_OLD);
     if (owner) throw unsuitable(ownerAdvice('holdfast_guard', String(owner)));
     if (object) throw unsuitable(foreignObjectAdvice(String(object)));
     [{ version } = { version: 0 }] = await query('select version from holdfast_guard.version', []);
@@ -343,6 +344,8 @@ const CODE_OF_STATE: Readonly<Record<string, ErrorCode>> = {
   HF005: 'wrong-lock',
   HF006: 'invalid-argument',
   HF007: 'resource-unsuitable',
+  // The transaction is read-only.
+  '25006': 'invalid-argument',
   // There is no such table, column or role.
   '42P01': 'invalid-argument',
   '42703': 'invalid-argument',

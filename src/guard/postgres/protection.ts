@@ -97,6 +97,8 @@ language sql stable set search_path = pg_catalog, pg_temp as $body$
     ' in schema ' || nullif(d.defaclnamespace, 0)::regnamespace::text)
   from pg_class c, pg_default_acl d, aclexplode(d.defaclacl) a
   where c.oid = any (tables) and c.relkind = 'p' and d.defaclobjtype = 'r' and pg_has_role(d.defaclrole, c.relowner, 'member')
+    -- Superusers are members of every role.
+    and (d.defaclrole = c.relowner or not (select r.rolsuper from pg_roles r where r.oid = d.defaclrole))
     and (d.defaclnamespace = 0 or d.defaclnamespace in (select p.relnamespace from pg_class p where p.oid = any (tables)))
     and a.privilege_type in ('TRIGGER', 'REFERENCES', 'TRUNCATE') and a.grantee not in (d.defaclrole, c.relowner)
     and not holdfast_guard.is_trusted(a.grantee)
@@ -169,6 +171,10 @@ begin
       raise exception using errcode = '42703',
         message = format('table %s has no column %I', relation, parts[2]),
         hint = '${HINT_RENAMED}';
+    end if;
+    if exists (select from pg_attribute a where a.attrelid = relation and a.attname = parts[2] and a.attgenerated = 'v') then
+      raise exception using errcode = 'HF004',
+        message = format('triggers cannot read the virtual column %I: name a stored one', parts[2]);
     end if;
     check_row := case when parts is null then format('holdfast_guard.protect_statement(%L)', lock)
       else format('holdfast_guard.protect_row('''', %L, %L, %L, %L)', parts[1], parts[2], parts[3], key_type) end;

@@ -14,6 +14,10 @@ import { FOREIGN_OBJECT, HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
 /** Earlier versions were never released. */
 export const SCHEMA_VERSION = 17;
 
+/** In older versions, the catalog does not show reliably which code runs in the transactions of holders. */
+const IS_TOO_OLD = `pg_catalog.current_setting('server_version_num')::integer < 150000`;
+export const TOO_OLD = 'the guard needs PostgreSQL 15 or newer';
+
 const TABLES = `
 create table holdfast_guard.mark (
   -- The name of a lock, for other kinds than locks with the kind and the slot before it.
@@ -61,7 +65,7 @@ create table holdfast_guard.job (
 const UNTRUSTED_OWNER: string = untrustedOwner('holdfast_guard');
 
 /** Returns one row. The objects may be used if all of its columns are null or false. */
-export const TRUST_QUERY: string = `select ${UNTRUSTED_OWNER} as owner, ${FOREIGN_OBJECT} as object,
+export const TRUST_QUERY: string = `select ${IS_TOO_OLD} as old, ${UNTRUSTED_OWNER} as owner, ${FOREIGN_OBJECT} as object,
   ${HAS_WRONG_RIGHTS} as rights`;
 
 export function foreignObjectAdvice(object: string): string {
@@ -77,6 +81,9 @@ declare
   stranger text;
 begin
   perform pg_catalog.set_config('search_path', '${SEARCH_PATH}', true);
+  if ${IS_TOO_OLD} then
+    raise exception using errcode = 'HF007', message = '${TOO_OLD}';
+  end if;
   -- Of two concurrent installers the second waits, here or for the lock, and finds the objects installed.
   begin
     create schema if not exists holdfast_guard;
