@@ -349,8 +349,9 @@ export class FileStore implements Store {
     // A checkpoint would wait until the spare file is filled, and keep removed records in memory for that time.
     const mustWait = this.#options.checkpoints.isFilling && !this.#closing;
     if (this.#checkpointing || mustWait) return;
-    const usual = Math.max(checkpointEveryBytes, table.recordBytes / 2);
-    if (journal.writtenBytes - this.#checkpointedBytes < (growthBytes ?? usual)) return;
+    const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
+    if (grownBytes < (growthBytes ?? checkpointEveryBytes)) return;
+    if (growthBytes === undefined && grownBytes < table.recordBytes / 2) return;
     const { position, segment } = journal;
     this.#checkpointing = this.#writeCheckpoint(this.#durable.snapshot(), { position, segment })
       .catch((error) => this.#warnOfCheckpoint(error))

@@ -167,6 +167,8 @@ export class TenantNamespace extends Namespace {
 /** Start of the public keys. Keys that begin with a zero byte belong to the server. */
 export const PUBLIC_START: Bytes = Uint8Array.of(1);
 
+const isForeign = ({ key }: KeyRange): boolean => key[0] === 0;
+
 /** The keys of users without a tenant. They are stored unchanged. Keys of the server are hidden. */
 export class PublicNamespace extends Namespace {
   readonly overhead = 0;
@@ -194,7 +196,6 @@ export class PublicNamespace extends Namespace {
   }
 
   override txn(request: TxnRequest): TxnRequest {
-    const isForeign = ({ key }: KeyRange): boolean => !this.owns(key);
     const hasForeign = someOperation(request, isForeign) || someCompare(request, isForeign);
     return hasForeign ? super.txn(request) : request;
   }
