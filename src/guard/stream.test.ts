@@ -102,7 +102,7 @@ describe('the stream guard', () => {
     const { connect } = await start(device);
     const { socket, heard } = await connect('holdfast 2\ntwo\n', true);
     await once(socket.end(), 'end');
-    expect([heard(), device.taken]).toEqual(['ok 2\n', 'two\n']);
+    expect([heard(), device.taken]).toEqual(['ok 2\n\ndone 4\n', 'two\n']);
   });
 
   it.skipIf(process.platform !== 'linux')('notices that a device has restarted', async () => {
@@ -194,7 +194,7 @@ describe('the stream guard', () => {
     socket.end('x'.repeat(400_000));
     await once(socket, 'end');
     expect(device.taken.length).toBe(400_000);
-    expect(heard()).toBe('ok 1\n');
+    expect(heard()).toBe('ok 1\n\ndone 400000\n');
   });
 
   it('reads a client that has disconnected to its end, also if the device answers', async () => {

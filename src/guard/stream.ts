@@ -3,7 +3,8 @@
  *
  * A client sends the line `holdfast GRANT [HOLDER]`. The guard answers `ok MARK`, or one line with the reason of the
  * refusal. After `ok` it forwards bytes in both directions. A client that has sent everything half-closes its connection.
- * The guard ends the other half when the device has accepted all bytes. Then the client can release its lock.
+ * When the device has accepted all bytes, the guard sends the line `done BYTES` and ends the other half. Then the client can
+ * release its lock. An end without that line confirms nothing: the guard may have been killed, or unable to send its reason.
  *
  * When a newer token comes, the guard raises the mark durably. It sends the device what the older client has already sent,
  * or drops it, and stops reading that client before the first byte of the newer one. So no byte of an older holder follows
@@ -83,6 +84,8 @@ interface DeviceClient {
   isStopped: boolean;
   /** Bytes that were read from it did not reach the device. */
   hasLostBytes: boolean;
+  /** How many of its bytes the device has accepted. */
+  acceptedBytes: number;
   /** Resolves when the device has accepted all bytes that were read from this client. */
   writes: Promise<void>;
 }
@@ -171,9 +174,9 @@ export class StreamGuard {
     }
   }
 
-  /** Sends the reason and closes the connection. Drops its input, because a paused socket never notices its end. */
-  #hangUp(socket: Socket, reason?: string): void {
-    if (reason !== undefined && socket.writable) socket.write(reason);
+  /** Sends a last line and closes the connection. Drops its input, because a paused socket never notices its end. */
+  #hangUp(socket: Socket, lastLine: string): void {
+    if (socket.writable) socket.write(lastLine);
     socket.end();
     socket.resume();
     const { clock } = this.#verifier;
@@ -213,6 +216,7 @@ export class StreamGuard {
       isReplaced: false,
       isStopped: false,
       hasLostBytes: false,
+      acceptedBytes: 0,
       writes: Promise.resolve(),
       ended: new Promise((resolve) =>
         onEnd(
@@ -260,10 +264,10 @@ export class StreamGuard {
   }
 
   /** Ends the connection of a client whose input has ended and is accepted. After a loss, `#stopClient` ends it with the reason. */
-  #finish({ socket, frames, hasLostBytes }: DeviceClient): void {
+  #finish({ socket, frames, hasLostBytes, acceptedBytes }: DeviceClient): void {
     if (hasLostBytes) return;
     const reason = '\nthe last frame has no delimiter, and was not sent to the device\n';
-    this.#hangUp(socket, frames.isIncomplete ? reason : undefined);
+    this.#hangUp(socket, frames.isIncomplete ? reason : `\ndone ${acceptedBytes}\n`);
   }
 
   async #send(client: DeviceClient, frames: Uint8Array): Promise<void> {
@@ -274,6 +278,7 @@ export class StreamGuard {
     }
     try {
       await this.#write(frames);
+      client.acceptedBytes += frames.length;
     } catch (error) {
       cutOff(client.socket, `the device failed: ${(error as Error).message}`);
     }

@@ -219,6 +219,22 @@ describe('the turnstile', () => {
     (await second).ensure();
   });
 
+  it.each(['reusable', 'single-use'] as const)(
+    'runs all orders that arrive in order: %s',
+    async (rule) => {
+      const { turnstile } = setUp();
+      const entering: Promise<Admission>[] = [];
+      for (const order of [1, 2, 3, 4, 5]) {
+        entering.push(turnstile.enter({ grant: held(33n), order }, 'r', rule));
+        await settle();
+      }
+      for (const admission of entering) (await admission).leave();
+      await expect(turnstile.enter({ grant: held(33n), order: 4 }, 'r', rule)).rejects.toThrow(
+        'order 4',
+      );
+    },
+  );
+
   it('does not abort operations because of a grant of another authority', async () => {
     const { turnstile } = setUp({ lock: 'all' });
     const grant = { lock: 'all', token: 5n, authorityName: 'A' };

@@ -89,6 +89,41 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     expect(await guard.mark(pool, 'seats')).toBe(5n);
   });
 
+  it('stores no statement that waits while another one fails, or that comes after the work', async () => {
+    type Run = (text: string) => Promise<unknown>;
+    const failing = (run: Run): Promise<unknown> =>
+      Promise.all(
+        ['select 1 / 0', ...[...'abc'].map((id) => `insert into seat values ('${id}')`)].map(run),
+      );
+    const forgetful = async (run: Run): Promise<void> => {
+      const insertAll = async (): Promise<void> => {
+        for (let id = 0; id < 20; id++) await run(`insert into seat values ('${id}')`);
+      };
+      insertAll().catch(() => {});
+      throw new Error('division by zero');
+    };
+    const sqlClient = postgres(server.url, { max: 1 });
+    const db = new Kysely<unknown>({
+      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url, max: 1 }) }),
+    });
+    const lite = new PGlite();
+    await lite.exec(`${installSql()}; create table seat (id text primary key)`);
+    const grant = held('r', 5n);
+    for (const work of [failing, forgetful]) {
+      const runs = [
+        () => guard.transaction(pool, grant, (tx) => work((text) => tx.query(text))),
+        () =>
+          guard.transaction(sqlClient, grant, (tx) => work(async (text) => await tx.unsafe(text))),
+        () => guard.transaction(db, grant, (tx) => work((text) => sql.raw(text).execute(tx))),
+        () => guard.transaction(lite, grant, (tx) => work((text) => tx.query(text))),
+      ];
+      for (const run of runs) await expect(run()).rejects.toThrow('division by zero');
+      expect((await sql`select id from seat`.execute(db)).rows).toEqual([]);
+      expect((await lite.query('select id from seat')).rows).toEqual([]);
+    }
+    await Promise.all([sqlClient.end(), db.destroy(), lite.close()]);
+  });
+
   const insertTwice = async (insert: (text: string) => Promise<unknown>): Promise<void> => {
     await insert(`insert into seat values ('a')`);
     await insert(`insert into seat values ('a')`).catch(() => {});

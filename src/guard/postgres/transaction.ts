@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { endedError, runAndDrain } from './late-statements.ts';
 import { queryOf, type Transaction } from './query.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: transactions and results belong to the drivers.
@@ -81,7 +82,7 @@ export async function runTransaction<D extends Database, T>(
   if (typeof it.begin === 'function') {
     return await it.begin((tx) => runThenCheck(tx, () => runGuarded(tx, work)));
   }
-  const checked = (tx: Any): Promise<T> => runThenCheck(tx, work);
+  const checked = (tx: Any): Promise<T> => runThenCheck(tx, () => runAndDrain(tx, work));
   if (typeof it.isTransaction === 'boolean') return await it.transaction!().execute(checked);
   if (typeof it.transaction === 'function') return await (database as PgLite).transaction(checked);
   throw new HoldfastError(
@@ -128,7 +129,7 @@ const TRANSACTION_CONTROL =
 /**
  * Runs work with a proxy of the transaction, which refuses to release the connection, and two kinds of statements:
  * - those after the work has ended, for example because of a forgotten `await`. The driver would run them within the next
- *   transaction of the connection. Kysely and PGlite refuse them themselves.
+ *   transaction of the connection. For Kysely and PGlite, see `late-statements.ts`.
  * - those that begin or end a transaction, as a function with a transaction of its own does. What follows would not be
  *   protected. Within a longer text they are not found here, but only before the commit (`ensureSameText`).
  */
@@ -218,11 +219,6 @@ function readFirst(query: Any, path: string, send: (query: Any) => void): unknow
     readFile(path, 'utf8').then(read, sent.reject);
   };
   return query;
-}
-
-function endedError(): HoldfastError {
-  const text = 'the transaction has ended: await each of its statements before the work returns';
-  return new HoldfastError('closed', text);
 }
 
 function controlError(text: string): HoldfastError {
