@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import { WAITING_MAX } from './order-queue.ts';
 import { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
@@ -234,6 +235,21 @@ describe('the turnstile', () => {
       );
     },
   );
+
+  it('limits the orders that wait, and refuses all of them when the first gives up', async () => {
+    const { turnstile, clock } = setUp();
+    const enter = (order: number) => turnstile.enter({ grant: held(33n), order }, 'r');
+    const running = await enter(1);
+    const waiting = Promise.allSettled(
+      Array.from({ length: WAITING_MAX - 1 }, (_, i) => enter(i + 2)),
+    );
+    const last = enter(WAITING_MAX + 1);
+    await expect(enter(WAITING_MAX + 2)).rejects.toThrow('numbered operations wait');
+    await giveUp(last, clock);
+    expect((await waiting).every(({ status }) => status === 'rejected')).toBe(true);
+    running.leave();
+    (await enter(2)).leave();
+  });
 
   it('does not abort operations because of a grant of another authority', async () => {
     const { turnstile } = setUp({ lock: 'all' });

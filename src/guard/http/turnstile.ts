@@ -3,9 +3,7 @@
  * *starting*. So a newer token also waits until the older operations have ended: no effect of an older holder comes
  * after the first effect of a newer one.
  */
-import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { orderOfHolder } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
 import type { TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
@@ -15,7 +13,6 @@ import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Access } from '../marks/mark.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 import {
-  isOlder,
   Operation,
   olderOperations,
   operationsAt,
@@ -23,6 +20,7 @@ import {
   placeOf,
   type Unfinished,
 } from './operations.ts';
+import { OrderQueue } from './order-queue.ts';
 import { beginForAll, olderElsewhere } from './other-processes.ts';
 
 export interface TurnstileOptions extends GuardOptions {
@@ -57,8 +55,7 @@ export class Turnstile {
   readonly #marks: MarkStore;
   readonly #drainMs: number;
   readonly #abortMs: number;
-  /** The operations that wait for their admission. Each promise resolves when that wait is over. */
-  readonly #entering = new Map<VerifiedGrant, Promise<void>>();
+  readonly #orders = new OrderQueue();
 
   constructor(kind: string, marks: MarkStore, options: TurnstileOptions = {}) {
     checkGuardOptions(options, { drainMs: 'number', abortMs: 'number' });
@@ -82,27 +79,14 @@ export class Turnstile {
     rule: TokenRule = 'reusable',
   ): Promise<Admission> {
     const operation = new Operation(this.#place);
-    const entered = deferred<void>();
     try {
       const grant = await this.#verifier.verify(presented, name);
-      const lower = [...this.#entering].filter(([other]) => isLowerOrder(other, grant));
-      this.#entering.set(grant, entered.promise);
-      void entered.promise.then(() => this.#entering.delete(grant));
-      // Otherwise this operation would raise the mark, and those that came in order would be refused after their wait.
-      if (lower.length > 0) await Promise.all(lower.map(([, each]) => each));
-      // This keeps older operations out. A single-use token is not used yet, because this operation may have to give up.
-      await this.#raise(grant, rule === 'single-use' ? 'admit' : rule);
-      await this.#endOlder(grant);
-      // Newer operations must wait for this one before it reads the mark, or neither would find the other.
-      await beginForAll(operation, grant, this.#verifier.clock.wall(), this.#marks);
-      await this.#raise(grant, rule);
+      await this.#orders.run(grant, () => this.#admit(operation, grant, rule));
       this.#verifier.reportAdmitted(grant);
       return admission(operation, grant);
     } catch (error) {
       operation.end();
       throw error;
-    } finally {
-      entered.resolve();
     }
   }
 
@@ -120,6 +104,15 @@ export class Turnstile {
 
   get #place(): Place {
     return placeOf(this.#marks);
+  }
+
+  async #admit(operation: Operation, grant: VerifiedGrant, rule: TokenRule): Promise<void> {
+    // This keeps older operations out. A single-use token is not used yet, because this operation may have to give up.
+    await this.#raise(grant, rule === 'single-use' ? 'admit' : rule);
+    await this.#endOlder(grant);
+    // Newer operations must wait for this one before it reads the mark, or neither would find the other.
+    await beginForAll(operation, grant, this.#verifier.clock.wall(), this.#marks);
+    await this.#raise(grant, rule);
   }
 
   /** Errors: `stale`, and those of `MarkStore.raise`. */
@@ -160,13 +153,6 @@ export class Turnstile {
       });
     });
   }
-}
-
-/** Whether `one` is an earlier operation of the same holder on the same resource. */
-function isLowerOrder(one: VerifiedGrant, other: VerifiedGrant): boolean {
-  const isSameHolder =
-    one.token === other.token && orderOfHolder(one.order) === orderOfHolder(other.order);
-  return isSameHolder && one.resource === other.resource && isOlder(one, other);
 }
 
 function admission(operation: Operation, { resource, token, holder }: VerifiedGrant): Admission {

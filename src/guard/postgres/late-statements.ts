@@ -5,46 +5,74 @@
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { HoldfastError } from '../../model/errors.ts';
-import { queryOf } from './query.ts';
+import { OWN_QUERY_ID, queryOf } from './query.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: transactions and results belong to the drivers.
 type Any = any;
 
-/** The methods that send a statement without the plugins of Kysely. */
-const SENDING_METHODS = ['executeQuery', 'query', 'sql', 'exec'];
+type Work<T> = (tx: Any) => Promise<T>;
 
-/** Runs work with a transaction that refuses statements after the work has ended. Settles when the earlier ones have run. */
-export async function runAndDrain<T>(tx: Any, work: (tx: Any) => Promise<T>): Promise<T> {
+/** Runs work with a transaction of PGlite that refuses statements after the work has ended. */
+export async function runOnPgLite<T>(tx: Any, work: Work<T>): Promise<T> {
   let hasEnded = false;
-  const ensureOpen = (): void => {
-    if (hasEnded) throw endedError();
-  };
+  const own = Object.create(tx);
+  for (const name of ['query', 'sql', 'exec'].filter((one) => one in tx)) {
+    own[name] = (...args: unknown[]) =>
+      hasEnded ? Promise.reject(endedError()) : tx[name](...args);
+  }
   try {
-    return await work(checked(tx, ensureOpen));
+    return await work(own);
   } finally {
     hasEnded = true;
-    // The queue of Kysely lets a statement pass the others in the moment in which one has ended.
-    await nextTurn();
-    await queryOf(tx)('select', []).catch(() => {});
+    await drain(tx);
   }
 }
 
-function checked(tx: Any, ensureOpen: () => void): unknown {
-  const plugin = {
-    transformQuery: ({ node }: Any) => {
-      ensureOpen();
-      return node;
-    },
-    transformResult: async ({ result }: Any) => result,
-  };
-  const own = tx.withPlugin?.(plugin) ?? Object.create(tx);
-  for (const name of SENDING_METHODS.filter((one) => typeof tx[one] === 'function')) {
-    own[name] = async (...args: unknown[]): Promise<unknown> => {
-      ensureOpen();
-      return await tx[name](...args);
+/**
+ * Refuses late statements at the connection, the only part that all objects derived from a transaction of Kysely share. The
+ * pool reuses it, so this lasts only until the commit or rollback has been answered.
+ */
+export class KyselyConnection {
+  #reopen: (() => void) | undefined;
+
+  async run<T>(tx: Any, work: Work<T>): Promise<T> {
+    const connection = await tx.getExecutor().provideConnection(async (own: Any) => own);
+    try {
+      return await work(tx);
+    } finally {
+      await drain(tx);
+      this.#close(connection);
+    }
+  }
+
+  /** Idempotent. */
+  reopen(): void {
+    this.#reopen?.();
+    this.#reopen = undefined;
+  }
+
+  #close(connection: Any): void {
+    const { executeQuery, streamQuery } = connection;
+    this.#reopen = () => Object.assign(connection, { executeQuery, streamQuery });
+    connection.streamQuery = () => {
+      throw endedError();
+    };
+    connection.executeQuery = async (query: Any, ...rest: unknown[]): Promise<unknown> => {
+      const isLast = query.sql === 'commit' || query.sql === 'rollback';
+      if (!isLast && query.queryId?.queryId !== OWN_QUERY_ID) throw endedError();
+      const result = await executeQuery.call(connection, query, ...rest);
+      // Not after a failed commit, which a rollback follows.
+      if (isLast) this.reopen();
+      return result;
     };
   }
-  return own;
+}
+
+/** Waits for the statements that are queued. */
+async function drain(tx: Any): Promise<void> {
+  // The queue of Kysely lets a statement pass the others in the moment in which one has ended.
+  await nextTurn();
+  await queryOf(tx)('select', []).catch(() => {});
 }
 
 export function endedError(): HoldfastError {

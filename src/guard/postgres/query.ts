@@ -88,9 +88,12 @@ export function drizzleQuery<Q>(
   };
 }
 
+/** Marks the statements that the guard sends through Kysely. */
+export const OWN_QUERY_ID = 'holdfast';
+
 function compiled(text: string, params: readonly unknown[]): object {
   const query = { kind: 'RawNode', sqlFragments: [text], parameters: [] };
-  return { query, sql: text, parameters: params, queryId: { queryId: 'holdfast' } };
+  return { query, sql: text, parameters: params, queryId: { queryId: OWN_QUERY_ID } };
 }
 
 function rowsOf(result: unknown): readonly Row[] {

@@ -115,6 +115,10 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         () =>
           guard.transaction(sqlClient, grant, (tx) => work(async (text) => await tx.unsafe(text))),
         () => guard.transaction(db, grant, (tx) => work((text) => sql.raw(text).execute(tx))),
+        () =>
+          guard.transaction(db, grant, (tx) =>
+            work((text) => sql.raw(text).execute(tx.withoutPlugins())),
+          ),
         () => guard.transaction(lite, grant, (tx) => work((text) => tx.query(text))),
       ];
       for (const run of runs) await expect(run()).rejects.toThrow('division by zero');

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { endedError, runAndDrain } from './late-statements.ts';
+import { endedError, KyselyConnection, runOnPgLite } from './late-statements.ts';
 import { queryOf, type Transaction } from './query.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: transactions and results belong to the drivers.
@@ -82,9 +82,17 @@ export async function runTransaction<D extends Database, T>(
   if (typeof it.begin === 'function') {
     return await it.begin((tx) => runThenCheck(tx, () => runGuarded(tx, work)));
   }
-  const checked = (tx: Any): Promise<T> => runThenCheck(tx, () => runAndDrain(tx, work));
-  if (typeof it.isTransaction === 'boolean') return await it.transaction!().execute(checked);
-  if (typeof it.transaction === 'function') return await (database as PgLite).transaction(checked);
+  if (typeof it.isTransaction === 'boolean') {
+    const connection = new KyselyConnection();
+    const run = (tx: Any): Promise<T> => runThenCheck(tx, () => connection.run(tx, work));
+    return await it.transaction!()
+      .execute(run)
+      .finally(() => connection.reopen());
+  }
+  if (typeof it.transaction === 'function') {
+    const run = (tx: Any): Promise<T> => runThenCheck(tx, () => runOnPgLite(tx, work));
+    return await (database as PgLite).transaction(run);
+  }
   throw new HoldfastError(
     'invalid-argument',
     'expected a pool of pg, the sql of postgres.js, Kysely, or something with a method `transaction`',
