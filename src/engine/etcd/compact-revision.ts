@@ -15,7 +15,6 @@ const COMPACT_REVISION_MS = 500;
  * does not happen within `COMPACT_REVISION_MS`, nothing is compacted.
  */
 export async function findCompactRevision(channel: Channel, clock: Clock): Promise<Revision> {
-  if (await hasFirstRevision(channel)) return 0;
   const found = deferred<Revision>();
   const { call } = await channel.stream(WatchService.Watch, {
     onMessage: ({ canceled, compactRevision }) => {
@@ -34,8 +33,8 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
   }
 }
 
-/** Saves the wait for a watch that is never cancelled. */
-function hasFirstRevision(channel: Channel): Promise<boolean> {
+/** Saves the wait for a watch that is never cancelled. Only for etcd: a Holdfast server would undo its whole history for it. */
+export function hasFirstRevision(channel: Channel): Promise<boolean> {
   return channel.unary(KVService.Range, { key: ERA_KEY, revision: 1 }, { effect: 'read' }).then(
     () => true,
     () => false,

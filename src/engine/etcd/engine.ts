@@ -58,7 +58,7 @@ import type {
 } from '../contract.ts';
 import { type Auditor, createAuditor } from './auditor.ts';
 import { Channel } from './channel.ts';
-import { findCompactRevision } from './compact-revision.ts';
+import { findCompactRevision, hasFirstRevision } from './compact-revision.ts';
 import { type EtcdConfig, hasRestrictedRights } from './config.ts';
 import { guardEra, mayBeOld } from './era-guard.ts';
 import { Eras } from './eras.ts';
@@ -323,11 +323,12 @@ export class EtcdEngine implements Engine {
     const header = await this.#eras.readEnd(0, signal);
     const found = await this.#channel.unary(MaintenanceService.Status, {}, effect);
     const { alarms } = await this.#channel.unary(MaintenanceService.Alarm, {}, effect);
+    const isWhole = !this.#history.keepsEra && (await hasFirstRevision(this.#channel));
     return {
       header,
       clusterId: found.header?.clusterId ?? 0n,
       memberId: found.header?.memberId ?? 0n,
-      compactRevision: await findCompactRevision(this.#channel, this.#clock),
+      compactRevision: isWhole ? 0 : await findCompactRevision(this.#channel, this.#clock),
       leader: found.leader,
       term: BigInt(Math.floor(found.raftTerm)),
       version: found.version,
