@@ -86,7 +86,8 @@ export class Committer {
 
   /**
    * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a
-   * promise, that one must settle, too. `work` may throw a HoldfastError only before it changes anything.
+   * promise, that one must settle, too. If `work` throws a HoldfastError, it must leave keys and leases
+   * unchanged. It may have compacted history or set an alarm to make space.
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,

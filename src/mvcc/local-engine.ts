@@ -104,8 +104,8 @@ export class LocalEngine {
   #failure: HoldfastError | undefined;
 
   /**
-   * Opens the engine on a store. A new store gets its identity. An existing store may have been overwritten with an
-   * older copy, which cannot be detected. So each start raises its revision to the clock.
+   * Opens the engine on a store. A new store gets its identity. If all files of a store were overwritten in place
+   * with an older copy, nothing shows it. So each start raises its revision to the clock.
    */
   static async open(options: LocalEngineOptions): Promise<LocalEngine> {
     const { store, random, clock } = options;

@@ -1,8 +1,8 @@
 /**
  * Evaluates the requests of one commit in order.
  *
- * Each request is checked completely before it changes anything, so a refused request has no effect on the
- * others. All changes of one request have the same revision. A request without changes gets no revision.
+ * A refused request leaves keys and leases unchanged: it is checked first, and writes before a refused read are
+ * undone. All changes of one request have the same revision. A request without changes gets no revision.
  */
 import { type Bytes, EMPTY, equalBytes } from '../base/bytes.ts';
 import type { LeaseKeys } from '../engine/contract.ts';
