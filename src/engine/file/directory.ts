@@ -1,5 +1,6 @@
 /** Checks whether a directory can hold a store, and creates it if it is missing. */
 import { existsSync, readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { foreignOwnerAdvice, makeDirectory } from '../../base/directories.ts';
 import { sharedFileSystem } from '../../base/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -43,6 +44,15 @@ export function prepareDirectory(
     throw error;
   }
   if (!create) throw notFound(path);
+}
+
+/** Root could take over the store of another user, who could not open the new files afterwards. */
+export function refuseRoot(path: string): void {
+  if (process.geteuid?.() !== 0 || (statSync(path).mode & 0o020) !== 0) return;
+  const uid = statSync(join(path, 'era'), { throwIfNoEntry: false })?.uid;
+  if (!uid) return;
+  const text = `the store at ${path} belongs to user ${uid}, who could not read files of root: run this with "sudo -u '#${uid}'"`;
+  throw new HoldfastError('storage-failed', text);
 }
 
 function ensureNothingIsLost(path: string): void {

@@ -390,6 +390,16 @@ describe.skipIf(process.getuid?.() !== 0)('a directory of another user', () => {
     });
   });
 
+  test('that root would fill with files of its own', async () => {
+    chmodSync(scratch, 0o755);
+    mkdirSync(path, 0o700);
+    chownSync(path, UNPRIVILEGED_UID, UNPRIVILEGED_UID);
+    expect(openAs(UNPRIVILEGED_UID, UNPRIVILEGED_UID)).toEqual(['opened']);
+    const before = contentOf(path);
+    expect(openAs(0, 0)).toEqual([expect.stringMatching(/^storage-failed .*sudo -u '#65534'/)]);
+    expect(contentOf(path)).toBe(before);
+  });
+
   test('that the group may write is shared by both, in turns', async () => {
     mkdirSync(path);
     chownSync(path, 0, UNPRIVILEGED_UID);

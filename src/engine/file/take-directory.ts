@@ -11,7 +11,7 @@ import { diskAdvice } from '../../base/disk-advice.ts';
 import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../../base/local-socket.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type DirectoryOptions, hasStore, prepareDirectory } from './directory.ts';
+import { type DirectoryOptions, hasStore, prepareDirectory, refuseRoot } from './directory.ts';
 import { openingFailed } from './errors.ts';
 import { nextTerm, type Owner, Ownership, ownerOf, ownerText, TAKEOVER_WAIT_MS } from './owner.ts';
 
@@ -53,6 +53,7 @@ export async function takeDirectory(
     const canProveEnd = former
       ? await checkReplaceable(directory, former, options.unresponsiveSocket)
       : !hasStore(directory);
+    refuseRoot(directory);
     const role = options.isServer ? 'server' : options.shared ? 'shared' : 'exclusive';
     return await takeOver(directory, { term, canProveEnd, role });
   } catch (error) {
