@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { request } from 'node:http';
 import { connect as connectHttp2 } from 'node:http2';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
@@ -47,6 +48,8 @@ test.each(['KV/Put', 'Watch/Watch'])(
     stream.write(part);
     const [headers] = await once(stream, 'response');
     expect(decodeURIComponent(headers['grpc-message'])).toContain(REFUSAL);
+    // The HTTP/2 client of Node.js 20 uses freed memory if it is destroyed while it reports an answer.
+    await nextTurn();
     session.destroy();
   },
 );

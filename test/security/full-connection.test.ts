@@ -1,5 +1,6 @@
 /** A connection whose client leaves long answers unread, until no further call may begin on it. */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { deferred } from '../../src/base/deferred.ts';
@@ -47,6 +48,8 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
+  // The HTTP/2 client of Node.js 20 uses freed memory if it is destroyed while it reports an answer.
+  await nextTurn();
   session.destroy();
   await server.close();
   await store.close();
