@@ -59,7 +59,9 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
     const renewals = client.stream(LeaseService.LeaseKeepAlive);
     renewals.send({ ID });
     renewals.halfClose();
-    for await (const { TTL } of renewals.responses()) expect(TTL).toBe(60);
+    const ttls: number[] = [];
+    for await (const { TTL } of renewals.responses()) ttls.push(TTL);
+    expect(ttls).toEqual([60]);
     expect(begun).toBe(REMOTE_CALLS_MAX);
     answer.resolve();
     expect(await flood).toHaveLength(500);
