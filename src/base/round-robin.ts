@@ -51,9 +51,12 @@ export class RoundRobin<Item> {
     const [group] = this.#groups.values();
     const [member] = group ?? [];
     if (!member) return undefined;
-    const queue = this.#leave(member)!;
+    const queue = this.#members.get(member)!;
     const entry = queue.first!;
     unlink(entry, queue);
+    // A single member has no other to take turns with.
+    if (queue.first && this.#members.size === 1) return entry.item;
+    this.#leave(member);
     if (group!.size > 0) {
       this.#groups.delete(queue.group);
       this.#groups.set(queue.group, group!);

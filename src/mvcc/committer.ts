@@ -20,6 +20,8 @@ import { type LeaseRegister, type RevisionChanges, Writer } from './writer.ts';
 const TURN_MS = 4;
 /** The most requests of one round. */
 const ROUND_REQUESTS_MAX = 4_096;
+/** Reading the clock takes a noticeable part of a quick request, so it is read after this many of them. */
+const QUICK_REQUESTS_PER_CHECK = 8;
 
 /** For requests without a client, which stay in order. */
 const NO_CLIENT: QueueKey = { group: '', member: {} };
@@ -28,6 +30,7 @@ interface Pending {
   readonly client: QueueKey;
   readonly authorize: CallOptions['authorize'];
   readonly work: (writer: Writer) => unknown;
+  readonly isQuick: boolean;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: HoldfastError) => void;
   /** Its place in the backlog. */
@@ -87,11 +90,13 @@ export class Committer {
   /**
    * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a
    * promise, that one must settle, too. If `work` throws a HoldfastError, it must leave keys and leases
-   * unchanged. It may have compacted history or set an alarm to make space.
+   * unchanged. It may have compacted history or set an alarm to make space. `isQuick` says that `work`
+   * touches a single key.
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,
     { signal, client = NO_CLIENT, authorize }: CallOptions = {},
+    isQuick = false,
   ): Promise<T> {
     if (this.#refusal) return Promise.reject(this.#refusal);
     if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
@@ -102,6 +107,7 @@ export class Committer {
         client,
         authorize,
         work,
+        isQuick,
         resolve,
         reject,
         entry: undefined,
@@ -204,9 +210,12 @@ export class Committer {
     while (!backlog.isEmpty && this.#hasRoom(taken)) attempt(backlog.next()!, writer, taken);
   }
 
-  #hasRoom({ length }: readonly Pending[]): boolean {
+  #hasRoom(taken: readonly Pending[]): boolean {
+    const { length } = taken;
     if (length === 0) return true;
-    return length < ROUND_REQUESTS_MAX && !this.#options.store.isBatchFull && !this.#isTurnOver;
+    if (length >= ROUND_REQUESTS_MAX || this.#options.store.isBatchFull) return false;
+    const skipsClock = taken[length - 1]!.isQuick && length % QUICK_REQUESTS_PER_CHECK !== 0;
+    return skipsClock || !this.#isTurnOver;
   }
 
   #finish({ taken, state, revisions, afterCommit }: Round): void {

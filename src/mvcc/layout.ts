@@ -207,12 +207,17 @@ export interface LoggedChange {
  */
 const CHANGE_HEAD = 12;
 
+/** The memory for short log records. They are copied into a table at once, so one buffer serves all. */
+const shortLog = new ArrayBuffer(4_096);
+
+/** The result is valid until the next call. */
 export function encodeLog(changes: readonly LoggedChange[]): Bytes {
   let length = 0;
   for (const { key, after, before } of changes) {
     length += CHANGE_HEAD + key.length + (after?.length ?? 0) + (before?.length ?? 0);
   }
-  const out = allocate(length);
+  const isShort = length <= shortLog.byteLength;
+  const out = isShort ? new Uint8Array(shortLog, 0, length) : new Uint8Array(length);
   let at = 0;
   for (const { key, after, before } of changes) {
     putUint32(out, at, key.length);

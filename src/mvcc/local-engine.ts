@@ -219,7 +219,8 @@ export class LocalEngine {
         onEvaluated?.(clock.now() - sinceMs);
       }
     };
-    return this.#committer.submit(run, write.call);
+    const { operations, puts } = write.counts;
+    return this.#committer.submit(run, write.call, operations === 1 && puts === 1);
   }
 
   /** Throws `READS_MUCH` if the transaction must wait for its turn first. */

@@ -42,6 +42,7 @@ export interface Snapshot extends TableReader {
 }
 
 export interface Table extends TableReader {
+  /** Copies the key and the value. */
   put(key: Bytes, value: Bytes): void;
   /** Returns whether the key existed. */
   remove(key: Bytes): boolean;

@@ -278,10 +278,10 @@ export class Writer implements LeaseKeys {
   #checkBranch(branch: Branch): void {
     this.#changedKeys = 0;
     this.#changedBytes = 0;
-    this.#doomed = [];
+    if (this.#doomed.length > 0) this.#doomed = [];
     this.#checkPuts(branch);
     this.#checkRanges(branch);
-    this.#doomed.reverse();
+    if (this.#doomed.length > 1) this.#doomed.reverse();
   }
 
   #checkPuts(branch: Branch): void {
@@ -360,9 +360,7 @@ export class Writer implements LeaseKeys {
   }
 
   #run(branch: Branch): OperationResult[] {
-    const results: OperationResult[] = [];
-    for (const step of branch.steps) results.push(this.#perform(step));
-    return results;
+    return branch.steps.map((step) => this.#perform(step));
   }
 
   #perform(step: Branch['steps'][number]): OperationResult {

@@ -205,28 +205,28 @@ export class FileStore implements Store {
   #turn(): void {
     this.#isScheduled = false;
     if (this.#failure || this.#reserving) return;
+    const startMs = this.#options.clock.now();
     const hasMemory = this.#options.table.usedBytes <= this.#usedBytesMax;
     const commit = hasMemory ? this.#waiting : undefined;
     if (commit && this.#reserve.isReady) this.#evaluate(commit);
     else if (commit && !this.#inFlight && !this.#open) this.#extendReserve();
     // After a commit that failed half-way, the batch is never written.
     if (this.#open && !this.#inFlight && !this.#failure) this.#write(this.#open);
-    this.#planNextTurn();
+    this.#planNextTurn(startMs);
   }
 
   /** Callers that write again after their answer need not wait for the event loop, unless it has not run for long. */
-  #planNextTurn(): void {
-    const nowMs = this.#options.clock.now();
+  #planNextTurn(startMs: number): void {
     if (!this.#hadTurn) {
       this.#hadTurn = true;
-      this.#yieldAtMs = nowMs + TURN_MS;
+      this.#yieldAtMs = startMs + TURN_MS;
       setImmediate(() => {
         this.#hadTurn = false;
         this.#turnIfScheduled();
       });
     }
     // This runs after all promises that the answers settle, so the requests of their callers form one batch.
-    if (nowMs < this.#yieldAtMs)
+    if (this.#options.clock.now() < this.#yieldAtMs)
       void Promise.resolve().then(() => process.nextTick(this.#turnIfScheduled));
   }
 

@@ -148,7 +148,7 @@ export class RecordHeap {
     this.#chunks[address >>> CHUNK_BITS]!.used += units;
     this.usedBytes += units * UNIT_BYTES;
     const memory = this.#memory[address >>> CHUNK_BITS]!;
-    const at = (address % CHUNK_UNITS) * UNIT_BYTES;
+    const at = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
     memory[at] = key.length >>> 8;
     memory[at + 1] = key.length;
     putUint32(memory, at + 2, value.length);
@@ -357,11 +357,9 @@ export class RecordHeap {
   #reuseSlot(section: number, units: number): number | undefined {
     const slots = this.#freeSlots.get(slotKind(section, units));
     for (let slot = slots?.pop(); slot !== undefined; slot = slots!.pop()) {
-      const address = slot % 2 ** 32;
+      const address = slot >>> 0;
       const generation = (slot - address) / 2 ** 32;
-      if (this.#chunks[Math.floor(address / CHUNK_UNITS)]!.generation === generation) {
-        return address;
-      }
+      if (this.#chunks[address >>> CHUNK_BITS]!.generation === generation) return address;
     }
     return undefined;
   }
@@ -418,7 +416,7 @@ export class RecordHeap {
   }
 
   #giveBack(address: number): void {
-    const number = Math.floor(address / CHUNK_UNITS);
+    const number = address >>> CHUNK_BITS;
     const chunk = this.#chunks[number]!;
     const units = this.#unitsAt(address);
     chunk.used -= units;
