@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { listenIn, probeSocket } from './local-socket.ts';
+import { listenIn, probeSocket, removeDeadSocket } from './local-socket.ts';
 
 let directory: string;
 
@@ -36,4 +36,20 @@ describe('a local socket', () => {
     await socket.close();
     expect(await probeSocket(deep, 'c.sock')).toBe('missing');
   });
+
+  test.runIf(process.platform === 'linux')(
+    'is removed only when it is dead, for any length of its path',
+    async () => {
+      for (let length = 90; length <= 120; length++) {
+        const deep = join(directory, 'x').padEnd(length, 'x');
+        mkdirSync(deep);
+        const socket = await listenIn(deep, 'd.sock');
+        await removeDeadSocket(join(deep, 'd.sock'));
+        expect(readdirSync(deep), `alive, ${length}`).toEqual(['d.sock']);
+        socket.stop();
+        await removeDeadSocket(join(deep, 'd.sock'));
+        expect(readdirSync(deep), `dead, ${length}`).toEqual([]);
+      }
+    },
+  );
 });

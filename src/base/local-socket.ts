@@ -13,7 +13,7 @@ import {
   rmSync,
 } from 'node:fs';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { setPermissions } from './directories.ts';
 import { systemClock } from './system.ts';
 
@@ -123,16 +123,8 @@ export type Liveness = 'alive' | 'refused' | 'missing';
 
 export async function probeSocket(directory: string, name: string): Promise<Liveness> {
   const address = socketAddress(directory, name);
-  try {
-    return await probe(address.path);
-  } finally {
-    address.release();
-  }
-}
-
-function probe(path: string): Promise<Liveness> {
-  return new Promise((resolve) => {
-    const socket = connect(path);
+  const probe = new Promise<Liveness>((resolve) => {
+    const socket = connect(address.path);
     const answer = (liveness: Liveness): void => {
       cancel();
       socket.destroy();
@@ -142,6 +134,7 @@ function probe(path: string): Promise<Liveness> {
     socket.once('connect', () => answer('alive'));
     socket.once('error', (error) => answer(livenessAfter(error)));
   });
+  return await probe.finally(address.release);
 }
 
 /** What the error of a connection to a socket says about its process. */
@@ -154,7 +147,8 @@ export function livenessAfter({ code }: NodeJS.ErrnoException): Liveness {
 /** Removes the file at `path` if it is a socket whose process has ended. */
 export async function removeDeadSocket(path: string): Promise<void> {
   const found = lstatSync(path, { throwIfNoEntry: false });
-  if (!found?.isSocket() || (await probe(path)) !== 'refused') return;
+  if (!found?.isSocket()) return;
+  if ((await probeSocket(dirname(path), basename(path))) !== 'refused') return;
   // Another process may have replaced it meanwhile.
   const isSame = lstatSync(path, { throwIfNoEntry: false })?.ctimeMs === found.ctimeMs;
   if (isSame) rmSync(path);
@@ -172,8 +166,9 @@ export function removeSocket(directory: string, name: string): void {
 }
 
 /**
- * The path for `bind` and `connect`. If it is too long, Linux reaches the directory through an open file
- * descriptor, and other systems put the socket into `/tmp`. Windows has named pipes instead of files.
+ * The path for `bind` and `connect`. Node.js would silently cut a path that is too long. So Linux then reaches the
+ * directory through an open file descriptor, and other systems put the socket into `/tmp`. Windows has named pipes
+ * instead of files.
  */
 export function socketAddress(
   directory: string,
