@@ -197,6 +197,31 @@ describe('the stream guard', () => {
     expect(heard()).toBe('ok 1\n\ndone 400000\n');
   });
 
+  it('does not confirm bytes that were pending when its program destroyed the device', async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'holdfast-stream-'));
+    closing.push(() => rmSync(directory, { recursive: true }));
+    const server = createServer({ pauseOnConnect: true }, (peer) =>
+      closing.push(() => peer.destroy()),
+    );
+    closing.push(() => server.close());
+    await once(server.listen(join(directory, 'device')), 'listening');
+    const device = createConnection(join(directory, 'device'));
+    await once(device, 'connect');
+    const { connect } = await start(device);
+    const { socket, heard } = await connect('holdfast 1\n', true);
+    await expect.poll(heard).toBe('ok 1\n');
+    for (let sent = 0; device.writableLength === 0; ) {
+      socket.write(Buffer.alloc(30_000));
+      sent += 30_000;
+      await expect.poll(() => device.bytesWritten, { interval: 5 }).toBe(sent);
+    }
+    socket.end();
+    await pause(50);
+    device.destroy();
+    await once(socket, 'close');
+    expect(heard()).toBe('ok 1\n\nthe device failed: the device was closed\n');
+  });
+
   it('reads a client that has disconnected to its end, also if the device answers', async () => {
     const device = new SlowDevice();
     device.hold = true;

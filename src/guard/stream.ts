@@ -124,7 +124,7 @@ export class StreamGuard {
     if (device instanceof Socket) device.setKeepAlive(true, DEVICE_SILENCE_MS);
     device.on('data', (chunk: Uint8Array) => this.#relay(chunk));
     device.on('error', (error) => this.#fail(error));
-    device.on('close', () => this.#fail(new Error('the device was closed')));
+    device.on('close', () => this.#fail(deviceClosed()));
   }
 
   /** Call its `listen` with a Unix socket or a port. */
@@ -333,7 +333,11 @@ export class StreamGuard {
   #write(chunk: Uint8Array): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#failure) return reject(this.#failure);
-      this.#device.write(chunk, (error) => (error ? reject(error) : resolve()));
+      this.#device.write(chunk, (error) => {
+        // A socket that is destroyed cancels its pending write, and reports no error for it.
+        if (error || this.#device.destroyed) reject(error ?? deviceClosed());
+        else resolve();
+      });
     });
   }
 
@@ -363,6 +367,10 @@ function ignoreFailedWrites(socket: Socket): void {
   const { _write, _writev } = socket;
   socket._write = (chunk, encoding, done) => _write.call(socket, chunk, encoding, () => done());
   socket._writev = (chunks, done) => _writev?.call(socket, chunks, () => done());
+}
+
+function deviceClosed(): Error {
+  return new Error('the device was closed');
 }
 
 function deviceStuck(): HoldfastError {
