@@ -379,7 +379,7 @@ export function databaseError(error: unknown): HoldfastError {
       : `${message}: connect as its owner`;
     return new HoldfastError('permission-denied', text, { cause: error });
   }
-  if (state === '40001' || state === '40P01') {
+  if (isConflict(state)) {
     return new HoldfastError('conflict', `${message}; retry the transaction`, { cause: error });
   }
   return new HoldfastError('unavailable', `PostgreSQL: ${message || systemCode}`, {
@@ -387,6 +387,11 @@ export function databaseError(error: unknown): HoldfastError {
     // A connection may end, or the server shut down, after a statement has committed.
     outcome: state && !/^(08|57P)/.test(state) ? 'rejected' : 'unknown',
   });
+}
+
+/** A serialization failure or a deadlock. */
+function isConflict(state: string | undefined): boolean {
+  return state === '40001' || state === '40P01';
 }
 
 /** Converts an error of the commit. The database may have committed before it shut down or the connection failed. */
@@ -397,6 +402,7 @@ function commitError(error: unknown): unknown {
       'the database rolled the transaction back, because one of its statements had failed';
     return new HoldfastError('invalid-argument', text, { cause: error });
   }
+  if (isConflict(state)) return databaseError(error);
   if (HoldfastError.is(error) || (state && !/^(08|57)/.test(state))) return error;
   const text = `the answer to the commit was lost: ${error instanceof Error ? error.message : error}`;
   return new HoldfastError('unavailable', text, { outcome: 'unknown', cause: error });
