@@ -37,6 +37,16 @@ const files = async (): Promise<string[]> =>
     .sort();
 
 describe('a fenced directory', () => {
+  it('admits a reader of a read-write lock, which keeps older writers out', async () => {
+    const kind = 'read-write-lock';
+    const guard = await FencedDirectory.open(root, { lock: 'r', kind });
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8n });
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7n });
+    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6n }, 'f', 'late');
+    await expect(late).rejects.toMatchObject({ code: 'stale' });
+    await guard.close();
+  });
+
   it('refuses the late write of a client that was paused while its lease expired', async () => {
     const one = await FencedDirectory.open(root, { lock: 'r' });
     const two = await FencedDirectory.open(root, { lock: 'r' });

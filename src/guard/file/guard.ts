@@ -148,7 +148,8 @@ export class FencedDirectory {
    * without the guard. If each file has its own lock, `path` names the file.
    */
   async admit(as: PresentedGrant, path?: string): Promise<void> {
-    await this.#commit([await this.#verify(as, this.#lockOf(path))], [], 'admit');
+    const grant = await this.#verify(as, this.#lockOf(path));
+    await this.#commit([grant], [], grant.isReader ? 'read' : 'admit');
   }
 
   /**

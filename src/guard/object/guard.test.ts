@@ -58,6 +58,15 @@ describe('the object store guard', () => {
     await expect(guard.write(held(6n), 'new', 'late')).rejects.toMatchObject({ code: 'stale' });
   });
 
+  it('admits a reader of a read-write lock, which keeps older writers out', async () => {
+    const kind = 'read-write-lock';
+    const guard = await ObjectGuard.open({ lock: 'r', kind, store: { url: server.url } });
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8n }, 'f');
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7n }, 'f');
+    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6n }, 'f', 'late');
+    await expect(late).rejects.toMatchObject({ code: 'stale' });
+  });
+
   it('refuses names that lead out of the bucket, or to its own objects', async () => {
     const guard = await open();
     const before = [...server.objects.keys()];

@@ -148,7 +148,8 @@ export class ObjectGuard {
    * read an object that you are going to change.
    */
   async admit(as: PresentedGrant, name: string): Promise<void> {
-    await this.#swapPointer(await this.#read(as, name), 'admit', KEEP, this.#nonce());
+    const grant = await this.#read(as, name);
+    await this.#swapPointer(grant, grant.isReader ? 'read' : 'admit', KEEP, this.#nonce());
   }
 
   /** The content, and the token under which it was written. */
