@@ -88,12 +88,14 @@ export function drizzleQuery<Q>(
   };
 }
 
-/** Marks the statements that the guard sends through Kysely. */
-export const OWN_QUERY_ID = 'holdfast';
-
 function compiled(text: string, params: readonly unknown[]): object {
   const query = { kind: 'RawNode', sqlFragments: [text], parameters: [] };
-  return { query, sql: text, parameters: params, queryId: { queryId: OWN_QUERY_ID } };
+  return { query, sql: text, parameters: params, queryId: { queryId: 'holdfast' } };
+}
+
+export function endedError(): HoldfastError {
+  const text = 'the transaction has ended: await each of its statements before the work returns';
+  return new HoldfastError('closed', text);
 }
 
 function rowsOf(result: unknown): readonly Row[] {

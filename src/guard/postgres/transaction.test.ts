@@ -128,6 +128,51 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     await Promise.all([sqlClient.end(), db.destroy(), lite.close()]);
   });
 
+  it('keeps a connection of Kysely from the pool until its rollback was answered', async () => {
+    const impatient = new pg.Pool({ connectionString: server.url, max: 1, query_timeout: 300 });
+    const db = new Kysely<unknown>({ dialect: new PostgresDialect({ pool: impatient }) });
+    const slow = guard.transaction(db, held('r', 5n), async (tx) => {
+      await sql`insert into seat values ('half')`.execute(tx);
+      await sql`select pg_sleep(1.3)`.execute(tx).catch((cause) => {
+        throw new Error('too slow', { cause });
+      });
+    });
+    await expect(slow).rejects.toThrow('too slow');
+    await pool.query('select pg_sleep(0.8)');
+    await guard.transaction(db, held('r', 6n), (tx) =>
+      sql`insert into seat values ('next')`.execute(tx),
+    );
+    expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
+    await db.destroy();
+  });
+
+  it('leaves a transaction of Kysely alone that is passed instead of the database', async () => {
+    const db = new Kysely<unknown>({
+      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url }) }),
+    });
+    await db.transaction().execute(async (tx) => {
+      await sql`insert into seat values ('outer')`.execute(tx);
+      await expect(guard.transaction(tx, held('r', 5n), async () => {})).rejects.toThrow();
+    });
+    expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'outer' }]);
+    await db.destroy();
+  });
+
+  it('refuses the statements of postgres.js after its connection was lost', async () => {
+    const sqlClient = postgres(server.url, { max: 1 });
+    let late!: () => Promise<unknown>;
+    const lost = guard.transaction(sqlClient, held('r', 5n), async (tx) => {
+      late = async () => await tx`insert into seat values ('late')`;
+      const [row] = await tx`select pg_backend_pid() as pid`;
+      await pool.query('select pg_terminate_backend($1)', [row!.pid]);
+      await new Promise(() => {});
+    });
+    await expect(lost).rejects.toThrow();
+    await sqlClient`select 1`;
+    await expect(late()).rejects.toMatchObject({ code: 'closed' });
+    await sqlClient.end();
+  });
+
   const insertTwice = async (insert: (text: string) => Promise<unknown>): Promise<void> => {
     await insert(`insert into seat values ('a')`);
     await insert(`insert into seat values ('a')`).catch(() => {});

@@ -1,10 +1,11 @@
 /** Runs work in a transaction of any of the common drivers. */
 import { readFile } from 'node:fs/promises';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { endedError, KyselyConnection, runOnPgLite } from './late-statements.ts';
-import { queryOf, type Transaction } from './query.ts';
+import { runOnKysely } from './kysely.ts';
+import { endedError, queryOf, type Transaction } from './query.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: transactions and results belong to the drivers.
 type Any = any;
@@ -80,14 +81,13 @@ export async function runTransaction<D extends Database, T>(
     throw new HoldfastError('invalid-argument', '`idleMsMax` needs a pool of pg');
   }
   if (typeof it.begin === 'function') {
-    return await it.begin((tx) => runThenCheck(tx, () => runGuarded(tx, work)));
+    // If the connection is lost, `begin` rejects while the work goes on.
+    const ended = new AbortController();
+    const run = (tx: Any): Promise<T> => runThenCheck(tx, () => runGuarded(tx, work, ended.signal));
+    return await it.begin(run).finally(() => ended.abort());
   }
   if (typeof it.isTransaction === 'boolean') {
-    const connection = new KyselyConnection();
-    const run = (tx: Any): Promise<T> => runThenCheck(tx, () => connection.run(tx, work));
-    return await it.transaction!()
-      .execute(run)
-      .finally(() => connection.reopen());
+    return await runOnKysely(database, { work, around: runThenCheck }, clock);
   }
   if (typeof it.transaction === 'function') {
     const run = (tx: Any): Promise<T> => runThenCheck(tx, () => runOnPgLite(tx, work));
@@ -121,13 +121,34 @@ function ensureSameText(id: string): string {
   end $$`;
 }
 
-async function runThenCheck<T>(tx: Any, work: (tx: Any) => Promise<T>): Promise<T> {
+async function runThenCheck<T>(tx: Any, work: () => Promise<T>): Promise<T> {
   const query = queryOf(tx);
   const [row] = await query(TRANSACTION_ID, []);
-  const result = await work(tx);
+  const result = await work();
   // The work may have called `rollback` of PGlite.
   if (!tx.closed) await query(ensureSameText(String(row?.id)), []);
   return result;
+}
+
+/**
+ * Runs work with a transaction of PGlite that refuses statements after the work has ended. PGlite refuses them only when
+ * the commit or rollback has been answered. One whose turn comes before that would be stored without protection.
+ */
+async function runOnPgLite<T>(tx: Any, work: (tx: Any) => Promise<T>): Promise<T> {
+  let hasEnded = false;
+  const own = Object.create(tx);
+  for (const name of ['query', 'sql', 'exec'].filter((one) => one in tx)) {
+    own[name] = (...args: unknown[]) =>
+      hasEnded ? Promise.reject(endedError()) : tx[name](...args);
+  }
+  try {
+    return await work(own);
+  } finally {
+    hasEnded = true;
+    // Waits for the statements that are queued.
+    await nextTurn();
+    await queryOf(tx)('select', []).catch(() => {});
+  }
 }
 
 /** Statements that begin or end a transaction, but not `rollback to SAVEPOINT`. */
@@ -137,15 +158,19 @@ const TRANSACTION_CONTROL =
 /**
  * Runs work with a proxy of the transaction, which refuses to release the connection, and two kinds of statements:
  * - those after the work has ended, for example because of a forgotten `await`. The driver would run them within the next
- *   transaction of the connection. For Kysely and PGlite, see `late-statements.ts`.
+ *   transaction of the connection.
  * - those that begin or end a transaction, as a function with a transaction of its own does. What follows would not be
  *   protected. Within a longer text they are not found here, but only before the commit (`ensureSameText`).
  */
-async function runGuarded<T>(tx: Any, work: (tx: Any) => Promise<T>): Promise<T> {
+async function runGuarded<T>(
+  tx: Any,
+  work: (tx: Any) => Promise<T>,
+  lost?: AbortSignal,
+): Promise<T> {
   let hasEnded = false;
   const savepoints: Promise<unknown>[] = [];
   const refusalOf = (text: unknown): HoldfastError | undefined => {
-    if (hasEnded) return endedError();
+    if (hasEnded || lost?.aborted) return endedError();
     return TRANSACTION_CONTROL.test(String(text)) ? controlError(String(text)) : undefined;
   };
   const checked = (query: Any): unknown => checkWhenSent(query, refusalOf);
@@ -161,8 +186,8 @@ async function runGuarded<T>(tx: Any, work: (tx: Any) => Promise<T>): Promise<T>
     unsafe: (...args: Any[]) => checked(tx.unsafe(...args)),
     file: (...args: Any[]) => readFirst(tx.file(...args), args[0], methods.unsafe('').handler),
     savepoint: async (...args: Any[]) => {
-      if (hasEnded) throw endedError();
-      const savepoint = tx.savepoint(...args.map(guardSavepoint));
+      if (hasEnded || lost?.aborted) throw endedError();
+      const savepoint = tx.savepoint(...args.map((one) => guardSavepoint(one, lost)));
       savepoints.push(savepoint);
       return await savepoint;
     },
@@ -200,8 +225,8 @@ function refuseRelease(): never {
 }
 
 /** postgres.js passes a separate `sql` to the work of a savepoint. */
-function guardSavepoint(argument: Any): unknown {
-  return typeof argument === 'function' ? (tx: Any) => runGuarded(tx, argument) : argument;
+function guardSavepoint(argument: Any, lost: AbortSignal | undefined): unknown {
+  return typeof argument === 'function' ? (tx: Any) => runGuarded(tx, argument, lost) : argument;
 }
 
 /** postgres.js sends a query with its `handler` when it is awaited, which may be long after it was created. */
