@@ -21,10 +21,18 @@ export function text(bytes: Bytes): string {
   return decoder.decode(bytes);
 }
 
-/** The native comparison of Node.js. Browsers have none. */
-const compareNatively = (
-  globalThis as { readonly Buffer?: { compare(a: Bytes, b: Bytes): number } }
-).Buffer?.compare;
+interface NodeBuffer {
+  compare(a: Bytes, b: Bytes): number;
+  from(
+    memory: ArrayBufferLike,
+    at: number,
+    length: number,
+  ): { toString(encoding: 'latin1'): string };
+}
+
+/** The native functions of Node.js. Browsers have none. */
+const native = (globalThis as { readonly Buffer?: NodeBuffer }).Buffer;
+const compareNatively = native?.compare;
 /** Most keys differ within this length, where a loop is faster. */
 const LOOP_BYTES_MAX = 64;
 
@@ -66,7 +74,8 @@ export function concatBytes(...parts: readonly Bytes[]): Bytes {
  * not text.
  */
 export function binaryString(bytes: Bytes): string {
-  if (bytes.length <= BINARY_PIECE) return fromCodes(bytes);
+  if (bytes.length <= LOOP_BYTES_MAX) return fromCodes(bytes);
+  if (native) return native.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
   let out = '';
   for (let i = 0; i < bytes.length; i += BINARY_PIECE) {
     out += fromCodes(bytes.subarray(i, i + BINARY_PIECE));

@@ -11,7 +11,7 @@ test('a user is not delayed by anonymous clients from many networks, and none de
     let left = parts;
     scheduler.add({ name, isAnonymous }, () => {
       processed.push(name);
-      clock.advance(1);
+      clock.advance(0.25);
       return --left > 0;
     });
   };
@@ -24,14 +24,14 @@ test('a user is not delayed by anonymous clients from many networks, and none de
   expect(processed).toEqual(['ann', 'network 2', 'network 3', 'network 4']);
 });
 
-test('short requests are processed at once, but only for a few milliseconds of a turn', async () => {
+test('short requests are processed at once, but only for a millisecond of a turn', async () => {
   const clock = new ManualClock();
   const scheduler = new InputScheduler(clock);
   let processed = 0;
   for (let i = 0; i < 10; i++) {
     scheduler.add({ name: `network ${i}`, isAnonymous: true }, () => {
       processed++;
-      clock.advance(1);
+      clock.advance(0.25);
       return false;
     });
   }

@@ -1,6 +1,6 @@
 /**
  * Shares the event loop between the connections of a server while they process their input. One read can bring
- * thousands of requests, so input is processed in parts, for a few milliseconds in each turn of the event loop.
+ * thousands of requests, so input is processed in parts, for about a millisecond in each turn of the event loop.
  * Users and clients without a login take turns, then the groups of either, then the connections of a group.
  *
  * Use it for bytes that arrive: it starts at once if nothing else waits, and creates no promises. For long work on
@@ -10,7 +10,8 @@ import type { Clock } from '../../base/clock.ts';
 import { nextOfAll, RoundRobin } from '../../base/round-robin.ts';
 import type { ClientGroup } from './client-group.ts';
 
-const TURN_MS = 4;
+/** A write needs up to three turns, so a flood of input delays it by three times this. */
+const TURN_MS = 1;
 
 /** Processes a part of a connection's input. Returns whether more is left. */
 type ProcessPart = () => boolean;
