@@ -97,7 +97,7 @@ export class MultiProcessEngine implements Engine {
     this.#storeId = first.storeId;
     this.#options = options;
     this.#member = first;
-    this.#joining = this.#joined(Promise.resolve(first));
+    this.#joining = this.#trackMembership(Promise.resolve(first));
     this.#leases = new ProcessLeases(path, this, () => this.#member?.role === 'owner');
     this.capabilities = {
       ...fileLimits(options),
@@ -139,7 +139,7 @@ export class MultiProcessEngine implements Engine {
       },
       isGone: (error) => {
         if (this.#closing || signal?.aborted || !isGone(error)) return false;
-        // Without a membership, joining has already been tried for as long as a takeover may last.
+        // Joining failed after its full timeout, so an immediate retry is no busy loop.
         if (!used) return error.code === 'unavailable';
         this.#replace(used);
         return true;
@@ -303,7 +303,7 @@ export class MultiProcessEngine implements Engine {
   async #membership(signal: AbortSignal | undefined): Promise<Membership> {
     if (this.#closing) throw new HoldfastError('closed', 'the engine has been closed');
     if (signal?.aborted) throw abortError(signal, 'rejected');
-    this.#joining ??= this.#joined(this.#join());
+    this.#joining ??= this.#trackMembership(this.#join());
     try {
       return await abortable(this.#joining, signal);
     } catch (error) {
@@ -316,7 +316,7 @@ export class MultiProcessEngine implements Engine {
     if (this.#member !== member || this.#closing) return;
     this.#member = undefined;
     const left = member.close().catch(() => {});
-    this.#joining = this.#joined(left.then(() => this.#join(unresponsiveSocket)));
+    this.#joining = this.#trackMembership(left.then(() => this.#join(unresponsiveSocket)));
   }
 
   async #join(unresponsiveSocket?: string): Promise<Membership> {
@@ -334,7 +334,7 @@ export class MultiProcessEngine implements Engine {
   }
 
   /** Uses a new membership, and joins again when it ends, also if there are no calls. */
-  #joined(joining: Promise<Membership>): Promise<Membership> {
+  #trackMembership(joining: Promise<Membership>): Promise<Membership> {
     joining.then(
       (member) => {
         this.#member = member;

@@ -10,7 +10,7 @@ import {
   printable,
 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { includesKey, interval, isEmptyInterval, isSingle } from '../model/range.ts';
+import { includesKey, interval, isEmptyInterval, isSingle, type KeyRange } from '../model/range.ts';
 import type {
   Compare,
   DeleteOperation,
@@ -35,9 +35,13 @@ const TARGETS = new Set(['version', 'create', 'mod', 'lease', 'value']);
 const SORT_TARGETS = new Set(['key', 'version', 'create', 'mod', 'value']);
 
 export function checkRange(request: RangeRequest): void {
-  checkKey(request.key);
-  if (request.end !== undefined) checkBytes(request.end, 'the end of a range');
+  checkKeyRange(request);
   checkNumber(request.revision, 'revision');
+  checkNumber(request.limit, 'limit');
+  checkNumber(request.minModRevision, 'minModRevision');
+  checkNumber(request.maxModRevision, 'maxModRevision');
+  checkNumber(request.minCreateRevision, 'minCreateRevision');
+  checkNumber(request.maxCreateRevision, 'maxCreateRevision');
   const { sortTarget, sortOrder } = request;
   if (sortTarget !== undefined && !SORT_TARGETS.has(sortTarget)) {
     throw new HoldfastError('invalid-argument', `"${sortTarget}" is not a sort target`);
@@ -157,8 +161,7 @@ class TxnCheck implements TxnCounts {
         return checkPut(operation, this.#limits);
       case 'delete':
         this.writes++;
-        checkKey(operation.key);
-        if (operation.end !== undefined) checkBytes(operation.end, 'the end of a range');
+        checkKeyRange(operation);
         return operation.key.length + (operation.end?.length ?? 0);
       case 'txn':
         return this.level(operation, nestedMax);
@@ -189,7 +192,7 @@ function checkPut(put: PutOperation, limits: Limits): number {
 }
 
 function checkCompare(condition: Compare): number {
-  checkKey(condition.key);
+  checkKeyRange(condition);
   if (!RESULTS.has(condition.result)) {
     throw new HoldfastError('invalid-argument', `"${condition.result}" is not a comparison`);
   }
@@ -224,6 +227,11 @@ export function checkNumber(value: number | undefined, name: string): void {
     'invalid-argument',
     `${name} must be a whole number, not the ${typeof value} ${value}`,
   );
+}
+
+function checkKeyRange({ key, end }: KeyRange): void {
+  checkKey(key);
+  if (end !== undefined) checkBytes(end, 'the end of a range');
 }
 
 function checkKey(key: Bytes): void {

@@ -6,15 +6,20 @@ import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 
 const key = utf8('k');
+const LEASE = 7n;
 const CALLS: Readonly<Record<string, (engine: Engine) => Promise<unknown>>> = {
   reads: (engine) => engine.range({ key }),
   'read-only transactions': (engine) => engine.txn({ success: [{ type: 'range', key }] }),
   writes: (engine) => engine.txn({ success: [{ type: 'put', key }] }),
+  renewals: (engine) => engine.keepAlive(LEASE),
+  'questions about a lease': (engine) => engine.leaseInfo(LEASE),
+  'questions about the status': (engine) => engine.status(),
 };
 
 test.each(Object.entries(CALLS))('%s in a loop do not stop the event loop', async (_, call) => {
   const clock = new ManualClock();
   const engine = await openMemoryEngine({ clock });
+  await engine.grantLease({ id: LEASE, ttlMs: 60_000 });
   let hasRun = false;
   setImmediate(() => {
     hasRun = true;

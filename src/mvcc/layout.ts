@@ -150,7 +150,7 @@ export function encodeVersion(kv: Omit<KeyValue, 'key'>): Bytes {
 export const HASH_OF_NOTHING = 1;
 
 /** Adds one key to the checksum of a store. All engines compute the same checksum. */
-export function hashFurther(hash: number, kv: KeyValue): number {
+export function addToHash(hash: number, kv: KeyValue): number {
   return hashVersion(hash, kv.key, encodeVersion(kv));
 }
 

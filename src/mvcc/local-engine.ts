@@ -38,12 +38,12 @@ import { checkNumber, checkRange, checkTxn, type Limits, type TxnCounts } from '
 import { Committer } from './committer.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
+import { LARGE_READ } from './large-reads.ts';
 import { dataBytes, decodeState, headerOf, IDENTITY_KEY, STATE_KEY } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { PastTables } from './past.ts';
 import { compactedError, readRevision } from './read.ts';
 import { Reader, withinLimit } from './reader.ts';
-import { READS_MUCH } from './reads-much.ts';
 import { Space } from './space.ts';
 import { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';
@@ -164,7 +164,7 @@ export class LocalEngine {
   async range(request: RangeRequest, call: CallOptions = {}): Promise<RangeResult> {
     const turn = this.#yielder.overdueTurn();
     if (turn) await turn;
-    this.#enterRead(call.signal);
+    this.#ensureOpen(call.signal);
     const answer = this.rangeSync(request);
     if (answer) return answer;
     return this.#reader.rangeInSlices(request, request.revision ? this.#limited(call) : call);
@@ -177,13 +177,13 @@ export class LocalEngine {
 
   /** Returns `undefined` if the answer would block the event loop for too long. */
   rangeSync(request: RangeRequest): RangeResult | undefined {
-    this.#enterRead(undefined);
+    this.#ensureOpen(undefined);
     checkRange(request);
     return this.#reader.rangeSync(request);
   }
 
   dataVersionSync(): number {
-    this.#enterRead(undefined);
+    this.#ensureOpen(undefined);
     this.#store.ensureReadable();
     return this.#store.dataVersion;
   }
@@ -193,11 +193,11 @@ export class LocalEngine {
     const turn = this.#yielder.overdueTurn();
     if (turn) return turn.then(() => this.txn(request, call));
     try {
-      this.#enterRead(call.signal);
+      this.#ensureOpen(call.signal);
       const counts = checkTxn(request, this.#options.limits);
       const scheduled = counts.pastReads > 0 ? this.#limited(call) : call;
       if (counts.writes === 0) return this.#reader.txn(request, scheduled);
-      this.#enter(undefined);
+      this.#ensureWritable(undefined);
       return this.#submit({ request, counts, call: scheduled });
     } catch (error) {
       return Promise.reject(error);
@@ -213,7 +213,7 @@ export class LocalEngine {
       try {
         return this.#write(write, writer, onGrowth);
       } catch (error) {
-        if (error !== READS_MUCH) throw error;
+        if (error !== LARGE_READ) throw error;
         return mayBeUnused(inTurn!((own) => this.#submit(write, own)));
       } finally {
         onEvaluated?.(clock.now() - sinceMs);
@@ -223,15 +223,15 @@ export class LocalEngine {
     return this.#committer.submit(run, write.call, operations === 1 && puts === 1);
   }
 
-  /** Throws `READS_MUCH` if the transaction must wait for its turn first. */
+  /** Throws `LARGE_READ` if the transaction must wait for its turn first. */
   #write(
     { request, counts, call }: WriteTxn,
     writer: Writer,
     onGrowth: OnGrowth | undefined,
   ): TxnResult | Promise<TxnResult> {
     if (counts.puts > 0) this.#requireSpace(writer, request);
-    const mayReadMuch = !call.inTurn || onGrowth !== undefined;
-    const { succeeded, results, revision, unfinished } = writer.txn(request, mayReadMuch);
+    const allowsLargeRead = !call.inTurn || onGrowth !== undefined;
+    const { succeeded, results, revision, unfinished } = writer.txn(request, allowsLargeRead);
     const result = { header: { revision, era: writer.era }, succeeded, results };
     return unfinished.length === 0 ? result : this.#complete(unfinished, result, onGrowth);
   }
@@ -260,14 +260,16 @@ export class LocalEngine {
   }
 
   async grantLease(request: LeaseGrantRequest, call: CallOptions = {}): Promise<LeaseGrant> {
-    this.#enter(call.signal);
+    this.#ensureWritable(call.signal);
     const admit = (writer: Writer): void => this.#requireSpace(writer);
     const { id, ttlMs } = await this.#leaseManager.grant(request, admit, call);
     return { header: this.#header(), id, ttlMs };
   }
 
   async keepAlive(id: LeaseId, call: CallOptions = {}): Promise<LeaseRenewal> {
-    this.#enterMemory(call.signal);
+    const turn = this.#yielder.overdueTurn();
+    if (turn) await turn;
+    this.#ensureOwner(call.signal);
     // Read before the renewal, so that its revision is never later than that of a revocation.
     const header = this.#header();
     const { ttlMs } = await this.#leaseManager.keepAlive(id, call);
@@ -276,19 +278,20 @@ export class LocalEngine {
 
   /** Returns `undefined` if the renewal must wait for a commit, or if the lease is ending. */
   keepAliveSync(id: LeaseId): LeaseRenewal | undefined {
-    this.#enterMemory(undefined);
+    this.#ensureOwner(undefined);
     const lease = this.#leaseManager.renewSync(id);
     return lease && { header: this.#header(), id, ttlMs: lease.ttlMs };
   }
 
   async revokeLease(id: LeaseId, call: CallOptions = {}): Promise<Header> {
-    this.#enter(call.signal);
+    this.#ensureWritable(call.signal);
     const revision = await this.#leaseManager.revoke(id, call);
     return { revision, era: this.#hub.state.era };
   }
 
   async leaseInfo(id: LeaseId, call: CallOptions & LeaseKeysRequest = {}): Promise<LeaseInfo> {
-    this.#enterMemory(call.signal);
+    await this.#yielder.overdueTurn();
+    this.#ensureOwner(call.signal);
     const lease = await this.#leaseManager.living(id);
     const info = {
       header: this.#header(),
@@ -309,7 +312,7 @@ export class LocalEngine {
     revision: Revision,
     call: CallOptions & { readonly physical?: boolean } = {},
   ): Promise<Header> {
-    this.#enter(call.signal);
+    this.#ensureWritable(call.signal);
     checkNumber(revision, 'revision');
     await this.#waitForWatches();
     await this.#committer.submit((writer) => {
@@ -324,7 +327,7 @@ export class LocalEngine {
   }
 
   async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
-    this.#enter(call.signal);
+    this.#ensureWritable(call.signal);
     if (!Number.isInteger(era) || era < 0 || era > ERA_MAX) {
       throw new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
     }
@@ -350,7 +353,8 @@ export class LocalEngine {
   }
 
   async status(call: CallOptions = {}): Promise<Status> {
-    this.#enterMemory(call.signal);
+    await this.#yielder.overdueTurn();
+    this.#ensureOwner(call.signal);
     const { state } = this.#hub;
     const { totalBytes, inUseBytes } = this.#store.size();
     const { bytes: leaseBytes } = this.#leaseManager.leases;
@@ -378,12 +382,12 @@ export class LocalEngine {
   }
 
   async leases(): Promise<readonly LeaseId[]> {
-    this.#enterMemory(undefined);
+    this.#ensureOwner(undefined);
     return this.#runner.run(this.#leaseManager.leases.ids());
   }
 
   async setAlarm(alarm: Status['alarms'][number], on: boolean): Promise<void> {
-    this.#enter(undefined);
+    this.#ensureWritable(undefined);
     if (alarm === 'no-space' && !on) {
       // The next write must find the space that a compaction frees.
       await this.#compactor.settled();
@@ -394,12 +398,12 @@ export class LocalEngine {
   }
 
   async hash(revision: Revision = 0, call: CallOptions = {}): Promise<StoreHash> {
-    this.#enterRead(call.signal);
+    this.#ensureOpen(call.signal);
     return this.#reader.hash(revision, this.#limited(call));
   }
 
   async *backup(): AsyncGenerator<Uint8Array> {
-    this.#enterRead(undefined);
+    this.#ensureOpen(undefined);
     const snapshot = this.#store.snapshot();
     this.#backups.add(snapshot);
     try {
@@ -422,19 +426,19 @@ export class LocalEngine {
     return headerOf(this.#hub.state);
   }
 
-  #enter(signal: AbortSignal | undefined): void {
+  #ensureWritable(signal: AbortSignal | undefined): void {
     const refusal = this.#refusal(signal);
     if (refusal) throw refusal;
   }
 
   /** For answers from memory, which do not check otherwise that this process still owns the store. */
-  #enterMemory(signal: AbortSignal | undefined): void {
-    this.#enter(signal);
+  #ensureOwner(signal: AbortSignal | undefined): void {
+    this.#ensureWritable(signal);
     this.#store.ensureReadable();
   }
 
   /** Reads go on after a failed commit. */
-  #enterRead(signal: AbortSignal | undefined): void {
+  #ensureOpen(signal: AbortSignal | undefined): void {
     if (this.#closing) throw closedError();
     if (signal?.aborted) throw abortError(signal, 'rejected');
   }

@@ -5,10 +5,10 @@ import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { OrderedTable } from '../engine/table/ordered-table.ts';
 import type { Compare, Operation, RangeRequest, TxnRequest } from '../model/transaction.ts';
+import { LARGE_READ } from './large-reads.ts';
 import { FRESH_STATE } from './layout.ts';
 import { readRange } from './read.ts';
 import { readTxn } from './read-txn.ts';
-import { READS_MUCH } from './reads-much.ts';
 import type { Steps } from './steps.ts';
 import { Writer } from './writer.ts';
 
@@ -92,7 +92,7 @@ it('a transaction cannot compare a large range by value again and again', () => 
   expect(() => steps(table, { compare: new Array(4).fill(long) })).toThrow('read them in parts');
   expect(steps(table, { compare: new Array(4).fill(short) })).toBeGreaterThan(1);
   expect(writer.txn({ compare: [short!] }, false).succeeded).toBe(true);
-  expect(() => writer.txn({ compare: [long!] }, false)).toThrow(READS_MUCH);
+  expect(() => writer.txn({ compare: [long!] }, false)).toThrow(LARGE_READ);
 });
 
 it('many short ranges are read in steps, as a long one', () => {

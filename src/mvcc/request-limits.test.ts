@@ -34,6 +34,16 @@ describe('a transaction', () => {
     expect(check({ success: times(60, () => nested(60, put)) })).not.toThrow();
   });
 
+  it('is refused if a limit, a filter or the end of a range has the wrong type', () => {
+    const key = utf8('k');
+    for (const wrong of [{ limit: 2.5 }, { limit: 10n }, { minModRevision: '3' }, { end: 'l' }]) {
+      const range = { type: 'range', key, ...wrong } as Operation;
+      expect(check({ success: [put(), range] })).toThrow('must be a');
+    }
+    const compare: unknown = { key, end: 'l', target: 'version', result: '=', value: 0 };
+    expect(check({ compare: [compare as Compare] })).toThrow('the end of a range must be a');
+  });
+
   it('may delete ranges beside puts, but not thousands beside thousands', () => {
     const range = () => remove('r/', 'r0');
     const beside = (width: number): TxnRequest => ({

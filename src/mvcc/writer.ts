@@ -28,6 +28,7 @@ import type {
 import { isPlain } from '../model/txn-contents.ts';
 import { CommitReads } from './commit-reads.ts';
 import { satisfies, valueBytesCompared } from './compare.ts';
+import { type Branch, LARGE_READ, RANGE_BYTES, remainingReadBudget } from './large-reads.ts';
 import {
   attachmentEnd,
   attachmentKey,
@@ -52,7 +53,6 @@ import {
   withRevision,
 } from './layout.ts';
 import { VISIT_BYTES } from './read-limit.ts';
-import { type Branch, RANGE_BYTES, READS_MUCH, roomAfter } from './reads-much.ts';
 import { STEP_BYTES, type Steps } from './steps.ts';
 import type { Table } from './table.ts';
 
@@ -119,7 +119,7 @@ export class Writer implements LeaseKeys {
   /** The key that was compared last, because the transactions of a client often compare the same one. */
   #compared: Entry | undefined;
   /** The single keys that the current request will delete, the last one first. */
-  #doomed: Entry[] = [];
+  #pendingDeletes: Entry[] = [];
   /** A range that is known to be empty, so its keys need no lookup. */
   #emptyRange: Interval | undefined;
   readonly #reads: CommitReads;
@@ -170,13 +170,14 @@ export class Writer implements LeaseKeys {
     this.#state = { ...this.state, ...change };
   }
 
-  /** If the transaction reads much and `mayReadMuch` is false, throws `READS_MUCH` before anything changes. */
-  txn(request: TxnRequest, mayReadMuch = true): Evaluated {
+  /** If the transaction reads much and `allowsLargeRead` is false, throws `LARGE_READ` before anything changes. */
+  txn(request: TxnRequest, allowsLargeRead = true): Evaluated {
     this.#comparedKeys = 0;
     this.#comparedBytes = 0;
-    this.#readRoom = mayReadMuch ? Number.POSITIVE_INFINITY : STEP_BYTES;
+    this.#readRoom = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
     const branch = this.#chooseBranch(request);
-    if (!mayReadMuch && roomAfter(branch, this.#table, this.#readRoom) < 0) throw READS_MUCH;
+    if (!allowsLargeRead && remainingReadBudget(branch, this.#table, this.#readRoom) < 0)
+      throw LARGE_READ;
     const results = this.#runOrUndo(branch);
     const { unfinished } = this.#reads;
     return { succeeded: branch.succeeded, results, revision: this.#finish(), unfinished };
@@ -196,7 +197,7 @@ export class Writer implements LeaseKeys {
     let bytes = 0;
     for (const key of keys.slice(0, REVOKED_KEYS_MAX)) {
       const entry = this.#lookUp(key);
-      const more = changeBytes(entry.stored, entry.record);
+      const more = writtenBytes(entry.stored, entry.record);
       // Each call deletes at least one key. Otherwise the lease would never end.
       if (bytes > 0 && bytes + more > this.#changedBytesMax) return this.#revokeLater(id);
       bytes += more;
@@ -268,7 +269,7 @@ export class Writer implements LeaseKeys {
 
   #countCompared(bytes: number): void {
     this.#readRoom -= VISIT_BYTES + bytes;
-    if (this.#readRoom < 0) throw READS_MUCH;
+    if (this.#readRoom < 0) throw LARGE_READ;
     this.#comparedBytes += bytes;
     const isTooLong = ++this.#comparedKeys > COMPARED_KEYS_MAX;
     if (isTooLong || this.#comparedBytes > COMPARED_BYTES_MAX) throw tooMuchCompared();
@@ -278,10 +279,10 @@ export class Writer implements LeaseKeys {
   #checkBranch(branch: Branch): void {
     this.#changedKeys = 0;
     this.#changedBytes = 0;
-    if (this.#doomed.length > 0) this.#doomed = [];
+    if (this.#pendingDeletes.length > 0) this.#pendingDeletes = [];
     this.#checkPuts(branch);
     this.#checkRanges(branch);
-    if (this.#doomed.length > 1) this.#doomed.reverse();
+    if (this.#pendingDeletes.length > 1) this.#pendingDeletes.reverse();
   }
 
   #checkPuts(branch: Branch): void {
@@ -303,7 +304,7 @@ export class Writer implements LeaseKeys {
     if (isSingle(request)) {
       const entry = this.#lookUp(request.key);
       this.#countChange(entry.stored, entry.record);
-      this.#doomed.push(entry);
+      this.#pendingDeletes.push(entry);
       return;
     }
     const range = interval(request);
@@ -328,7 +329,7 @@ export class Writer implements LeaseKeys {
   }
 
   #countChange(stored: Bytes, before: Bytes | undefined, after: Bytes = EMPTY): void {
-    this.#changedBytes += changeBytes(stored, before) + after.length;
+    this.#changedBytes += writtenBytes(stored, before) + after.length;
     const isTooLong = ++this.#changedKeys > CHANGED_KEYS_MAX;
     if (isTooLong || this.#changedBytes > this.#changedBytesMax) {
       throw tooMuchChanged(this.#changedBytesMax);
@@ -396,16 +397,16 @@ export class Writer implements LeaseKeys {
   }
 
   #delete(request: DeleteOperation): OperationResult {
-    const doomed = this.#present(request).filter((entry) => this.#remove(entry));
+    const deleted = this.#present(request).filter((entry) => this.#remove(entry));
     return {
       type: 'delete',
-      deleted: doomed.length,
-      prevKvs: request.prevKv ? doomed.map((entry) => keyValue(entry)!) : [],
+      deleted: deleted.length,
+      prevKvs: request.prevKv ? deleted.map((entry) => keyValue(entry)!) : [],
     };
   }
 
   #present(request: DeleteOperation): Entry[] {
-    if (isSingle(request)) return [this.#doomed.pop()!];
+    if (isSingle(request)) return [this.#pendingDeletes.pop()!];
     const range = interval(request);
     const found: Entry[] = [];
     if (isEmptyInterval(range)) return found;
@@ -463,7 +464,7 @@ export class Writer implements LeaseKeys {
 /**
  * Bytes that a change writes: the former record in the log, and the key there, in the table and at its lease.
  */
-function changeBytes(stored: Bytes, record: Bytes | undefined): number {
+function writtenBytes(stored: Bytes, record: Bytes | undefined): number {
   return CHANGE_BYTES + 3 * stored.length + (record?.length ?? 0);
 }
 

@@ -5,7 +5,7 @@
 import type { Bytes } from '../../base/bytes.ts';
 import type { ScanOptions, Snapshot, Table } from '../../mvcc/table.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import { changeBytes, writePut, writeRemove, writeRemoveRange } from './changes.ts';
+import { encodedBytes, writePut, writeRemove, writeRemoveRange } from './changes.ts';
 import { BATCH_HEAD } from './journal-format.ts';
 
 const BUFFER_BYTES = 2 ** 16;
@@ -76,20 +76,20 @@ export class Batch implements Table {
   }
 
   put(key: Bytes, value: Bytes): void {
-    this.#makeRoom(changeBytes(key, value));
+    this.#makeRoom(encodedBytes(key, value));
     this.#length = writePut(this.#buffer, this.#length, key, value);
     this.#table.put(key, value);
   }
 
   remove(key: Bytes): boolean {
-    this.#makeRoom(changeBytes(key, undefined));
+    this.#makeRoom(encodedBytes(key, undefined));
     if (!this.#table.remove(key)) return false;
     this.#length = writeRemove(this.#buffer, this.#length, key);
     return true;
   }
 
   removeRange(start: Bytes, end: Bytes): void {
-    this.#makeRoom(changeBytes(start, end));
+    this.#makeRoom(encodedBytes(start, end));
     this.#length = writeRemoveRange(this.#buffer, this.#length, start, end);
     this.#table.removeRange(start, end);
   }

@@ -32,7 +32,7 @@ const REMOVE_RANGE = 3;
 const LOG = 4;
 
 /** An upper bound for the encoded size of a change. */
-export function changeBytes(key: Bytes, value: Bytes | undefined): number {
+export function encodedBytes(key: Bytes, value: Bytes | undefined): number {
   return CHANGE_HEAD + key.length + (value?.length ?? 0);
 }
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { foreignOwnerAdvice, makeDirectory } from '../../base/directories.ts';
 import { sharedFileSystem } from '../../base/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { readEraFile } from './era-file.ts';
+import { ERA_FILE, readEraFile } from './era-file.ts';
 import { checkpointsIn, HARMLESS, segmentsIn } from './files.ts';
 
 export interface DirectoryOptions {
@@ -49,7 +49,7 @@ export function prepareDirectory(
 /** Root could take over the store of another user, who could not open the new files afterwards. */
 export function refuseRoot(path: string): void {
   if (process.geteuid?.() !== 0 || (statSync(path).mode & 0o020) !== 0) return;
-  const uid = statSync(join(path, 'era'), { throwIfNoEntry: false })?.uid;
+  const uid = statSync(join(path, ERA_FILE), { throwIfNoEntry: false })?.uid;
   if (!uid) return;
   const text = `the store at ${path} belongs to user ${uid}, who could not read files of root: run this with "sudo -u '#${uid}'"`;
   throw new HoldfastError('storage-failed', text);

@@ -79,8 +79,8 @@ export async function openFileEngine(
 }
 
 /**
- * Raises the era if the data is behind the file `era`. Such data comes from an older copy, which would
- * grant the later tokens a second time.
+ * Raises the era if the data is behind the file `era`, as after a restore that was interrupted. That era may have been
+ * given to other data, so it is skipped.
  */
 async function raiseEraIfBehind(path: string, term: number, engine: EmbeddedEngine): Promise<void> {
   const known = readEraFile(path)?.era ?? 0;

@@ -29,7 +29,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { ERA_MAX } from '../../model/token.ts';
 import { damagedFile } from './errors.ts';
 
-const NAME = 'era';
+export const ERA_FILE = 'era';
 /** All lines fit into one sector, which a disk writes atomically. */
 const LINES = 5;
 const LINE_LENGTH = 96;
@@ -53,13 +53,13 @@ const LINE = /^(era (\d{1,5}) owner (\d{1,15}) batch (\d{1,15})(?: revision (\d{
 
 export function readEraFile(directory: string): EraRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
-  if (lines?.length === 0) throw damagedFile(NAME);
+  if (lines?.length === 0) throw damagedFile(ERA_FILE);
   return lines?.map(parseLine).reduce(highest);
 }
 
 function readLines(directory: string): string[] | undefined {
   try {
-    const text = readFileSync(join(directory, NAME), 'utf8');
+    const text = readFileSync(join(directory, ERA_FILE), 'utf8');
     return text.split('\n').filter((line) => line.trim() !== '');
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
@@ -71,7 +71,7 @@ function readLines(directory: string): string[] | undefined {
 export function isOriginal(directory: string): boolean {
   const line = readLines(directory)?.find((one) => INODE_LINE.test(one));
   if (!line) return false;
-  const fd = openSync(join(directory, NAME), 'r');
+  const fd = openSync(join(directory, ERA_FILE), 'r');
   try {
     return line.trimEnd() === inodeLine(fd).trimEnd();
   } finally {
@@ -82,7 +82,7 @@ export function isOriginal(directory: string): boolean {
 /** Writes the inode line. Call this when the data of a new store or a new history is durable. */
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
-  write(join(directory, NAME), inodeLine, { flags: 'r+', at: LINES * LINE_LENGTH, sync: true });
+  write(join(directory, ERA_FILE), inodeLine, { flags: 'r+', at: LINES * LINE_LENGTH, sync: true });
 }
 
 /** A copy has another inode, or at least another creation time, which no program can set. */
@@ -93,13 +93,13 @@ function inodeLine(fd: number): string {
 
 /** When the file was last written; 0 if there is none. */
 export function eraFileWrittenAtMs(directory: string): number {
-  return statSync(join(directory, NAME), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  return statSync(join(directory, ERA_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
 }
 
 function parseLine(line: string): EraRecord {
   const [, text = '', era, term, sequence, revision = 0, sum] = LINE.exec(line) ?? [];
   if (text === '' || Number(era) > ERA_MAX || crc32c(utf8(text)) !== Number(sum)) {
-    throw damagedFile(NAME);
+    throw damagedFile(ERA_FILE);
   }
   return { era: Number(era), term: Number(term), sequence: Number(sequence), revision: +revision };
 }
@@ -136,7 +136,7 @@ export function raiseEraFile(
     // Another owner may have created the file meanwhile.
     if (!create(directory, term, line, at)) raiseEraFile(directory, term, reached, { sync });
   } else if (line !== formatLine(known)) {
-    write(join(directory, NAME), line, { flags: 'r+', at, sync });
+    write(join(directory, ERA_FILE), line, { flags: 'r+', at, sync });
   }
 }
 
@@ -151,7 +151,7 @@ export function recordedTerm(directory: string): number {
 }
 
 export function removeEraFile(directory: string): void {
-  rmSync(join(directory, NAME), { force: true });
+  rmSync(join(directory, ERA_FILE), { force: true });
 }
 
 /**
@@ -162,11 +162,11 @@ function create(directory: string, term: number, line: string, at: number): bool
   const blank = `${' '.repeat(LINE_LENGTH - 1)}\n`.repeat(LINES);
   const lines = blank.slice(0, at) + line + blank.slice(at + LINE_LENGTH);
   const text = lines + ' '.repeat(INODE_LINE_LENGTH);
-  const draft = join(directory, `draft-${NAME}-${term}`);
+  const draft = join(directory, `draft-${ERA_FILE}-${term}`);
   const prepare = (fd: number): void => setPermissions(fd, directory);
   write(draft, text, { flags: 'w', at: 0, sync: true, prepare });
   try {
-    linkSync(draft, join(directory, NAME));
+    linkSync(draft, join(directory, ERA_FILE));
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false;
     throw error;

@@ -10,6 +10,7 @@ import { systemClock } from '../../base/system.ts';
 import { connect } from '../../client.ts';
 import type { Engine } from '../contract.ts';
 import { openFileEngine } from './engine.ts';
+import { raiseEraFile, readEraFile } from './era-file.ts';
 import { restore } from './restore.ts';
 
 async function backUp({ operator }: Engine): Promise<Uint8Array[]> {
@@ -36,6 +37,16 @@ test('a restored lock stays taken, but cannot be renewed or resumed', async () =
   await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
   expect(await after.lock('held').tryAcquire()).toBeUndefined();
   expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+});
+
+test('an era that an interrupted restore has taken is not used for the old data', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  await (await openFileEngine(path)).close();
+  raiseEraFile(path, readEraFile(path)!.term, { era: 5 });
+  const engine = await openFileEngine(path);
+  expect((await engine.status()).header.era).toBe(6);
+  await engine.close();
 });
 
 test('tokens rise after a second restore, although the clock was ahead in between', async () => {

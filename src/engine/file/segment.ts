@@ -40,8 +40,8 @@ export async function createSegment(
 }
 
 /**
- * Creates the segment with which the next owner begins its journal. It is needed if the disk is full then, and this
- * process is only stopped: its own files cannot be reused, because it may still write to them. This one it has closed.
+ * Creates a closed, empty segment for the next owner. On a full disk that owner cannot reuse the other files, because
+ * this process may only be stopped and write to them later.
  */
 export async function reserveSegment(
   directory: string,

@@ -44,7 +44,7 @@ const GROWTH_IN_PROPORTION = 1 / 4;
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
 const POSITION_MS = 1_000;
-/** The check takes a system call, so batches in quick succession share one. Copying a store takes longer. */
+/** How often at most the store checks that its journal still exists. Replacing the directory by a copy takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions {

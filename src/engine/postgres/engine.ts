@@ -33,7 +33,7 @@ import { flattenTxn, mayWrite } from '../../model/txn-contents.ts';
 import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch.ts';
 import { refusedWatch } from '../../model/watch-queue.ts';
 import { checkRange, checkTxn } from '../../mvcc/check.ts';
-import { HASH_OF_NOTHING, hashFurther } from '../../mvcc/layout.ts';
+import { addToHash, HASH_OF_NOTHING } from '../../mvcc/layout.ts';
 import type { CallOptions, Capabilities, Engine, Operator, Status } from '../contract.ts';
 import type { Driver } from './driver.ts';
 import {
@@ -409,7 +409,7 @@ export class PostgresEngine implements Engine {
     let hash = HASH_OF_NOTHING;
     for (let key: Uint8Array | undefined = EVERYTHING.key; key; ) {
       const page: RangeResult = await this.range({ ...EVERYTHING, key, revision, limit: 1_000 });
-      for (const kv of page.kvs) hash = hashFurther(hash, kv);
+      for (const kv of page.kvs) hash = addToHash(hash, kv);
       const last = page.kvs[page.kvs.length - 1];
       key = page.more && last ? keyAfter(last.key) : undefined;
     }

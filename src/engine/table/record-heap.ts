@@ -57,7 +57,7 @@ interface Chunk {
   /** New slots are taken from it, so it stays even without records. */
   isCurrent: boolean;
   /** Its records are being moved to other chunks, so it takes no new ones. */
-  isLeaving: boolean;
+  isEvacuating: boolean;
 }
 
 /** Records that are freed together. */
@@ -327,14 +327,14 @@ export class RecordHeap {
   evacuateSparsest(): number[] {
     if (this.allocatedBytes <= 1.5 * this.usedBytes + SPARE_CHUNKS * CHUNK_BYTES) return [];
     let best = -1;
-    for (const [number, { end, used, isCurrent, isLeaving }] of this.#chunks.entries()) {
-      if (end === 0 || end > CHUNK_UNITS || isLeaving || isCurrent) continue;
+    for (const [number, { end, used, isCurrent, isEvacuating }] of this.#chunks.entries()) {
+      if (end === 0 || end > CHUNK_UNITS || isEvacuating || isCurrent) continue;
       if (best < 0 || used < this.#chunks[best]!.used) best = number;
     }
     if (best < 0) return [];
     const chunk = this.#chunks[best]!;
     chunk.generation++;
-    chunk.isLeaving = true;
+    chunk.isEvacuating = true;
     const addresses: number[] = [];
     const base = best * CHUNK_UNITS;
     for (let at = 0; at < chunk.end; at += this.#unitsAt(base + at)) addresses.push(base + at);
@@ -389,7 +389,13 @@ export class RecordHeap {
     const number = this.#freeNumbers.pop() ?? this.#chunks.length;
     if (number >= CHUNKS_MAX) throw new RangeError('a table cannot have more than 32 GiB');
     this.#memory[number] = memory;
-    this.#chunks[number] ??= { end: 0, used: 0, generation: 0, isCurrent: false, isLeaving: false };
+    this.#chunks[number] ??= {
+      end: 0,
+      used: 0,
+      generation: 0,
+      isCurrent: false,
+      isEvacuating: false,
+    };
     this.allocatedBytes += memory.length;
     return number;
   }
@@ -398,7 +404,7 @@ export class RecordHeap {
     const chunk = this.#chunks[number]!;
     const memory = this.#memory[number]!;
     chunk.end = 0;
-    chunk.isLeaving = false;
+    chunk.isEvacuating = false;
     chunk.generation++;
     this.allocatedBytes -= memory.length;
     this.#memory[number] = EMPTY;
@@ -424,7 +430,7 @@ export class RecordHeap {
       this.#dropChunk(number);
       return;
     }
-    if (chunk.isLeaving) return;
+    if (chunk.isEvacuating) return;
     const slot = chunk.generation * 2 ** 32 + address;
     const kind = slotKind(this.#sectionAt(address), units);
     const slots = this.#freeSlots.get(kind);

@@ -22,17 +22,17 @@ export interface Branch {
 }
 
 /** Thrown for a transaction that must wait for its turn, because it reads much. */
-export const READS_MUCH: Error = new Error('the transaction reads much');
+export const LARGE_READ: Error = new Error('the transaction reads much');
 
 /** Counted for each range, because many short ones take as long as a long one. */
 export const RANGE_BYTES = 512;
 
 /** Subtracts what a branch reads from `room`. Stops when the result is negative. */
-export function roomAfter({ steps }: Branch, table: TableReader, room: number): number {
+export function remainingReadBudget({ steps }: Branch, table: TableReader, room: number): number {
   let left = room;
   for (const step of steps) {
     if (left < 0) return left;
-    if (step.type === 'branch') left = roomAfter(step.branch, table, left);
+    if (step.type === 'branch') left = remainingReadBudget(step.branch, table, left);
     else if (step.type === 'range') left -= RANGE_BYTES + bytesOf(step, table, left);
   }
   return left;
