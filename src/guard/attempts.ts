@@ -1,15 +1,23 @@
 /** Repeats requests to stores and caches, for a limited time. Each pause is twice as long as the previous one, up to a minute. */
 import { type Clock, sleep } from '../base/clock.ts';
+import type { Random } from '../base/random.ts';
 
 const PAUSE_MS = 10;
 const PAUSE_MS_MAX = 60_000;
 
-/** Yields before each attempt. After `withinMs` no attempt begins, except the first one. */
-export async function* attempts(clock: Clock, withinMs: number): AsyncGenerator<void> {
+/**
+ * Yields before each attempt. After `withinMs` no attempt begins, except the first one. With `random`, callers that
+ * compete do not repeat their attempts in the same order.
+ */
+export async function* attempts(
+  clock: Clock,
+  withinMs: number,
+  random?: Random,
+): AsyncGenerator<void> {
   const endMs = clock.now() + withinMs;
   for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)) {
     yield;
     if (clock.now() + pauseMs >= endMs) return;
-    await sleep(clock, pauseMs);
+    await sleep(clock, pauseMs + PAUSE_MS * (random?.next() ?? 0));
   }
 }

@@ -62,7 +62,10 @@ describe('the object store guard', () => {
     const kind = 'read-write-lock';
     const guard = await ObjectGuard.open({ lock: 'r', kind, store: { url: server.url } });
     await guard.admit({ lock: 'r', kind, mode: 'read', token: 8n }, 'f');
+    const pointer = server.objects.get('f');
     await guard.admit({ lock: 'r', kind, mode: 'read', token: 7n }, 'f');
+    // Otherwise many readers would compete for the pointer.
+    expect(server.objects.get('f')).toBe(pointer);
     const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6n }, 'f', 'late');
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
@@ -272,7 +275,7 @@ describe('the object store guard', () => {
     it('reports an unknown outcome after more other writes than a pointer remembers', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       meanwhile = async () => {
-        for (let i = 0; i < 65; i++) await other.admit(held(5n), 'f');
+        for (let i = 0; i < 65; i++) await other.admit(held(BigInt(6 + i)), 'f');
       };
       const unknown = { code: 'conflict', outcome: 'unknown' };
       await expect(guard.write(held(5n), 'f', 'mine')).rejects.toMatchObject(unknown);

@@ -199,6 +199,8 @@ export class ObjectGuard {
         if (isStored === false) open = undefined;
         const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
         if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
+        // Readers come together, and would otherwise compete for a pointer that need not change.
+        if (content === KEEP && !verdict.raised) return this.#verifier.reportAdmitted(grant);
         open = { replaced: present };
         const outcome = await this.#putPointer(grant.resource, present?.etag, {
           mark: verdict.mark,
@@ -262,7 +264,7 @@ export class ObjectGuard {
   }
 
   #attempts(): AsyncGenerator<void> {
-    return attempts(this.#verifier.clock, this.#retryMs);
+    return attempts(this.#verifier.clock, this.#retryMs, this.#random);
   }
 
   /** Returns the error if the outcome is unknown. */

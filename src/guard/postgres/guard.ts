@@ -131,8 +131,8 @@ export class PostgresGuard {
 
   /**
    * Admits a grant. Call it first in the transaction that writes. Newer tokens then wait until the transaction ends.
-   * Errors: `stale`, `wrong-lock`, `grant-lost`, `token-invalid`, `token-unsealed`. After an error the transaction can
-   * only be rolled back.
+   * Errors: `stale`, `wrong-lock`, `grant-lost`, `token-invalid`, `token-unsealed`. After an error, roll the
+   * transaction back.
    */
   async admit(
     tx: Transaction,

@@ -20,6 +20,7 @@ interface PostgresJs {
 interface KyselyTransaction {
   // biome-ignore lint/suspicious/noExplicitAny: the query node's type belongs to Kysely.
   executeQuery(query: any): Promise<{ readonly rows: readonly unknown[] }>;
+  withoutPlugins?(): KyselyTransaction;
 }
 /** A function that runs a query, and returns its rows or an object with `rows`. */
 type AnyQuery = (
@@ -37,7 +38,9 @@ export function queryOf(target: Transaction): QueryFunction {
     return async (text, params) => rowsOf(await run(text, [...params]));
   }
   if (typeof it.executeQuery === 'function') {
-    const run = it.executeQuery.bind(target);
+    // Plugins may change results, for example by parsing texts as JSON.
+    const plain = it.withoutPlugins?.() ?? (target as KyselyTransaction);
+    const run = plain.executeQuery.bind(plain);
     return async (text, params) => rowsOf(await run(compiled(text, params)));
   }
   if (typeof it.query === 'function') {

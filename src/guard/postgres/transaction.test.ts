@@ -11,6 +11,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
 import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { PostgresGuard, protectTable } from './guard.ts';
 import { installSql } from './schema.ts';
@@ -172,6 +173,31 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     await expect(late()).rejects.toMatchObject({ code: 'closed' });
     await sqlClient.end();
   });
+
+  it.each(['returns', 'throws', 'throws in a savepoint'])(
+    'leaves the next transaction of postgres.js alone when work whose connection was lost %s',
+    async (end) => {
+      const sqlClient = postgres(server.url, { max: 1, onnotice: () => {} });
+      const goOn = deferred<void>();
+      const loseConnection = async (tx: postgres.TransactionSql): Promise<void> => {
+        const [row] = await tx`select pg_backend_pid() as pid`;
+        await pool.query('select pg_terminate_backend($1)', [row!.pid]);
+        await goOn.promise;
+        if (end !== 'returns') throw new Error('no');
+      };
+      const lost = guard.transaction(sqlClient, held('r', 5n), (tx) =>
+        end.endsWith('savepoint') ? tx.savepoint(loseConnection) : loseConnection(tx),
+      );
+      await expect(lost).rejects.toThrow();
+      await guard.transaction(sqlClient, held('r', 6n), async (tx) => {
+        await tx`insert into seat values ('next')`;
+        goOn.resolve();
+        await tx`select pg_sleep(0.1)`;
+      });
+      expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
+      await sqlClient.end();
+    },
+  );
 
   const insertTwice = async (insert: (text: string) => Promise<unknown>): Promise<void> => {
     await insert(`insert into seat values ('a')`);

@@ -58,8 +58,7 @@ export interface IdleLimit {
    * How long the transaction may be idle between two statements, or while a result is read over TCP. Then the database
    * rolls it back and closes the connection, so that a paused holder does not block the next one. 0 means no limit.
    *
-   * Only for a pool of `pg`. When a connection is closed, Kysely ends the process, PGlite stops working, and postgres.js
-   * continues outside of the transaction.
+   * Only for a pool of `pg`. When a connection is closed, Kysely ends the process, and PGlite stops working.
    * @default 10_000
    */
   readonly idleMsMax?: number | undefined;
@@ -81,10 +80,7 @@ export async function runTransaction<D extends Database, T>(
     throw new HoldfastError('invalid-argument', '`idleMsMax` needs a pool of pg');
   }
   if (typeof it.begin === 'function') {
-    // If the connection is lost, `begin` rejects while the work goes on.
-    const ended = new AbortController();
-    const run = (tx: Any): Promise<T> => runThenCheck(tx, () => runGuarded(tx, work, ended.signal));
-    return await it.begin(run).finally(() => ended.abort());
+    return await runOnPostgresJs(database as PostgresJs, work);
   }
   if (typeof it.isTransaction === 'boolean') {
     return await runOnKysely(database, { work, around: runThenCheck }, clock);
@@ -128,6 +124,31 @@ async function runThenCheck<T>(tx: Any, work: () => Promise<T>): Promise<T> {
   // The work may have called `rollback` of PGlite.
   if (!tx.closed) await query(ensureSameText(String(row?.id)), []);
   return result;
+}
+
+/** If the connection is lost, `begin` rejects while the work goes on. */
+async function runOnPostgresJs<T>(sql: PostgresJs, work: (tx: Any) => Promise<T>): Promise<T> {
+  const ended = new AbortController();
+  const lost = ended.signal;
+  const guarded = (tx: Any): Promise<T> => unlessLost(runGuarded(tx, work, lost), lost);
+  const run = (tx: Any): Promise<T> =>
+    unlessLost(
+      runThenCheck(tx, () => guarded(tx)),
+      lost,
+    );
+  return await sql.begin(run).finally(() => ended.abort(endedError()));
+}
+
+/**
+ * Never settles after postgres.js has lost the connection. Otherwise statements would follow that end the transaction or a
+ * savepoint. The driver would send them within the next transaction of that connection, or end the process.
+ */
+function unlessLost<T>(step: Promise<T>, lost: AbortSignal): Promise<T> {
+  return step.finally(async () => {
+    // The driver rejects the statements of a lost connection shortly before it rejects `begin`.
+    await nextTurn();
+    if (lost.aborted) await new Promise(() => {});
+  });
 }
 
 /**
@@ -187,9 +208,9 @@ async function runGuarded<T>(
     file: (...args: Any[]) => readFirst(tx.file(...args), args[0], methods.unsafe('').handler),
     savepoint: async (...args: Any[]) => {
       if (hasEnded || lost?.aborted) throw endedError();
-      const savepoint = tx.savepoint(...args.map((one) => guardSavepoint(one, lost)));
+      const savepoint = tx.savepoint(...args.map((one) => guardSavepoint(one, lost!)));
       savepoints.push(savepoint);
-      return await savepoint;
+      return await abortable(savepoint, lost);
     },
   };
   const proxy = new Proxy(tx, {
@@ -225,8 +246,9 @@ function refuseRelease(): never {
 }
 
 /** postgres.js passes a separate `sql` to the work of a savepoint. */
-function guardSavepoint(argument: Any, lost: AbortSignal | undefined): unknown {
-  return typeof argument === 'function' ? (tx: Any) => runGuarded(tx, argument, lost) : argument;
+function guardSavepoint(argument: Any, lost: AbortSignal): unknown {
+  if (typeof argument !== 'function') return argument;
+  return (tx: Any) => unlessLost(runGuarded(tx, argument, lost), lost);
 }
 
 /** postgres.js sends a query with its `handler` when it is awaited, which may be long after it was created. */
