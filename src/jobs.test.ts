@@ -95,6 +95,8 @@ test('wrong arguments are refused when the schedule is made', () => {
   expect(() => post('reports')).toThrow(/reports is not a URL/);
   expect(() => post('ftp://reports')).toThrow(/is not a URL with http/);
   expect(() => command(undefined as unknown as string)).toThrow(/expected a program/);
+  expect(() => command('echo', undefined as unknown as string)).toThrow(/each as a string/);
+  expect(() => post('http://reports', { method: 'PUT' } as object)).toThrow(/method/);
   expect(() => command('./nosuch')).toThrow('./nosuch was not found');
 });
 

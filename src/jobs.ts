@@ -14,6 +14,7 @@ import type { PostgresGuard, TransactionOptions } from './guard/postgres/guard.t
 import type { Transaction } from './guard/postgres/query.ts';
 import type { Database, TransactionOf } from './guard/postgres/transaction.ts';
 import { HoldfastError } from './model/errors.ts';
+import { checkOptions } from './model/options.ts';
 import { resultAsJson } from './schedule/run-job.ts';
 import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
 
@@ -23,7 +24,9 @@ import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
  * `invalid-argument` if there is no such program.
  */
 export function command(program: string, ...args: readonly string[]): Job {
-  if (typeof program !== 'string') throw refusal('command: expected a program and its arguments');
+  if ([program, ...args].some((one) => typeof one !== 'string')) {
+    throw refusal('command: expected a program and its arguments, each as a string');
+  }
   checkCommand(program);
   return (tick) => runTickCommand(tick, [program, ...args], findHoldfast());
 }
@@ -49,7 +52,9 @@ export interface PostOptions {
  * Sends the tick as JSON. `idempotency-key` is the same for each attempt, and `holdfast-token` has the grant for an HTTP
  * guard. Fails unless the answer has a status from 200 to 299. Redirects are not followed.
  */
-export function post(url: string | URL, { headers = {} }: PostOptions = {}): Job {
+export function post(url: string | URL, options: PostOptions = {}): Job {
+  checkOptions(options, { headers: true });
+  const { headers = {} } = options;
   const text = String(url);
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
     throw refusal(`post: ${text} is not a URL with http or https`);

@@ -55,7 +55,10 @@ test('the example of docs/schedules.md runs a tick, and `holdfast cron` shows an
   const flags = [...SOURCE_FLAGS, '--input-type=module', '--eval', text];
   const program = spawn(process.execPath, flags, { stdio: ['ignore', 'pipe', 'inherit'] });
   programs.push(program);
-  const [line] = (await once(program.stdout!, 'data')) as [Buffer];
+  const printed = once(program.stdout!, 'data');
+  await cronUntil(/^billing {2}waiting/, 'ls');
+  await cron('run', 'billing');
+  const [line] = (await printed) as [Buffer];
   expect(String(line)).toMatch(/^bills of 20\d\d-/);
 
   await cronUntil(/Z {2}done/, 'history', 'billing');

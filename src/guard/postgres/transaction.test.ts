@@ -153,7 +153,9 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     });
     await db.transaction().execute(async (tx) => {
       await sql`insert into seat values ('outer')`.execute(tx);
-      await expect(guard.transaction(tx, held('r', 5n), async () => {})).rejects.toThrow();
+      await expect(guard.transaction(tx, held('r', 5n), async () => {})).rejects.toThrow(
+        'call `admit`',
+      );
     });
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'outer' }]);
     await db.destroy();

@@ -82,16 +82,16 @@ export async function runTransaction<D extends Database, T>(
   if (typeof it.begin === 'function') {
     return await runOnPostgresJs(database as PostgresJs, work);
   }
-  if (typeof it.isTransaction === 'boolean') {
+  if (it.isTransaction === false) {
     return await runOnKysely(database, { work, around: runThenCheck }, clock);
   }
-  if (typeof it.transaction === 'function') {
+  if (typeof it.transaction === 'function' && !it.isTransaction) {
     const run = (tx: Any): Promise<T> => runThenCheck(tx, () => runOnPgLite(tx, work));
     return await (database as PgLite).transaction(run);
   }
   throw new HoldfastError(
     'invalid-argument',
-    'expected a pool of pg, the sql of postgres.js, Kysely, or something with a method `transaction`',
+    'expected a pool of pg, the sql of postgres.js, Kysely, or something with a method `transaction`. In a transaction of your own, call `admit`',
   );
 }
 

@@ -403,7 +403,10 @@ export function notAcquiredError(name: string, holder: ClaimRecord | undefined):
 }
 
 export function selfDeadlockError({ kind, name }: ClaimTarget, token: bigint): HoldfastError {
-  const orReenter = kind === 'lock' ? ', or create the lock with { reentrant: true }' : '';
+  const orReenter =
+    kind === 'lock'
+      ? '. For nested calls that are awaited, create the lock with { reentrant: true }'
+      : '';
   return new HoldfastError(
     'deadlock',
     `"${name}" would wait for itself: this call already holds it with token ${token}. Release it first${orReenter}`,
