@@ -121,8 +121,12 @@ export function toHex(bytes: Bytes): string {
   return out;
 }
 
-/** Formats a key for messages: as text if it is printable ASCII, otherwise in hex. */
+const PRINTED_BYTES_MAX = 512;
+
+/** Formats a key for messages: as text if it is printable ASCII, otherwise in hex. A long key is cut. */
 export function printable(bytes: Bytes): string {
+  if (bytes.length > PRINTED_BYTES_MAX)
+    return `${printable(bytes.subarray(0, PRINTED_BYTES_MAX))}…`;
   const plain = bytes.every((byte) => byte >= 0x20 && byte < 0x7f);
   return plain ? text(bytes) : `0x${toHex(bytes)}`;
 }

@@ -180,7 +180,7 @@ class Http2Exchange implements Exchange {
 
   turn(bytes: number): Promise<void> {
     const { session } = this.#streams;
-    return session.budget.waitForTurn(session, bytes);
+    return session.budget.waitForTurn(session, bytes, this);
   }
 
   whenRoom(begin: () => void): void {

@@ -52,8 +52,8 @@ export class Sender {
    * with it.
    */
   workFrames = 0;
-  #ready: Stream[] = [];
-  #readyHead = 0;
+  /** The streams with queued data, in the order of their turns. */
+  readonly #ready = new Set<Stream>();
   /** The offset of the first request in the output buffer, or -1. */
   #firstRequest = -1;
 
@@ -67,7 +67,7 @@ export class Sender {
   }
 
   take(): Bytes {
-    if (this.#readyHead < this.#ready.length) this.pump();
+    if (this.#ready.size > 0) this.pump();
     this.#firstRequest = -1;
     return this.#out.length === 0 ? EMPTY : this.#out.take();
   }
@@ -90,8 +90,7 @@ export class Sender {
   discard(): void {
     if (this.#out.length > 0) this.#out.giveBack(this.#out.take());
     this.#firstRequest = -1;
-    this.#ready = [];
-    this.#readyHead = 0;
+    this.#ready.clear();
   }
 
   raw(bytes: Bytes): void {
@@ -171,14 +170,14 @@ export class Sender {
 
   /** Queues a stream to send its data, unless its own window is exhausted. */
   schedule(stream: Stream): void {
-    if (stream.isScheduled || stream.queue.length === 0) return;
+    if (stream.queue.length === 0) return;
     if (stream.sendWindow <= 0 && stream.queue[0]!.length > 0) return;
-    stream.isScheduled = true;
-    this.#ready.push(stream);
+    this.#ready.add(stream);
   }
 
   /** Drops the queued data of a closed stream. */
   forget(stream: Stream): void {
+    if (stream.queue.length > 0) this.#ready.delete(stream);
     this.queuedBytes -= stream.queuedBytes;
     stream.queuedBytes = 0;
     stream.queue = [];
@@ -187,21 +186,11 @@ export class Sender {
 
   /** Writes queued data as far as flow control and the output buffer allow. */
   pump(): void {
-    while (this.#readyHead < this.#ready.length && this.#out.length < BUFFER_GOAL_BYTES) {
-      const stream = this.#ready[this.#readyHead]!;
-      const first = stream.queue[0];
-      if (first && first.length > 0 && this.window <= 0) return;
-      this.#readyHead++;
-      if (this.#readyHead > 1_024 && this.#readyHead * 2 > this.#ready.length) {
-        this.#ready.splice(0, this.#readyHead);
-        this.#readyHead = 0;
-      }
-      stream.isScheduled = false;
-      if (first) this.#sendNextFrame(stream, first);
-    }
-    if (this.#readyHead === this.#ready.length && this.#readyHead > 0) {
-      this.#ready = [];
-      this.#readyHead = 0;
+    for (const stream of this.#ready) {
+      const first = stream.queue[0]!;
+      if (this.#out.length >= BUFFER_GOAL_BYTES || (first.length > 0 && this.window <= 0)) return;
+      this.#ready.delete(stream);
+      this.#sendNextFrame(stream, first);
     }
   }
 

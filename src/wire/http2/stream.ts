@@ -49,8 +49,6 @@ export class Stream {
   largestQueued = 0;
   endQueued = false;
   trailersQueued: HeaderList | undefined = undefined;
-  /** The stream is in the sender's queue of streams that can send. */
-  isScheduled = false;
 
   constructor(owner: Connection, id: number, sendWindow: number, receiveWindow: number) {
     this.#owner = owner;

@@ -8,6 +8,7 @@
  * processor. So the later parts of long requests are read at a limited rate, by groups in turn.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import type { Ending } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { RoundRobin } from '../../base/round-robin.ts';
 import { systemClock } from '../../base/system.ts';
@@ -161,21 +162,30 @@ export class ClientMemoryBudget {
     return connection.heldBytes - (connection.lastingBytes ?? 0) > READ_AT_ONCE_BYTES;
   }
 
-  /** Calls `readOn` when it is the connection's turn, or when the connection is closed. */
-  inTurn(connection: CountedConnection, readOn: ReadOn): void {
-    this.#turns.add({ group: connection.group.name, member: connection }, readOn);
+  /**
+   * Calls `readOn` when it is the connection's turn, or when the connection is closed. A call that ends before must
+   * cancel this with the returned function, because its memory is no longer counted.
+   */
+  inTurn(connection: CountedConnection, readOn: ReadOn): () => void {
+    const entry = this.#turns.add({ group: connection.group.name, member: connection }, readOn);
     if (!this.#isReading) void this.#read();
+    return () => this.#turns.drop(entry);
   }
 
   /**
-   * Resolves when the connection may read its next part. `bytes` is the size of the part before.
+   * Resolves when the connection may read its next part, or when `call` ends. `bytes` is the size of the part before.
    */
-  waitForTurn(connection: CountedConnection, bytes: number): Promise<void> {
+  waitForTurn(connection: CountedConnection, bytes: number, call?: Ending): Promise<void> {
     if (!this.readsInTurns(connection)) return Promise.resolve();
     return new Promise((resolve) => {
-      this.inTurn(connection, () => {
+      const cancel = this.inTurn(connection, () => {
+        removeListener?.();
         resolve();
         return bytes;
+      });
+      const removeListener = call?.onEnd(() => {
+        cancel();
+        resolve();
       });
     });
   }

@@ -90,6 +90,7 @@ export abstract class ServerCall implements Expiring {
   #controller: AbortController | undefined = undefined;
   #isOver = false;
   #uncredited = 0;
+  #cancelCredit: (() => void) | undefined = undefined;
   #answerBytes = 0;
   #lastingBytes = 0;
   #resumeNow: (() => void) | undefined = undefined;
@@ -206,7 +207,7 @@ export abstract class ServerCall implements Expiring {
   protected creditInTurn(bytes: number): void {
     this.#uncredited += bytes;
     if (this.#uncredited > bytes) return;
-    this.session.budget.inTurn(this.session, () => {
+    this.#cancelCredit = this.session.budget.inTurn(this.session, () => {
       const credited = this.#uncredited;
       this.#uncredited = 0;
       this.stream.credit(credited);
@@ -263,6 +264,7 @@ export abstract class ServerCall implements Expiring {
     if (this.#answerBytes > 0) this.countAnswerBytes(0);
     if (this.#lastingBytes > 0) this.countUntilEnd(-this.#lastingBytes);
     this.#isOver = true;
+    this.#cancelCredit?.();
     this.#closeStream();
     this.owner.ended(this, code);
     this.#resumeNow?.();
@@ -388,11 +390,13 @@ export class UnaryCall extends ServerCall {
 
   #dispatch(bytes: Bytes): void {
     this.#dispatched = true;
-    if (this.session.isCongested) this.#startWhenUncongested(bytes);
+    // A few bytes of input can complete many long requests, whose other parts have arrived earlier.
+    const isLate = bytes === this.#message && this.session.isInputOverdue;
+    if (isLate || this.session.isCongested) this.#startWhenUncongested(bytes);
     else this.#begin(bytes);
   }
 
-  /** Waits until the peer has read more of its earlier answers. */
+  /** Waits for the connection's next turn, and until the peer has read enough of its earlier answers. */
   #startWhenUncongested(bytes: Bytes): void {
     const own = bytes === this.#message ? bytes : bytes.slice();
     this.#reader = undefined;

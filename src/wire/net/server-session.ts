@@ -15,7 +15,6 @@ import { type ClientGroup, groupOf, rawSocket } from './client-group.ts';
 import type { ClientMemoryBudget, CountedConnection } from './client-memory-budget.ts';
 import type { InputScheduler } from './input-scheduler.ts';
 import { PART_MS, SocketDriver } from './socket-driver.ts';
-import { REQUESTS_PER_TURN } from './time-slicer.ts';
 
 export interface SessionTimes {
   /** Limit for TLS, preface and SETTINGS together. */
@@ -177,6 +176,11 @@ export class ServerSession implements CountedConnection {
     return this.#driver.receivedAtMs;
   }
 
+  /** While input is processed: whether the time for it is used up. */
+  get isInputOverdue(): boolean {
+    return this.#clock.now() >= this.#driver.partEndMs;
+  }
+
   /** Empty for a unix socket. */
   get remoteAddress(): string {
     return rawSocket(this.socket).remoteAddress ?? '';
@@ -288,21 +292,18 @@ export class ServerSession implements CountedConnection {
     if (this.#isBeginning || this.#waiting.size === 0 || this.hasTooManyAnswers()) return;
     this.#isBeginning = true;
     this.#scheduler.add(this.group, () => {
-      this.#isBeginning = this.#beginWaiting();
+      this.#isBeginning = this.#runPart(() => this.#beginNext());
       return this.#isBeginning;
     });
   }
 
-  /** Begins some of the waiting calls. Returns whether more may begin. */
-  #beginWaiting(): boolean {
-    let begun = 0;
-    for (const begin of this.#waiting) {
-      if (this.hasTooManyAnswers()) return false;
-      if (begun++ === REQUESTS_PER_TURN) return true;
-      this.#waiting.delete(begin);
-      begin();
-    }
-    return false;
+  /** Begins the first waiting call. Returns false if none may begin. */
+  #beginNext(): boolean {
+    const [begin] = this.#waiting;
+    if (!begin || this.hasTooManyAnswers()) return false;
+    this.#waiting.delete(begin);
+    begin();
+    return true;
   }
 
   /**

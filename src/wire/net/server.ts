@@ -73,6 +73,8 @@ export interface ServerOptions extends Partial<SessionTimes> {
   readonly onHandshakeError?: (reason: string, address: string) => void;
 }
 
+/** HTTP/1.1 has no pings, so a quiet watch of a client that has vanished would stay for ever. */
+const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 60_000 };
 export const DEFAULT_CONNECTIONS = 10_000;
 /** High, because a proxy presents all of its clients with one address. */
 const DEFAULT_CONNECTIONS_PER_ADDRESS = 5_000;
@@ -121,7 +123,7 @@ export class Http2Server {
       options.maxConnectionsPerAddress ?? DEFAULT_CONNECTIONS_PER_ADDRESS,
       (network, isNetworkFull) => this.#makeRoom(network, isNetworkFull),
     );
-    this.#listener = createServer({ noDelay: true }, (socket) => this.handle(socket));
+    this.#listener = createServer(SOCKET_OPTIONS, (socket) => this.handle(socket));
     this.#tls = options.tls && this.#tlsServer(options.tls);
   }
 

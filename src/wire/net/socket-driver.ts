@@ -54,17 +54,19 @@ export class SocketDriver {
   readonly #input: Uint8Array[] = [];
   inputBytes = 0;
   receivedAtMs: number;
+  /** Until when the present part of the input may be processed. */
+  partEndMs = 0;
 
   /** Returns whether more input waits. */
   readonly #processPart = (): boolean => {
-    const untilMs = this.#clock.now() + PART_MS;
+    this.partEndMs = this.#clock.now() + PART_MS;
     do {
       this.#processPiece();
       if (this.#input.length > 0) continue;
       if (this.socket.readableEnded) this.end();
       else this.#resume();
       return false;
-    } while (this.#clock.now() < untilMs);
+    } while (this.#clock.now() < this.partEndMs);
     return true;
   };
 

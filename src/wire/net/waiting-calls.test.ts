@@ -1,0 +1,106 @@
+/** Calls that wait neither stay in memory after their end, nor begin all in one turn of the event loop. */
+import { connect, type Socket } from 'node:net';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { expect, onTestFinished, test } from 'vitest';
+import { encodeFrame, rawFrame } from '../../../test/http2/frame-codec.ts';
+import { type Bytes, concatBytes, EMPTY, utf8 } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { eventually } from '../../testing/waiting.ts';
+import { CANCEL } from '../http2/errors.ts';
+import { DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST_STREAM } from '../http2/frame.ts';
+import { encodeFramed } from '../messages/codec.ts';
+import { KVService } from '../messages/methods.ts';
+import { ClientMemoryBudget } from './client-memory-budget.ts';
+import { GrpcServer } from './grpc-server.ts';
+import { listen, type ServerOptions } from './server.ts';
+
+setFlagsFromString('--expose-gc');
+const collect = runInNewContext('gc') as () => void;
+
+const STREAMS = Array.from({ length: 100 }, (_, i) => 2 * i + 1);
+const REQUEST = encodeFramed(KVService.Range.request, { key: utf8('a') });
+const HEAD = concatBytes(
+  ...Object.entries({
+    ':method': 'POST',
+    ':scheme': 'http',
+    ':path': KVService.Range.path,
+    'content-type': 'application/grpc',
+  }).map(([name, value]) => concatBytes(Uint8Array.of(0), literal(name), literal(value))),
+);
+
+function literal(text: string): Bytes {
+  return concatBytes(Uint8Array.of(text.length), utf8(text));
+}
+
+function sendOnAll(socket: Socket, type: number, flags: number, payload: Bytes): void {
+  socket.write(concatBytes(...STREAMS.map((id) => rawFrame(type, flags, id, payload))));
+}
+
+/** Opens all streams on a connection that never grants more flow-control credit. */
+async function openCalls(grpc: GrpcServer, options: Partial<ServerOptions> = {}): Promise<Socket> {
+  const server = await listen({ ...options, port: 0, accept: (session) => grpc.accept(session) });
+  const socket = connect(server.port, '127.0.0.1').resume();
+  onTestFinished(async () => {
+    socket.destroy();
+    await server.close();
+  });
+  socket.write(concatBytes(PREFACE, encodeFrame({ type: 'settings', ack: false, entries: [] })));
+  sendOnAll(socket, HEADERS, END_HEADERS, HEAD);
+  await eventually(() => grpc.active === STREAMS.length, 'all calls');
+  return socket;
+}
+
+/** The last stream stays open, and with it the queues of its connection. */
+async function expectCollectedAfterReset(socket: Socket, calls: WeakRef<object>[]): Promise<void> {
+  const reset = (id: number): Bytes => rawFrame(RST_STREAM, 0, id, Uint8Array.of(0, 0, 0, CANCEL));
+  socket.write(concatBytes(...STREAMS.slice(0, -1).map(reset)));
+  const countCollected = (): number => {
+    collect();
+    return calls.filter((call) => !call.deref()).length;
+  };
+  await expect.poll(countCollected, { timeout: 10_000 }).toBeGreaterThan(0.9 * STREAMS.length);
+}
+
+test('a call that is reset while its answer waits for flow control is collected', async () => {
+  const calls: WeakRef<object>[] = [];
+  const grpc = new GrpcServer({ onCallEnd: (call) => calls.push(new WeakRef(call)) });
+  grpc.unary(KVService.Range, () => ({ kvs: [{ value: new Uint8Array(8_000) }] }));
+  const socket = await openCalls(grpc);
+  sendOnAll(socket, DATA, END_STREAM, REQUEST);
+  await eventually(() => calls.length === STREAMS.length, 'all answers');
+  await expectCollectedAfterReset(socket, calls);
+});
+
+test('a call that is reset while its request waits for credit is collected', async () => {
+  const calls: WeakRef<object>[] = [];
+  const grpc = new GrpcServer({ onCallEnd: (call) => calls.push(new WeakRef(call)) });
+  grpc.unary(KVService.Range, () => ({}));
+  const clock = new ManualClock();
+  // The open streams put this budget under pressure, and its pause after the first turn never ends.
+  const socket = await openCalls(grpc, {
+    budget: new ClientMemoryBudget(2 ** 20, clock),
+  });
+  for (const at of [0, 1]) sendOnAll(socket, DATA, 0, REQUEST.subarray(at, at + 1));
+  await eventually(() => clock.pending > 0, 'the pause');
+  await expectCollectedAfterReset(socket, calls);
+});
+
+test('requests that a few bytes complete begin in many turns of the event loop', async () => {
+  const clock = new ManualClock();
+  const grpc = new GrpcServer({ clock });
+  let begun = 0;
+  grpc.unary(KVService.Range, () => {
+    begun++;
+    clock.advance(1);
+    return {};
+  });
+  const socket = await openCalls(grpc, { clock });
+  sendOnAll(socket, DATA, 0, REQUEST);
+  sendOnAll(socket, DATA, END_STREAM, EMPTY);
+  for (let before = 0; begun < STREAMS.length; before = begun) {
+    await nextTurn();
+    expect(begun - before).toBeLessThan(10);
+  }
+});
