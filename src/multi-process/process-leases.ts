@@ -106,7 +106,9 @@ export class ProcessLeases {
       if (first && (await mayHaveChildren(text(first.value)))) continue;
       const { kvs } = await this.#engine.range(bound);
       await Promise.allSettled(kvs.map(({ lease }) => this.#engine.revokeLease(lease)));
-      removeSocket(this.#path, name);
+      // Without the socket, a later sweep could not prove that the process has ended.
+      const { count } = await this.#engine.range({ ...bound, countOnly: true });
+      if (count === 0) removeSocket(this.#path, name);
     }
     return names.length;
   }

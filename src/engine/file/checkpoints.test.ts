@@ -1,5 +1,6 @@
 import {
   closeSync,
+  existsSync,
   fstatSync,
   mkdirSync,
   mkdtempSync,
@@ -12,10 +13,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { owning } from '../../../test/support/owning.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoints.ts';
-import { checkpointFile, heldFile } from './files.ts';
+import { checkpointFile, draftCheckpointFile, heldFile, spareFile } from './files.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-checkpoints-'));
 beforeEach(() => mkdirSync(directory, { recursive: true }));
@@ -26,7 +28,7 @@ const MORE_THAN_ANY_DISK = 2 ** 50;
 test('the disk space of a new spare file counts as reserved when the file is complete', async () => {
   const newest = checkpointFile({ term: 1, sequence: 1 });
   writeFileSync(join(directory, newest), new Uint8Array(2 ** 23));
-  const checkpoints = new Checkpoints(directory, 2, async () => true);
+  const checkpoints = new Checkpoints(directory, owning(2), async () => true);
   await checkpoints.prepareSpare();
   // While the file is being filled, any size is assumed to fit.
   while (checkpoints.hasRoomFor(MORE_THAN_ANY_DISK)) await sleep(1);
@@ -36,24 +38,43 @@ test('the disk space of a new spare file counts as reserved when the file is com
 
 const START = { position: { term: 2, sequence: 1, sum: 0 }, segment: { term: 2, number: 1 } };
 
-test('a file that an owner before this one may still write to is not reused', async () => {
+test.each([
+  { former: heldFile(2), links: 0 },
+  { former: spareFile(2), links: 1 },
+])(
+  'a checkpoint is reused unless a former owner may be extending it: $former',
+  async ({ former, links }) => {
+    writeFileSync(join(directory, former), '');
+    const inherited = join(directory, checkpointFile({ term: 1, sequence: 1 }));
+    writeFileSync(inherited, new Uint8Array(2 ** 20));
+    const open = openSync(inherited, 'r+');
+    const checkpoints = new Checkpoints(directory, owning(3), async () => false);
+    for (const sequence of [2, 3]) {
+      const start = { ...START, position: { ...START.position, sequence } };
+      await checkpoints.write(new OrderedTable(), start);
+    }
+    await checkpoints.close();
+    expect(fstatSync(open).nlink).toBe(links);
+    closeSync(open);
+  },
+);
+
+test('a former owner that continues does not extend its checkpoint', async () => {
   const inherited = join(directory, checkpointFile({ term: 1, sequence: 1 }));
-  writeFileSync(inherited, new Uint8Array(2 ** 20));
-  const open = openSync(inherited, 'r+');
-  const checkpoints = new Checkpoints(directory, 3, async () => false);
-  for (const sequence of [2, 3]) {
-    const start = { ...START, position: { ...START.position, sequence } };
-    await checkpoints.write(new OrderedTable(), start, () => {});
-  }
-  await checkpoints.close();
-  expect(fstatSync(open).nlink).toBe(0);
-  closeSync(open);
+  writeFileSync(inherited, '');
+  // The takeover comes while it opens the files.
+  const ensureOwned = (): void => {
+    if (existsSync(join(directory, draftCheckpointFile(1)))) throw new Error('taken over');
+  };
+  const checkpoints = new Checkpoints(directory, { term: 1, ensureOwned }, async () => true);
+  await expect(checkpoints.reserve(1_000)).rejects.toThrow('taken over');
+  expect(readFileSync(inherited)).toHaveLength(0);
 });
 
 test('the larger file of a former owner never replaces a finished checkpoint', async () => {
   let areFormerOwnersGone = false;
-  const checkpoints = new Checkpoints(directory, 2, async () => areFormerOwnersGone);
-  await checkpoints.write(new OrderedTable(), START, () => {});
+  const checkpoints = new Checkpoints(directory, owning(2), async () => areFormerOwnersGone);
+  await checkpoints.write(new OrderedTable(), START);
   const start = { ...START, position: { ...START.position, sequence: 2 } };
   writeFileSync(join(directory, heldFile(1)), new Uint8Array(2 ** 25));
   const endFormerOwner = (part: number): void => {
@@ -61,7 +82,7 @@ test('the larger file of a former owner never replaces a finished checkpoint', a
   };
   const table = new OrderedTable();
   for (let i = 0; i < 3_000; i++) table.put(utf8(`a${i}`), new Uint8Array(1_000));
-  const writing = checkpoints.write(table, start, () => {}, endFormerOwner);
+  const writing = checkpoints.write(table, start, endFormerOwner);
   let isWritten = false;
   const written = writing.then(() => {
     isWritten = true;

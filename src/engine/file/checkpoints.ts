@@ -12,6 +12,7 @@ import type { OrderedTable } from '../table/ordered-table.ts';
 import { checkpointBytes, writeCheckpoint } from './checkpoint.ts';
 import { isNoSpace } from './errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from './files.ts';
+import type { OwnerCheck } from './owner.ts';
 import type { JournalStart } from './recovery.ts';
 import { ensureFree, writeZeros } from './segment.ts';
 import { SpareFile } from './spare-file.ts';
@@ -22,8 +23,7 @@ const SPARE_BYTES = 2 ** 25;
 
 export class Checkpoints {
   readonly #directory: string;
-  readonly #term: number;
-  readonly #areFormerOwnersGone: AreFormerOwnersGone;
+  readonly #ownership: OwnerCheck;
   readonly #spare: SpareFile;
   /** The newest checkpoint and the spare file are at least this large. */
   #reservedBytes = 0;
@@ -32,11 +32,10 @@ export class Checkpoints {
   readonly #resizing = new SerialQueue();
   readonly #closed = new AbortController();
 
-  constructor(directory: string, term: number, areFormerOwnersGone: AreFormerOwnersGone) {
+  constructor(directory: string, ownership: OwnerCheck, areFormerOwnersGone: AreFormerOwnersGone) {
     this.#directory = directory;
-    this.#term = term;
-    this.#areFormerOwnersGone = areFormerOwnersGone;
-    this.#spare = new SpareFile(directory, term, areFormerOwnersGone);
+    this.#ownership = ownership;
+    this.#spare = new SpareFile(directory, ownership.term, areFormerOwnersGone);
   }
 
   /** Takes over the spare file of a former owner. From then on, that owner cannot publish a checkpoint. */
@@ -78,12 +77,15 @@ export class Checkpoints {
   }
 
   async #reserve(recordBytes: number): Promise<void> {
+    this.#ownership.ensureOwned();
     const bytes = checkpointBytes(recordBytes);
     const newest = join(this.#directory, checkpointFile(this.#own().at(-1)!));
     const spare = await this.#spare.open();
     const files = [spare];
     try {
       files.push(await open(newest, 'r+'));
+      // So a successor that finds the spare file closed knows that the checkpoint is not extended; see `#recycle`.
+      this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);
       const missing = sizes.reduce((sum, size) => sum + Math.max(0, bytes - size), 0);
@@ -96,11 +98,10 @@ export class Checkpoints {
     }
   }
 
-  /** Writes a checkpoint and removes older ones. `ensureOwned` throws after a takeover. */
+  /** Writes a checkpoint and removes older ones. Throws after a takeover. */
   async write(
     table: OrderedTable,
     start: JournalStart,
-    ensureOwned: () => void,
     onProgress?: (part: number) => void,
   ): Promise<void> {
     const file = await this.#resizing.next(() =>
@@ -117,11 +118,11 @@ export class Checkpoints {
       });
       throw error;
     }
-    const name = checkpointFile({ term: this.#term, sequence: start.position.sequence });
+    const name = checkpointFile({ term: this.#ownership.term, sequence: start.position.sequence });
     await this.#resizing.next(async () => {
       try {
         await this.#shrink(file, checkpointBytes(table.usedBytes));
-        ensureOwned();
+        this.#ownership.ensureOwned();
       } catch (error) {
         await this.#spare.close(file);
         throw error;
@@ -167,10 +168,9 @@ export class Checkpoints {
     const last = superfluous.at(-1);
     for (const name of superfluous) {
       const path = join(this.#directory, checkpointFile(name));
-      // A former owner that may live could still extend its own checkpoint.
-      const isClosed = name.term === this.#term || (await this.#areFormerOwnersGone());
-      const isReused = name === last && isClosed;
-      if (isReused) await this.#spare.replaceBy(checkpointFile(name));
+      // A former owner that was stopped within `reserve` could still extend the checkpoint.
+      const isClosed = name.term === this.#ownership.term || !(await this.#spare.isOpenElsewhere());
+      if (name === last && isClosed) await this.#spare.replaceBy(checkpointFile(name));
       else await rm(path, { force: true });
     }
   }
@@ -224,6 +224,6 @@ export class Checkpoints {
 
   /** The checkpoints up to this term, without those of a successor that has taken over meanwhile. */
   #own(): CheckpointName[] {
-    return checkpointsIn(this.#directory).filter(({ term }) => term <= this.#term);
+    return checkpointsIn(this.#directory).filter(({ term }) => term <= this.#ownership.term);
   }
 }

@@ -51,8 +51,7 @@ export async function openFileEngine(
 ): Promise<FileEngine> {
   const { quotaBytes = defaultQuotaBytes() } = options;
   const rules = embeddedOptions({ ...options, quotaBytes }, USER_KEY_BYTES_MAX);
-  const { requestBytesMax } = rules.limits;
-  const limits = { quotaBytes: rules.quotaBytes, requestBytesMax };
+  const limits = { quotaBytes: rules.quotaBytes, requestBytesMax: rules.limits.requestBytesMax };
   const { store, term, socket } = await openStore(path, { ...options, ...limits });
   let engine: EmbeddedEngine | undefined;
   try {

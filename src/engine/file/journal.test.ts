@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
+import { owning } from '../../../test/support/owning.ts';
 import { Journal } from './journal.ts';
 
 test('a journal that reuses its segment never looks deleted', async () => {
@@ -10,7 +11,7 @@ test('a journal that reuses its segment never looks deleted', async () => {
   const start = { term: 0, sequence: 0, sum: 0 };
   const options = {
     directory,
-    term: 1,
+    ownership: owning(1),
     salt: 7,
     segmentBytes: 2 ** 16,
     areFormerOwnersGone: async () => false,

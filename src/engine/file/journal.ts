@@ -17,6 +17,7 @@ import {
   reserveOldSegment,
   reserveSegment,
   type Segment,
+  type SegmentOwner,
   takeReservedSegment,
 } from './segment.ts';
 import type { AreFormerOwnersGone } from './take-directory.ts';
@@ -24,9 +25,7 @@ import type { AreFormerOwnersGone } from './take-directory.ts';
 /** Each segment is larger than the one before, up to this size, so that a busy store changes them rarely. */
 const SEGMENT_BYTES_MAX = 2 ** 24;
 
-export interface JournalOptions {
-  readonly directory: string;
-  readonly term: number;
+export interface JournalOptions extends SegmentOwner {
   /** A random number below 2^32; see `journal-format.ts`. */
   readonly salt: number;
   /** Size of the first segment. */
@@ -66,13 +65,13 @@ export class Journal {
     position: Position,
     old?: SegmentName,
   ): Promise<Journal> {
-    const { directory, term, segmentBytes } = options;
-    const name = { term, number: 1 };
+    const { directory, ownership, segmentBytes } = options;
+    const name = { term: ownership.term, number: 1 };
     const segment =
       (await takeReservedSegment(directory, name)) ??
       (old
         ? await recycleSegment(directory, old, name)
-        : await createSegment(directory, name, segmentBytes));
+        : await createSegment(options, 1, segmentBytes));
     const journal = new Journal(options, position, segment);
     try {
       journal.#writeEmpty();
@@ -131,6 +130,8 @@ export class Journal {
   async makeRoom(bytes: number): Promise<void> {
     if (this.roomBytes >= bytes) return;
     await this.#prepare();
+    // Otherwise the file that was opened may belong to another store.
+    this.#options.ownership.ensureOwned();
     const next = this.#next!;
     try {
       this.#writeEmpty(true);
@@ -184,9 +185,9 @@ export class Journal {
 
   /** Reserves the segment with which the next owner begins its journal, if there is none. Throws `ENOSPC`. */
   reserve(): Promise<void> {
-    const { directory, term, segmentBytes, isShared } = this.#options;
+    const { segmentBytes, isShared } = this.#options;
     if (!isShared) return Promise.resolve();
-    this.#reserving ??= reserveSegment(directory, term, segmentBytes).finally(() => {
+    this.#reserving ??= reserveSegment(this.#options, segmentBytes).finally(() => {
       this.#reserving = undefined;
     });
     return this.#reserving;
@@ -197,10 +198,10 @@ export class Journal {
    * next owner, one of them becomes that. It must wait if a former owner may still write to it.
    */
   async removeBefore(first: SegmentName): Promise<void> {
-    const { directory, term, isShared, areFormerOwnersGone } = this.#options;
+    const { directory, ownership, isShared, areFormerOwnersGone } = this.#options;
     const old = segmentsIn(directory).findLast((name) => isBefore(name, first));
     if (!old) return;
-    const isClosed = old.term === term || (await areFormerOwnersGone());
+    const isClosed = old.term === ownership.term || (await areFormerOwnersGone());
     const isNeeded = isShared && !hasReservedSegment(directory);
     if (isNeeded && isClosed) await reserveOldSegment(directory, old);
     await removeSegmentsBefore(directory, isNeeded ? old : first);
@@ -222,13 +223,13 @@ export class Journal {
   }
 
   async #createNext(): Promise<void> {
-    const { directory, segmentBytes } = this.#options;
+    const { segmentBytes } = this.#options;
     const bytes = Math.max(segmentBytes, Math.min(2 * this.#segment.bytes, SEGMENT_BYTES_MAX));
-    this.#next = await createSegment(directory, this.#nextName(), bytes);
+    this.#next = await createSegment(this.#options, this.#segment.number + 1, bytes);
     this.reserve().catch(() => {});
   }
 
   #nextName(): SegmentName {
-    return { term: this.#options.term, number: this.#segment.number + 1 };
+    return { term: this.#segment.term, number: this.#segment.number + 1 };
   }
 }

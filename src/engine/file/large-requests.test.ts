@@ -2,6 +2,7 @@ import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { owning } from '../../../test/support/owning.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
@@ -28,12 +29,12 @@ test('several large requests at once find room in a new store, and small ones be
 });
 
 test('a table that has become small gives its disk space back', async () => {
-  const checkpoints = new Checkpoints(path, 1, async () => true);
+  const checkpoints = new Checkpoints(path, owning(1), async () => true);
   const write = async (entries: number, sequence: number): Promise<number> => {
     const table = new OrderedTable();
     for (let i = 0; i < entries; i++) table.put(utf8(`key-${i}`), new Uint8Array(2 ** 20));
     const start = startWithoutJournal(1, { term: 1, sequence, sum: 0 });
-    await checkpoints.write(table, start, () => {});
+    await checkpoints.write(table, start);
     // Waits until the spare file has its size.
     await checkpoints.reserve(0);
     return readdirSync(path).reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
@@ -61,11 +62,11 @@ test('writes wait for no checkpoint, also when the table outgrows its disk space
 });
 
 test('disk space that is reserved while a checkpoint is written does not change it', async () => {
-  const checkpoints = new Checkpoints(path, 1, async () => true);
+  const checkpoints = new Checkpoints(path, owning(1), async () => true);
   const table = new OrderedTable();
   const write = (sequence: number): Promise<void> => {
     const start = startWithoutJournal(1, { term: 1, sequence, sum: 0 });
-    return checkpoints.write(table, start, () => {});
+    return checkpoints.write(table, start);
   };
   await write(1);
   for (let i = 0; i < 20; i++) table.put(utf8(`key-${i}`), new Uint8Array(2 ** 20).fill(i));

@@ -1,9 +1,10 @@
 /** If a former owner continues while its successor loads the store, files can look damaged or be missing once. */
-import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import * as sockets from '../../base/local-socket.ts';
+import type { TxnRequest } from '../../model/transaction.ts';
 import { openFileEngine } from './engine.ts';
 import { damagedFile, missingFile } from './errors.ts';
 import { segmentFile } from './files.ts';
@@ -47,6 +48,25 @@ test.each([
   const second = await openFileEngine(directory, { shared: true, unresponsiveSocket });
   await first.close();
   await second.close();
+});
+
+test('an owner whose directory was moved away leaves a new store at its path alone', async () => {
+  const path = join(directory, 'store');
+  const put = (key: number): TxnRequest => ({
+    success: [{ type: 'put', key: Uint8Array.of(key), value: new Uint8Array(600_000) }],
+  });
+  const former = await openFileEngine(path);
+  renameSync(path, join(directory, 'moved'));
+  const successor = await openFileEngine(path);
+  for (let key = 1; key <= 5; key++) await successor.txn(put(key));
+  // This is enough to prepare the next segment, which the successor uses already.
+  await expect(former.txn(put(9))).rejects.toThrow();
+  await former.close();
+  await successor.close();
+  const reopened = await openFileEngine(path);
+  const all = { key: Uint8Array.of(1), end: Uint8Array.of(10), countOnly: true };
+  expect((await reopened.range(all)).count).toBe(5);
+  await reopened.close();
 });
 
 test('an owner that ends just after it was found alive is replaced', async () => {

@@ -64,7 +64,7 @@ export async function openStore(
 ): Promise<OpenedStore> {
   const owned = await takeDirectory(directory, options);
   const { ownership, socket, areFormerOwnersGone } = owned;
-  const checkpoints = new Checkpoints(directory, ownership.term, areFormerOwnersGone);
+  const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
   try {
     return { store: await openOwned(owned, checkpoints, options), term: ownership.term, socket };
   } catch (error) {
@@ -105,10 +105,11 @@ async function openOwned(
   if (!(await areFormerOwnersGone())) await takeLeftovers();
   if (!hasStore(directory)) {
     const start = startWithoutJournal(ownership.term, START);
-    await checkpoints.write(new OrderedTable(), start, () => ownership.ensureOwned());
+    await checkpoints.write(new OrderedTable(), start);
     await checkpoints.reserve(0);
   }
   const loaded = await load(owned, options.quotaBytes);
+  ownership.ensureOwned();
   rewriteLastBatch(directory, loaded);
   await takeLeftovers();
   await checkpoints.prepareSpare();
@@ -178,8 +179,7 @@ async function openJournal(
   const { position, table } = loaded;
   const salt = randomBytes(4).readUInt32BE();
   const isShared = shared || isServer;
-  const { term } = ownership;
-  const options = { directory, term, salt, segmentBytes, isShared, areFormerOwnersGone };
+  const options = { directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
   const segments = segmentsIn(directory);
   const old = (await areFormerOwnersGone()) ? segments.at(-1) : undefined;
   const owners = new Set(segments.map(({ term }) => term));
@@ -189,7 +189,7 @@ async function openJournal(
     if (!isNoSpace(error) || !old) throw error;
   }
   const start = startWithoutJournal(ownership.term, position);
-  await checkpoints.write(table, start, () => ownership.ensureOwned());
+  await checkpoints.write(table, start);
   const journal = await Journal.open(options, position, old);
   await journal.removeBefore(start.segment);
   return journal;

@@ -69,6 +69,9 @@ export function ownerOf(directory: string): Owner | undefined {
   return { term, socket, pid: Number(pid), host };
 }
 
+/** What the files of a store need of an `Ownership`. */
+export type OwnerCheck = Pick<Ownership, 'term' | 'ensureOwned'>;
+
 export class Ownership {
   readonly term: number;
   readonly #path: string;

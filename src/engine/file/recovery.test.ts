@@ -16,6 +16,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { owning } from '../../../test/support/owning.ts';
 import { putUint32, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { eraByClock } from '../../model/new-history.ts';
@@ -61,7 +62,7 @@ async function writeCheckpointBeforeSegment(): Promise<void> {
   const { table, position } = await loadStore(directory, 0);
   const { term, number } = segmentsIn(directory).at(-1)!;
   const mark = { position, segment: { term, number: number + 1 }, isSegmentPending: true };
-  await new Checkpoints(directory, term, async () => true).write(table, mark, () => {});
+  await new Checkpoints(directory, owning(term), async () => true).write(table, mark);
 }
 
 test('a crash between a checkpoint on a full disk and the segment behind it', async () => {
@@ -92,7 +93,7 @@ test('a checkpoint that a stopped owner publishes late, after its successor has 
     unresponsiveSocket: first.socket.name,
   });
   await put(second, 'k2');
-  await new Checkpoints(directory, 1, async () => false).write(table, mark, () => {});
+  await new Checkpoints(directory, owning(1), async () => false).write(table, mark);
   expect(checkpointsIn(directory).at(-1)).toMatchObject({ term: 1 });
   await put(second, 'k3');
   await first.close();
@@ -204,7 +205,7 @@ test.each([
 ])('a torn batch is no damage, whatever clients had written: %s', async (_, changeSegment) => {
   const options = {
     directory,
-    term: 1,
+    ownership: owning(1),
     salt: 5,
     segmentBytes: 2 ** 14,
     areFormerOwnersGone: async () => false,
@@ -232,7 +233,7 @@ test('a segment that is older than the checkpoint behind it is refused', async (
   await put(engine, 'k2');
   const { table, position } = await loadStore(directory, 0);
   const mark = { position, segment: segmentsIn(directory).at(-1)! };
-  await new Checkpoints(directory, 1, async () => true).write(table, mark, () => {});
+  await new Checkpoints(directory, owning(1), async () => true).write(table, mark);
   await engine.close();
   writeFileSync(segment, older);
   await expect(openFileEngine(directory)).rejects.toMatchObject({ code: 'corrupt' });
@@ -241,7 +242,7 @@ test('a segment that is older than the checkpoint behind it is refused', async (
 test('a journal that continues from a later owner is refused', async () => {
   const options = {
     directory,
-    term: 2,
+    ownership: owning(2),
     salt: 5,
     segmentBytes: 2 ** 14,
     areFormerOwnersGone: async () => false,

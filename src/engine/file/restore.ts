@@ -57,9 +57,9 @@ export async function restore(
     const { term } = ownership;
     raiseEraFile(directory, term, { era: next.era });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
-    const checkpoints = new Checkpoints(directory, term, areFormerOwnersGone);
+    const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
     await checkpoints.adoptSpare();
-    await checkpoints.write(table, start, () => ownership.ensureOwned());
+    await checkpoints.write(table, start);
     await checkpoints.close();
     recordInode(directory);
     await removeSegmentsBefore(directory, start.segment);

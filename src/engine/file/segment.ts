@@ -2,11 +2,12 @@
  * Segments of the journal. Each is a file of zeros that batches are written into. Its disk blocks are allocated
  * in advance, so a sync writes data and no metadata, and a write cannot fail on a full disk.
  */
-import { existsSync, fstatSync, openSync, type Stats } from 'node:fs';
+import { constants, existsSync, fstatSync, openSync, type Stats } from 'node:fs';
 import { type FileHandle, open, rename, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setPermissions, syncDirectory } from '../../base/directories.ts';
 import { type SegmentName, SPARE_JOURNAL, segmentFile } from './files.ts';
+import type { OwnerCheck } from './owner.ts';
 
 /**
  * Linux keeps a file in memory in pieces as large as the writes that created it, and each later write and sync looks
@@ -23,6 +24,11 @@ export interface Segment extends SegmentName, Pick<Stats, 'ino' | 'dev'> {
   readonly bytes: number;
 }
 
+export interface SegmentOwner {
+  readonly directory: string;
+  readonly ownership: OwnerCheck;
+}
+
 function openSegment(directory: string, name: SegmentName): Segment {
   const path = join(directory, segmentFile(name));
   const fd = openSync(path, 'r+');
@@ -32,25 +38,22 @@ function openSegment(directory: string, name: SegmentName): Segment {
 
 /** Creates a segment. It gets its name when it is complete and durable. */
 export async function createSegment(
-  directory: string,
-  name: SegmentName,
+  owner: SegmentOwner,
+  number: number,
   bytes: number,
 ): Promise<Segment> {
-  return publish(directory, await writeDraft(directory, name, bytes), name);
+  const name = { term: owner.ownership.term, number };
+  return publish(owner.directory, await writeDraft(owner, name, bytes), name);
 }
 
 /**
  * Creates a closed, empty segment for the next owner. On a full disk that owner cannot reuse the other files, because
  * this process may only be stopped and write to them later.
  */
-export async function reserveSegment(
-  directory: string,
-  term: number,
-  bytes: number,
-): Promise<void> {
-  if (hasReservedSegment(directory)) return;
-  const draft = await writeDraft(directory, { term, number: 0 }, bytes);
-  await rename(draft, join(directory, SPARE_JOURNAL));
+export async function reserveSegment(owner: SegmentOwner, bytes: number): Promise<void> {
+  if (hasReservedSegment(owner.directory)) return;
+  const draft = await writeDraft(owner, { term: owner.ownership.term, number: 0 }, bytes);
+  await rename(draft, join(owner.directory, SPARE_JOURNAL));
 }
 
 export function hasReservedSegment(directory: string): boolean {
@@ -70,11 +73,17 @@ export async function takeReservedSegment(
   }
 }
 
-async function writeDraft(directory: string, name: SegmentName, bytes: number): Promise<string> {
+async function writeDraft(
+  { directory, ownership }: SegmentOwner,
+  name: SegmentName,
+  bytes: number,
+): Promise<string> {
   await ensureFree(directory, bytes);
   const draft = join(directory, `draft-${segmentFile(name)}`);
-  const file = await open(draft, 'w', 0o600);
+  const file = await open(draft, constants.O_WRONLY | constants.O_CREAT, 0o600);
   try {
+    // Another store may have taken the place of the directory, and use the same names.
+    ownership.ensureOwned();
     setPermissions(file.fd, directory);
     await writeZeros(file, 0, bytes, { synced: true, pieceBytes: SEGMENT_PIECE_BYTES });
   } catch (error) {

@@ -49,6 +49,15 @@ export class SpareFile {
     }
   }
 
+  /** Whether a former owner that may live has its spare file open. */
+  async isOpenElsewhere(): Promise<boolean> {
+    const isOpen = (name: string): boolean => {
+      const [, kind, digits] = FORMER.exec(name) ?? [];
+      return kind !== 'spare' && Number(digits) < this.#term;
+    };
+    return readdirSync(this.#directory).some(isOpen) && !(await this.#areFormerOwnersGone());
+  }
+
   /** Renames another file to be the spare one. */
   async replaceBy(name: string): Promise<void> {
     await this.#rename(name, spareFile(this.#term));

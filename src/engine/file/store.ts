@@ -368,7 +368,7 @@ export class FileStore implements Store {
   }
 
   async #writeCheckpoint(table: OrderedTable & Snapshot, start: JournalStart): Promise<void> {
-    const { journal, checkpoints, ownership, quotaBytes } = this.#options;
+    const { journal, checkpoints, quotaBytes } = this.#options;
     this.#checkpointedBytes = journal.writtenBytes;
     const { usedBytes } = table;
     const allowGrowth = (part: number): void => {
@@ -378,7 +378,7 @@ export class FileStore implements Store {
     };
     allowGrowth(0);
     try {
-      await checkpoints.write(table, start, () => ownership.ensureOwned(), allowGrowth);
+      await checkpoints.write(table, start, allowGrowth);
     } finally {
       table.release();
       this.#usedBytesMax = Number.POSITIVE_INFINITY;

@@ -73,3 +73,10 @@ test('records that are removed leave no holes among those whose keys begin with 
   for (const address of logged) heap.remove(address);
   expect(heap.allocatedBytes).toBeLessThan(1.2 * heap.usedBytes);
 });
+
+test('records of more than half a chunk leave no memory unused', () => {
+  const heap = new RecordHeap();
+  for (let i = 0; i < 100; i++) heap.add(utf8('k'), new Uint8Array(133_000));
+  expect(heap.allocatedBytes).toBe(heap.usedBytes);
+  expect(heap.evacuateSparsest()).toEqual([]);
+});

@@ -328,7 +328,8 @@ export class RecordHeap {
     if (this.allocatedBytes <= 1.5 * this.usedBytes + SPARE_CHUNKS * CHUNK_BYTES) return [];
     let best = -1;
     for (const [number, { end, used, isCurrent, isEvacuating }] of this.#chunks.entries()) {
-      if (end === 0 || end > CHUNK_UNITS || isEvacuating || isCurrent) continue;
+      const isFull = used * UNIT_BYTES === this.#memory[number]!.length;
+      if (end === 0 || isFull || isEvacuating || isCurrent) continue;
       if (best < 0 || used < this.#chunks[best]!.used) best = number;
     }
     if (best < 0) return [];
@@ -365,7 +366,8 @@ export class RecordHeap {
   }
 
   #newSlot(section: number, units: number): number {
-    if (units > CHUNK_UNITS) {
+    // The rest of a usual chunk could stay unused.
+    if (units > CHUNK_UNITS / 2) {
       const number = this.#addChunk(new Uint8Array(units * UNIT_BYTES));
       this.#chunks[number]!.end = units;
       return number * CHUNK_UNITS;

@@ -1,0 +1,6 @@
+import type { OwnerCheck } from '../../src/engine/file/owner.ts';
+
+/** For tests of single files of a store, in which no other process takes over. */
+export function owning(term: number): OwnerCheck {
+  return { term, ensureOwned: () => {} };
+}
