@@ -1,6 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { text } from '../base/bytes.ts';
+import { deferred } from '../base/deferred.ts';
 import { Client } from '../client.ts';
 import type { CallOptions, Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
@@ -66,6 +67,21 @@ it('a nested acquire of the same lock fails instead of waiting for itself', asyn
     expect(String(error).includes('reentrant'), name).toBe(name === 'lock');
   }
   expect(await hf.lock('x').run(() => hf.lock('x').tryAcquire())).toBeUndefined();
+});
+
+it('a call that holds a permit may wait for another one behind other waiters', async () => {
+  const semaphore = connect('a').semaphore('x', 2);
+  const other = await semaphore.acquire();
+  const [ahead, behind] = [deferred<void>(), deferred<void>()];
+  const outer = semaphore.run(async () => {
+    await ahead.promise;
+    await semaphore.run(() => {}, { onWait: () => behind.resolve() });
+  });
+  await pause(10);
+  const waiter = semaphore.run(() => {}, { onWait: () => ahead.resolve() });
+  await Promise.race([behind.promise, outer]);
+  await other.release();
+  await Promise.all([outer, waiter]);
 });
 
 describe('an election', () => {

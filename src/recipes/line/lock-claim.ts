@@ -226,7 +226,8 @@ export class LockClaim {
         const first = await findPredecessor(line, createRevision, read, interruption);
         // The older keys below this name belong to locks with longer names.
         if (!first) continue;
-        const [held] = grantsOfCall(line);
+        // A call may hold some permits of a semaphore, which checks for itself that they are not all.
+        const [held] = this.#target.kind === 'semaphore' ? [] : grantsOfCall(line);
         if (held) throw selfDeadlockError(this.#target, held.token);
         interruption.startWaiting(session);
         await waitForTurn(line, createRevision, first, { interruption, onChange });
