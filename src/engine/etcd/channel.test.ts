@@ -154,8 +154,10 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const ctl = (...args: string[]): void => etcdctl(server, args);
     ctl('user', 'add', 'root:secret');
     ctl('user', 'grant-role', 'root', 'root');
-    ctl('auth', 'enable');
     const at = `127.0.0.1:${server.port}`;
+    const early = await opened(`etcd://root:secret@${at}`);
+    ctl('auth', 'enable');
+    await put(early, 'opened before access control was turned on');
     const engine = await opened(`etcd://root:secret@${at}`);
     await put(engine, 'x');
     await expect(open(`etcd://root:wrong@${at}`)).rejects.toMatchObject({

@@ -92,7 +92,7 @@ export class Channel {
         leftMs = until - this.#clock.now();
         const failure = HoldfastError.from(error);
         if (options.signal?.aborted) throw abortError(options.signal, failure.outcome);
-        if (tokenEnded(failure) && this.#config.user !== undefined && !authenticated) {
+        if (needsLogin(failure) && this.#config.user !== undefined && !authenticated) {
           authenticated = true;
           this.#forget(login);
           continue;
@@ -308,6 +308,9 @@ function withReason(failure: HoldfastError, refusal: HoldfastError | undefined):
   return new HoldfastError('unavailable', refusal.message, { cause: refusal, outcome });
 }
 
-function tokenEnded(error: HoldfastError): boolean {
-  return error.code === 'unauthenticated' && /auth token|auth store is old/.test(error.message);
+/** The name is empty if access control was turned on after the login, which then gave no token. */
+function needsLogin({ code, message }: HoldfastError): boolean {
+  return (
+    code === 'unauthenticated' && /auth token|auth store is old|user name is empty/.test(message)
+  );
 }

@@ -32,6 +32,7 @@ export async function renewLease(
     if (response.TTL > 0) return response;
   } catch (error) {
     call.cancel();
+    if (HoldfastError.is(error, 'unauthenticated')) channel.forgetOldLogin();
     channel.replace(connection);
     throw error;
   } finally {
