@@ -312,6 +312,13 @@ describe('a request through the proxy', () => {
     },
   );
 
+  it('forwards a complete answer that stray bytes follow', async () => {
+    const service = createServer(({ socket }) => socket.write('HTTP/1.1 204 No Content\r\n\r\nok'));
+    const upstream = await listen(service);
+    const url = await listen(createGuardProxy(guardWith(), { upstream, resource: 'r' }));
+    expect((await post(url, '1', 'x')).status).toBe(204);
+  });
+
   it('tells the service the address of the client, which the client cannot choose', async () => {
     const service = createServer(({ headers }, response) => {
       response.end(JSON.stringify([headers['x-forwarded-for'], headers['x-real-ip']]));

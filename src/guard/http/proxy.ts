@@ -259,7 +259,9 @@ export function onAnswer(
   relay: (incoming: IncomingMessage) => void,
   fail: (error: Error) => void,
 ): void {
+  let answered: IncomingMessage | undefined;
   out.once('response', (incoming) => {
+    answered = incoming;
     try {
       relay(incoming);
     } catch (error) {
@@ -272,7 +274,8 @@ export function onAnswer(
     socket.destroy();
     fail(new Error('it switched to another protocol'));
   });
-  out.on('error', fail);
+  // Stray bytes after a complete answer do not concern the client.
+  out.on('error', (error) => answered?.complete || fail(error));
 }
 
 function relay(incoming: IncomingMessage, response: ServerResponse): void {
