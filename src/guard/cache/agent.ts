@@ -8,7 +8,7 @@
  * Purges can overtake each other, and an answer that was fetched before a purge can arrive after it. So a purge has
  * four steps:
  *   1. Raise the floor durably.
- *   2. Cut off older answers on their way to the caches.
+ *   2. Cut off older answers on their way to the caches, and wait for those that a cache may still store.
  *   3. Purge each cache.
  *   4. Fetch the content through each cache. If the cache had received an old answer but not yet stored it, the old
  *      content shows here, and the cache is purged again.
@@ -19,6 +19,7 @@
 import { request as httpRequest, type IncomingMessage, type ServerResponse } from 'node:http';
 import { unescape as decode } from 'node:querystring';
 import { toHex } from '../../base/bytes.ts';
+import { waitAtMost } from '../../base/clock.ts';
 import { systemRandom } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
@@ -47,6 +48,7 @@ import { onAnswer } from '../http/proxy.ts';
 import { isPlain, originForm, serviceAddress, withoutLastSlash } from '../http/target.ts';
 import { forwardBody, OWN_CONNECTION } from '../http/upload.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
+import { Refills } from './refills.ts';
 
 /** A cache in front of the agent. */
 export interface CacheTarget {
@@ -82,13 +84,6 @@ const SHARED = /(^|,)\s*(public|s-maxage|must-revalidate)\s*(=|,|$)/i;
 const PURGE_MS = 20_000;
 const TIMEOUT_MS = 10_000;
 
-/** An answer on its way from the origin to a cache. */
-interface Refill {
-  /** Undefined until the origin has answered, and for answers that no cache stores. */
-  version: Token | undefined;
-  cut(): void;
-}
-
 export class CacheAgent {
   readonly #verifier: GrantVerifier;
   readonly #marks: MarkStore;
@@ -96,7 +91,7 @@ export class CacheAgent {
   readonly #floors = new Map<string, Token>();
   /** The name of the newest purge of each path. */
   readonly #purges = new Map<string, string>();
-  readonly #refills = new Map<string, Set<Refill>>();
+  readonly #refills = new Refills();
 
   constructor(marks: MarkStore, options: CacheAgentOptions) {
     checkGuardOptions(options, { origin: 'string', caches: true, purgeMs: 'number' });
@@ -126,10 +121,9 @@ export class CacheAgent {
     if (!admitted) throw this.#verifier.reportRefused(grant, mark);
     this.#raiseFloor(path, grant.token);
     this.#purges.set(path, toHex(systemRandom.bytes(16)));
-    for (const refill of this.#refills.get(path) ?? []) {
-      if (refill.version !== undefined && refill.version <= grant.token) refill.cut();
-    }
+    const isCut = await this.#cutRefills(path, grant.token);
     await this.#purgeCaches(path, grant.token);
+    if (!isCut) throw stillStoring(path, this.#options.caches);
     this.#verifier.reportAdmitted(grant);
   }
 
@@ -146,7 +140,8 @@ export class CacheAgent {
       const parts = forwardedRequest(request);
       this.#raiseFloor(path, (await this.#marks.mark(path)).token);
       // Its `close` event has passed, and would end nothing that begins now.
-      if (response.destroyed) return;
+      if (response.destroyed || !request.socket.writable) return;
+      this.#refills.onRequest(request.socket);
       this.#refill(path, request, response, parts);
     } catch (error) {
       answer(request, response, refusal(error).problem);
@@ -195,20 +190,7 @@ export class CacheAgent {
       agent: OWN_CONNECTION,
       headers: toHeaderList(headers),
     });
-    const refill: Refill = {
-      version: undefined,
-      cut: () => {
-        out.destroy();
-        response.destroy();
-      },
-    };
-    const refills = this.#refills.get(path) ?? new Set();
-    this.#refills.set(path, refills.add(refill));
-    response.once('close', () => {
-      refills.delete(refill);
-      if (refills.size === 0 && this.#refills.get(path) === refills) this.#refills.delete(path);
-      out.destroy();
-    });
+    response.once('close', () => out.destroy());
     const fail = (): void => {
       if (response.headersSent) response.destroy();
       else if (!response.destroyed) answer(request, response, badGateway());
@@ -224,8 +206,6 @@ export class CacheAgent {
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
       const isStorable =
         isPurgeable && (version !== undefined || floor === 0n) && isForAll(request, incoming);
-      // Content without a token counts as older than every purge.
-      refill.version = version ?? (isStorable ? 0n : undefined);
       if (!isStorable) {
         headers['cache-control'] = 'no-store';
         // nginx prefers this header to `Cache-Control`.
@@ -237,6 +217,9 @@ export class CacheAgent {
         answer(request, response, tooOld(version, floor));
         return;
       }
+      // Content without a token counts as older than every purge.
+      if (isStorable || version !== undefined)
+        this.#refills.add(path, { version: version ?? 0n, incoming, response });
       if (purge !== undefined) headers[PURGE_HEADER] = purge;
       response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
       incoming.pipe(response);
@@ -248,6 +231,16 @@ export class CacheAgent {
 
   #purgesVariants(): boolean {
     return this.#options.caches.every(({ purgesVariants }) => purgesVariants);
+  }
+
+  /** Returns false if a cache has not finished with an old answer in time. */
+  async #cutRefills(path: string, token: Token): Promise<boolean> {
+    let isCut = false;
+    const cutting = this.#refills.cut(path, token).then(() => {
+      isCut = true;
+    });
+    await waitAtMost(this.#verifier.clock, this.#options.purgeMs ?? PURGE_MS, cutting);
+    return isCut;
   }
 
   async #purgeCaches(path: string, token: Token): Promise<void> {
@@ -354,6 +347,15 @@ function versionOf(version: unknown): Token | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** The connection does not show which cache it belongs to. */
+function stillStoring(path: string, caches: readonly CacheTarget[]): HoldfastError {
+  const text = `a cache has received old content of ${path}, and may still store it: repeat the purge`;
+  return new HoldfastError('unavailable', text, {
+    outcome: 'unknown',
+    caches: caches.map(({ url }) => url),
+  });
 }
 
 function badGateway(): { status: number; headers: object; body: string } {

@@ -7,6 +7,7 @@ import {
   type RequestListener,
   type RequestOptions,
 } from 'node:http';
+import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
@@ -115,6 +116,25 @@ async function setUp(kind: string) {
     await text(await get(`${server.url}/page`, { headers }));
   return { origin, agent, get: getPage, getWith, marks, caches };
 }
+
+it('a purge fails until a stalled cache has finished with an old answer that it has received', async () => {
+  const origin = await startOrigin();
+  const agent = startAgent({ origin: origin.url, caches: [], purgeMs: 1_500 });
+  // Node.js would close the idle connection after about a second.
+  const server = createServer(
+    { keepAliveTimeout: 1 },
+    (request, response) => void agent.serve(request, response),
+  );
+  const { port } = new URL(await listening(server, closing));
+  const cache = connect({ port: Number(port), host: '127.0.0.1', allowHalfOpen: true });
+  closing.push(() => cache.destroy());
+  let received = '';
+  cache.on('data', (chunk) => (received += chunk)).write('GET /page HTTP/1.1\r\nhost: a\r\n\r\n');
+  await expect.poll(() => received).toContain('content 0001');
+  await expect(agent.purge(held(2n), '/page')).rejects.toThrow('may still store it');
+  cache.end();
+  await agent.purge(held(2n), '/page');
+});
 
 describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', (kind) => {
   const present = installed(kind === 'nginx' ? 'nginx' : 'varnishd');

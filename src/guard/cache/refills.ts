@@ -1,0 +1,65 @@
+/**
+ * The answers that are on their way from the origin into a cache. An answer that was sent completely may not be stored yet:
+ * a worker of nginx that stalls would later store it over newer content. So it counts until the cache has closed the
+ * connection, or has sent its next request on it.
+ */
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import { deferred } from '../../base/deferred.ts';
+import type { Token } from '../../model/token.ts';
+
+/** After this silence, the system checks whether the machine of the cache still exists. */
+const KEEP_ALIVE_MS = 5_000;
+
+interface Refill {
+  readonly version: Token;
+  readonly stored: Promise<void>;
+  cut(): void;
+}
+
+export interface RefillStart {
+  readonly version: Token;
+  /** The answer of the origin. */
+  readonly incoming: IncomingMessage;
+  readonly response: ServerResponse;
+}
+
+export class Refills {
+  readonly #byPath = new Map<string, Set<Refill>>();
+  /** Ends the last refill of a connection. */
+  readonly #endBySocket = new WeakMap<Socket, () => void>();
+
+  add(path: string, { version, incoming, response }: RefillStart): void {
+    const { socket } = response;
+    if (!socket || socket.destroyed) return;
+    const stored = deferred<void>();
+    // No cache stores an incomplete answer. After a complete one, the end of our side makes it close an idle connection.
+    const cut = (): void => void (incoming.complete ? socket.end() : response.destroy());
+    const refill = { version, stored: stored.promise, cut };
+    const refills = this.#byPath.get(path) ?? new Set();
+    this.#byPath.set(path, refills.add(refill));
+    const end = (): void => {
+      this.#endBySocket.delete(socket);
+      socket.off('close', end);
+      refills.delete(refill);
+      if (refills.size === 0) this.#byPath.delete(path);
+      stored.resolve();
+    };
+    this.#endBySocket.set(socket, end);
+    socket.once('close', end).setKeepAlive(true, KEEP_ALIVE_MS);
+    // Otherwise Node.js would close the idle connection, which says nothing about the cache.
+    response.once('finish', () => socket.setTimeout(0));
+  }
+
+  /** Call this for each request. */
+  onRequest(socket: Socket): void {
+    this.#endBySocket.get(socket)?.();
+  }
+
+  /** Cuts off the answers up to this token. Resolves when no cache can store one of them any more. */
+  async cut(path: string, token: Token): Promise<void> {
+    const old = [...(this.#byPath.get(path) ?? [])].filter(({ version }) => version <= token);
+    for (const refill of old) refill.cut();
+    await Promise.all(old.map(({ stored }) => stored));
+  }
+}
