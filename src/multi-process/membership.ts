@@ -182,7 +182,9 @@ async function becomeGuest(path: string, options: JoinOptions): Promise<Membersh
     const failure = HoldfastError.from(error);
     const isGone = failure.code === 'unavailable' || failure.code === 'deadline-exceeded';
     if (!isGone) throw failure;
-    return refused(`the owner at ${place} refuses connections`, failure);
+    const refusal = refused(`the owner at ${place} refuses connections`, failure);
+    // The backlog of a stopped owner may be full, so that no heartbeat can begin.
+    return isStopped(owner) ? { ...refusal, unresponsiveSocket: owner.socket } : refusal;
   } finally {
     unlink();
   }

@@ -122,8 +122,9 @@ export class PastTables {
     if (this.#tables.length === 0) return;
     let bytes = 0;
     for (const { changes } of revisions) {
-      for (const { after, before } of changes) {
-        bytes += (after?.length ?? 0) + 2 * (before?.length ?? 0);
+      for (const { key, after, before } of changes) {
+        // The key is in the former record, in the log, and at its lease.
+        bytes += 3 * key.length + (after?.length ?? 0) + 2 * (before?.length ?? 0);
       }
     }
     for (const past of this.#tables) past.heldBytes += bytes;

@@ -35,7 +35,7 @@ export class Checkpoints {
   constructor(directory: string, ownership: OwnerCheck, areFormerOwnersGone: AreFormerOwnersGone) {
     this.#directory = directory;
     this.#ownership = ownership;
-    this.#spare = new SpareFile(directory, ownership.term, areFormerOwnersGone);
+    this.#spare = new SpareFile(directory, ownership, areFormerOwnersGone);
   }
 
   /** Takes over the spare file of a former owner. From then on, that owner cannot publish a checkpoint. */
@@ -77,13 +77,11 @@ export class Checkpoints {
   }
 
   async #reserve(recordBytes: number): Promise<void> {
-    this.#ownership.ensureOwned();
     const bytes = checkpointBytes(recordBytes);
-    const newest = join(this.#directory, checkpointFile(this.#own().at(-1)!));
     const spare = await this.#spare.open();
     const files = [spare];
     try {
-      files.push(await open(newest, 'r+'));
+      files.push(await open(this.#newestPath(), 'r+'));
       // So a successor that finds the spare file closed knows that the checkpoint is not extended; see `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
@@ -113,7 +111,10 @@ export class Checkpoints {
       // The fault may be in the blocks of this file only, so the next checkpoint gets a new one.
       const isFault = !isNoSpace(error) && !this.#closed.signal.aborted;
       await this.#resizing.next(async () => {
-        if (isFault) await this.#removeSpare();
+        if (isFault) {
+          this.#reservedBytes = 0;
+          await this.#spare.remove();
+        }
         await this.#spare.close(file);
       });
       throw error;
@@ -157,11 +158,6 @@ export class Checkpoints {
     this.#reservedBytes = Math.min(this.#reservedBytes, bytes);
   }
 
-  async #removeSpare(): Promise<void> {
-    this.#reservedBytes = 0;
-    await this.#spare.remove();
-  }
-
   /** Turns the checkpoint before the newest one into the spare file, and removes older ones. */
   async #recycle(): Promise<void> {
     const superfluous = this.#own().slice(0, -1);
@@ -180,8 +176,7 @@ export class Checkpoints {
    * end, because a large file takes seconds. If the disk has no space for it, `reserve` tries again.
    */
   #fillSpare(): void {
-    const newest = checkpointFile(this.#own().at(-1)!);
-    const { size } = statSync(join(this.#directory, newest));
+    const { size } = statSync(this.#newestPath());
     if (this.#reservedBytes >= size) return;
     this.#isFilling = true;
     this.#resizing
@@ -220,6 +215,10 @@ export class Checkpoints {
       await file.truncate(from);
       throw error;
     }
+  }
+
+  #newestPath(): string {
+    return join(this.#directory, checkpointFile(this.#own().at(-1)!));
   }
 
   /** The checkpoints up to this term, without those of a successor that has taken over meanwhile. */

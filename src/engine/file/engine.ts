@@ -9,7 +9,7 @@ import { type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
 import { KEY_BYTES_MAX } from '../table/record-heap.ts';
 import type { DirectoryOptions } from './directory.ts';
-import { raiseEraFile, readEraFile } from './era-file.ts';
+import { NO_RECORD, raiseEraFile, readEraFile } from './era-file.ts';
 import { ownedElsewhere } from './errors.ts';
 import { type OpenedStore, openStore, type StoreTestOptions } from './open-store.ts';
 import type { OwnershipOptions } from './take-directory.ts';
@@ -56,9 +56,14 @@ export async function openFileEngine(
   let engine: EmbeddedEngine | undefined;
   try {
     engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
-    await raiseEraIfBehind(path, term, engine);
+    const known = readEraFile(path) ?? NO_RECORD;
+    const revision = revisionByClock((options.clock ?? systemClock).wall());
+    // The data may be behind, as after an interrupted restore. The rule is that of `beginNewHistory`.
+    const nextEra = known.era + (revision <= known.revision ? 1 : 0);
+    const { header } = await engine.status();
+    const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;
     // The first write raises the revision to the clock, and the process may end directly after it.
-    raiseEraFile(path, term, { revision: revisionByClock((options.clock ?? systemClock).wall()) });
+    raiseEraFile(path, term, { era, revision });
   } catch (error) {
     await (engine ?? store).close().catch(() => {});
     // Only a takeover makes a new store unavailable. The caller may try again.
@@ -75,16 +80,4 @@ export async function openFileEngine(
       return header;
     },
   };
-}
-
-/**
- * Raises the era if the data is behind the file `era`, as after a restore that was interrupted. That era may have been
- * given to other data, so it is skipped.
- */
-async function raiseEraIfBehind(path: string, term: number, engine: EmbeddedEngine): Promise<void> {
-  const known = readEraFile(path)?.era ?? 0;
-  const { header } = await engine.status();
-  const era = header.era < known ? known + 1 : header.era;
-  if (era > header.era) await engine.raiseEra(era);
-  raiseEraFile(path, term, { era, term });
 }

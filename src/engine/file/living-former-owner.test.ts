@@ -1,5 +1,5 @@
 /** If a former owner continues while its successor loads the store, files can look damaged or be missing once. */
-import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
+import { mkdtempSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
@@ -7,7 +7,7 @@ import * as sockets from '../../base/local-socket.ts';
 import type { TxnRequest } from '../../model/transaction.ts';
 import { openFileEngine } from './engine.ts';
 import { damagedFile, missingFile } from './errors.ts';
-import { segmentFile } from './files.ts';
+import { segmentFile, spareFile } from './files.ts';
 import * as load from './load.ts';
 
 vi.mock('./load.ts', async (original) => {
@@ -67,6 +67,19 @@ test('an owner whose directory was moved away leaves a new store at its path alo
   const all = { key: Uint8Array.of(1), end: Uint8Array.of(10), countOnly: true };
   expect((await reopened.range(all)).count).toBe(5);
   await reopened.close();
+});
+
+test('an owner whose directory was deleted writes no last checkpoint into a new store', async () => {
+  const former = await openFileEngine(directory);
+  const value = new Uint8Array(1_000_000);
+  for (let i = 0; i < 10; i++)
+    await former.txn({ success: [{ type: 'put', key: Uint8Array.of(1), value }] });
+  rmSync(directory, { recursive: true });
+  await (await openFileEngine(directory)).close();
+  const spare = join(directory, spareFile(1));
+  writeFileSync(spare, 'of the new store');
+  await former.close();
+  expect(readFileSync(spare).toString('latin1', 0, 100)).toBe('of the new store');
 });
 
 test('an owner that ends just after it was found alive is replaced', async () => {

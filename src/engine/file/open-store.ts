@@ -21,7 +21,7 @@ import { Journal } from './journal.ts';
 import { START } from './journal-format.ts';
 import { type Loaded, loadStore } from './load.ts';
 import { beginNewHistory, hasNoHistory } from './new-history.ts';
-import type { Ownership } from './owner.ts';
+import { isOwned } from './owner.ts';
 import { rewriteLastBatch, startWithoutJournal } from './recovery.ts';
 import { FileStore } from './store.ts';
 import type { SyncThread } from './sync-policy.ts';
@@ -72,15 +72,6 @@ export async function openStore(
     await closeOwnerSocket(directory, socket);
     // After a takeover the successor changes the files, which can look like damage.
     throw isOwned(ownership) ? openingFailed(directory, error) : ownedElsewhere();
-  }
-}
-
-function isOwned(ownership: Ownership): boolean {
-  try {
-    ownership.ensureOwned();
-    return true;
-  } catch {
-    return false;
   }
 }
 

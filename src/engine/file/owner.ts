@@ -131,6 +131,15 @@ export class Ownership {
   }
 }
 
+export function isOwned(ownership: OwnerCheck): boolean {
+  try {
+    ownership.ensureOwned();
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 function recordPath(directory: string, term: number): string {
   return join(directory, `owner-${term}`);
 }

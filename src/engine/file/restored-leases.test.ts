@@ -39,13 +39,13 @@ test('a restored lock stays taken, but cannot be renewed or resumed', async () =
   expect(await after.lock('detached').tryAcquire()).toBeUndefined();
 });
 
-test('an era that an interrupted restore has taken is not used for the old data', async () => {
+test('after an interrupted restore, the era does not pass that of the next restore on that day', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   await (await openFileEngine(path)).close();
   raiseEraFile(path, readEraFile(path)!.term, { era: 5 });
   const engine = await openFileEngine(path);
-  expect((await engine.status()).header.era).toBe(6);
+  expect((await engine.status()).header.era).toBe(5);
   await engine.close();
 });
 

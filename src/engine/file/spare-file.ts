@@ -3,30 +3,31 @@
  * So a successor knows which file is closed, and can reuse it, even if that process is only stopped and continues
  * later.
  */
-import { existsSync, readdirSync, statSync } from 'node:fs';
+import { constants, existsSync, readdirSync, statSync } from 'node:fs';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setPermissions } from '../../base/directories.ts';
 import { draftCheckpointFile, heldFile, spareFile } from './files.ts';
+import { isOwned, type OwnerCheck } from './owner.ts';
 import type { AreFormerOwnersGone } from './take-directory.ts';
 
 const FORMER = /^(spare|draft-checkpoint|held)-([0-9]+)$/;
 
 export class SpareFile {
   readonly #directory: string;
-  readonly #term: number;
+  readonly #ownership: OwnerCheck;
   readonly #areFormerOwnersGone: AreFormerOwnersGone;
   readonly #path: string;
   readonly #draft: string;
   /** How many times the file is open. */
   #openings = 0;
 
-  constructor(directory: string, term: number, areFormerOwnersGone: AreFormerOwnersGone) {
+  constructor(directory: string, ownership: OwnerCheck, areFormerOwnersGone: AreFormerOwnersGone) {
     this.#directory = directory;
-    this.#term = term;
+    this.#ownership = ownership;
     this.#areFormerOwnersGone = areFormerOwnersGone;
-    this.#path = join(directory, spareFile(term));
-    this.#draft = join(directory, draftCheckpointFile(term));
+    this.#path = join(directory, spareFile(ownership.term));
+    this.#draft = join(directory, draftCheckpointFile(ownership.term));
   }
 
   get exists(): boolean {
@@ -42,9 +43,10 @@ export class SpareFile {
     for (const name of readdirSync(this.#directory)) {
       const [, kind, digits] = FORMER.exec(name) ?? [];
       const term = Number(digits);
-      if (!kind || term >= this.#term) continue;
+      if (!kind || term >= this.#ownership.term) continue;
       if (kind !== 'spare' && !areClosed) await this.#rename(name, heldFile(term));
-      else if (this.#size(name) > this.#size(spareFile(this.#term))) await this.replaceBy(name);
+      else if (this.#size(name) > this.#size(spareFile(this.#ownership.term)))
+        await this.replaceBy(name);
       else await rm(join(this.#directory, name), { force: true });
     }
   }
@@ -53,30 +55,34 @@ export class SpareFile {
   async isOpenElsewhere(): Promise<boolean> {
     const isOpen = (name: string): boolean => {
       const [, kind, digits] = FORMER.exec(name) ?? [];
-      return kind !== 'spare' && Number(digits) < this.#term;
+      return kind !== 'spare' && Number(digits) < this.#ownership.term;
     };
     return readdirSync(this.#directory).some(isOpen) && !(await this.#areFormerOwnersGone());
   }
 
   /** Renames another file to be the spare one. */
   async replaceBy(name: string): Promise<void> {
-    await this.#rename(name, spareFile(this.#term));
+    await this.#rename(name, spareFile(this.#ownership.term));
   }
 
-  /** Opens the file, and creates it if it is missing. */
+  /** Creates the file if it is missing. After a takeover it throws: the name may belong to a new store at this path. */
   async open(): Promise<FileHandle> {
+    this.#ownership.ensureOwned();
     this.#openings++;
+    let file: FileHandle | undefined;
     try {
       if (this.#openings === 1) {
         await this.adopt();
         await renameIfPresent(this.#path, this.#draft);
       }
       const isNew = !existsSync(this.#draft);
-      const file = await open(this.#draft, isNew ? 'w+' : 'r+', 0o600);
+      file = await open(this.#draft, constants.O_RDWR | constants.O_CREAT, 0o600);
+      this.#ownership.ensureOwned();
       if (isNew) setPermissions(file.fd, this.#directory);
       return file;
     } catch (error) {
       this.#openings--;
+      await file?.close();
       throw error;
     }
   }
@@ -84,7 +90,8 @@ export class SpareFile {
   async close(file: FileHandle): Promise<void> {
     this.#openings--;
     await file.close();
-    if (this.#openings === 0) await renameIfPresent(this.#draft, this.#path);
+    const isLast = this.#openings === 0 && isOwned(this.#ownership);
+    if (isLast) await renameIfPresent(this.#draft, this.#path);
   }
 
   /** Closes the file, and gives it its name as a checkpoint. Fails if a successor has taken it. */

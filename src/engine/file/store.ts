@@ -32,8 +32,10 @@ import type { JournalStart } from './recovery.ts';
 import { SyncPolicy, type SyncThread } from './sync-policy.ts';
 import { closeOwnerSocket } from './take-directory.ts';
 
-/** A checkpoint is due when the journal has grown by this much or by half of the table, whichever is more. */
+/** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
 const CHECKPOINT_BYTES = 2 ** 26;
+/** With more, replaying small changes would take longer than loading the table. */
+const CHECKPOINT_PART = 1 / 8;
 /**
  * A checkpoint keeps removed records in memory. So the table may grow by a sixteenth of its quota at once, and by another
  * quarter as the checkpoint progresses. Faster commits wait.
@@ -351,7 +353,7 @@ export class FileStore implements Store {
     if (this.#checkpointing || mustWait) return;
     const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
     if (grownBytes < (growthBytes ?? checkpointEveryBytes)) return;
-    if (growthBytes === undefined && grownBytes < table.recordBytes / 2) return;
+    if (growthBytes === undefined && grownBytes < table.recordBytes * CHECKPOINT_PART) return;
     const { position, segment } = journal;
     this.#checkpointing = this.#writeCheckpoint(this.#durable.snapshot(), { position, segment })
       .catch((error) => this.#warnOfCheckpoint(error))
