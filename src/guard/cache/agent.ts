@@ -79,9 +79,13 @@ export const FLOOR_HEADER = 'holdfast-floor';
 const PURGE_HEADER = 'holdfast-purge';
 /** Tells nginx that this is no visitor; see `nginxLocation`. */
 const CHECK_HEADER = 'holdfast-check';
+/** nginx sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
+const STORES_LATE_HEADER = 'holdfast-stores-late';
 /** What lets caches store an answer to a request with `Authorization`. */
 const SHARED = /(^|,)\s*(public|s-maxage|must-revalidate)\s*(=|,|$)/i;
 const PURGE_MS = 20_000;
+/** A healthy cache has finished with its old answers within this time. */
+const CUT_MS = 200;
 const TIMEOUT_MS = 10_000;
 
 export class CacheAgent {
@@ -121,9 +125,7 @@ export class CacheAgent {
     if (!admitted) throw this.#verifier.reportRefused(grant, mark);
     this.#raiseFloor(path, grant.token);
     this.#purges.set(path, toHex(systemRandom.bytes(16)));
-    const isCut = await this.#cutRefills(path, grant.token);
-    await this.#purgeCaches(path, grant.token);
-    if (!isCut) throw stillStoring(path, this.#options.caches);
+    await this.#removeOld(path, grant.token);
     this.#verifier.reportAdmitted(grant);
   }
 
@@ -140,8 +142,10 @@ export class CacheAgent {
       const parts = forwardedRequest(request);
       this.#raiseFloor(path, (await this.#marks.mark(path)).token);
       // Its `close` event has passed, and would end nothing that begins now.
-      if (response.destroyed || !request.socket.writable) return;
+      if (response.destroyed) return;
       this.#refills.onRequest(request.socket);
+      // A purge has ended this connection, so no answer could be sent.
+      if (!request.socket.writable) return void request.socket.destroy();
       this.#refill(path, request, response, parts);
     } catch (error) {
       answer(request, response, refusal(error).problem);
@@ -218,8 +222,9 @@ export class CacheAgent {
         return;
       }
       // Content without a token counts as older than every purge.
-      if (isStorable || version !== undefined)
-        this.#refills.add(path, { version: version ?? 0n, incoming, response });
+      const isStoredLate = isStorable && STORES_LATE_HEADER in request.headers;
+      const refill = { version: version ?? 0n, incoming, response, isStoredLate };
+      if (isStorable || version !== undefined) this.#refills.add(path, refill);
       if (purge !== undefined) headers[PURGE_HEADER] = purge;
       response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
       incoming.pipe(response);
@@ -233,14 +238,24 @@ export class CacheAgent {
     return this.#options.caches.every(({ purgesVariants }) => purgesVariants);
   }
 
-  /** Returns false if a cache has not finished with an old answer in time. */
-  async #cutRefills(path: string, token: Token): Promise<boolean> {
-    let isCut = false;
-    const cutting = this.#refills.cut(path, token).then(() => {
-      isCut = true;
-    });
-    await waitAtMost(this.#verifier.clock, this.#options.purgeMs ?? PURGE_MS, cutting);
-    return isCut;
+  /** Steps 2 to 4. A cache that is slow to finish with an old answer does not delay the purge of the others. */
+  async #removeOld(path: string, token: Token): Promise<void> {
+    const { caches, purgeMs = PURGE_MS } = this.#options;
+    const cutting = this.#refills.cut(path, token);
+    const isCutWithin = async (ms: number): Promise<boolean> => {
+      let isCut = false;
+      await waitAtMost(
+        this.#verifier.clock,
+        ms,
+        cutting.then(() => (isCut = true)),
+      );
+      return isCut;
+    };
+    if (!(await isCutWithin(CUT_MS))) {
+      const [isCut] = await Promise.all([isCutWithin(purgeMs), this.#purgeCaches(path, token)]);
+      if (!isCut) throw stillStoring(path, caches);
+    }
+    await this.#purgeCaches(path, token);
   }
 
   async #purgeCaches(path: string, token: Token): Promise<void> {

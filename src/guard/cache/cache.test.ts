@@ -129,10 +129,26 @@ it('a purge fails until a stalled cache has finished with an old answer that it 
   const cache = connect({ port: Number(port), host: '127.0.0.1', allowHalfOpen: true });
   closing.push(() => cache.destroy());
   let received = '';
-  cache.on('data', (chunk) => (received += chunk)).write('GET /page HTTP/1.1\r\nhost: a\r\n\r\n');
+  cache
+    .on('data', (chunk) => (received += chunk))
+    .write('GET /page HTTP/1.1\r\nhost: a\r\nholdfast-stores-late: 1\r\n\r\n');
   await expect.poll(() => received).toContain('content 0001');
   await expect(agent.purge(held(2n), '/page')).rejects.toThrow('may still store it');
   cache.end();
+  await agent.purge(held(2n), '/page');
+});
+
+it('an idle connection of another client does not delay a purge', async () => {
+  const origin = await startOrigin();
+  const agent = startAgent({ origin: origin.url, caches: [], purgeMs: 1_000 });
+  const { port } = new URL(
+    await listen((request, response) => void agent.serve(request, response)),
+  );
+  const monitor = connect({ port: Number(port), host: '127.0.0.1', allowHalfOpen: true });
+  closing.push(() => monitor.destroy());
+  let received = '';
+  monitor.on('data', (chunk) => (received += chunk)).write('GET /page HTTP/1.1\r\nhost: a\r\n\r\n');
+  await expect.poll(() => received).toContain('content 0001');
   await agent.purge(held(2n), '/page');
 });
 

@@ -1,7 +1,7 @@
 /**
  * The answers that are on their way from the origin into a cache. An answer that was sent completely may not be stored yet:
- * a worker of nginx that stalls would later store it over newer content. So it counts until the cache has closed the
- * connection, or has sent its next request on it.
+ * a worker of nginx that stalls would later store it over newer content. So for nginx it counts until the cache has
+ * closed the connection, or has sent its next request on it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
@@ -22,6 +22,8 @@ export interface RefillStart {
   /** The answer of the origin. */
   readonly incoming: IncomingMessage;
   readonly response: ServerResponse;
+  /** Otherwise the answer counts only until it was sent. */
+  readonly isStoredLate: boolean;
 }
 
 export class Refills {
@@ -29,22 +31,27 @@ export class Refills {
   /** Ends the last refill of a connection. */
   readonly #endBySocket = new WeakMap<Socket, () => void>();
 
-  add(path: string, { version, incoming, response }: RefillStart): void {
+  add(path: string, { version, incoming, response, isStoredLate }: RefillStart): void {
     const { socket } = response;
     if (!socket || socket.destroyed) return;
     const stored = deferred<void>();
     // No cache stores an incomplete answer. After a complete one, the end of our side makes it close an idle connection.
-    const cut = (): void => void (incoming.complete ? socket.end() : response.destroy());
+    const cut = (): void =>
+      void (isStoredLate && incoming.complete ? socket.end() : response.destroy());
     const refill = { version, stored: stored.promise, cut };
     const refills = this.#byPath.get(path) ?? new Set();
     this.#byPath.set(path, refills.add(refill));
     const end = (): void => {
-      this.#endBySocket.delete(socket);
+      if (!refills.delete(refill)) return;
+      if (isStoredLate) this.#endBySocket.delete(socket);
       socket.off('close', end);
-      refills.delete(refill);
       if (refills.size === 0) this.#byPath.delete(path);
       stored.resolve();
     };
+    if (!isStoredLate) {
+      response.once('close', end);
+      return;
+    }
     this.#endBySocket.set(socket, end);
     socket.once('close', end).setKeepAlive(true, KEEP_ALIVE_MS);
     // Otherwise Node.js would close the idle connection, which says nothing about the cache.

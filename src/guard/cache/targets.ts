@@ -117,6 +117,7 @@ function cached(backend: string, zone: string): string {
   return `proxy_pass ${backend};
   proxy_http_version 1.1;
   proxy_set_header Connection "";
+  proxy_set_header Holdfast-Stores-Late 1;
   proxy_cache ${zone};
   proxy_cache_key $request_uri;
   proxy_cache_lock on;
