@@ -147,7 +147,7 @@ export class Sender {
     }
     const largest = stream.queue.length === 0 ? 0 : stream.largestQueued;
     stream.largestQueued = Math.max(largest, length);
-    stream.queue.push(bytes);
+    stream.queue.push(compact(bytes));
     stream.queuedBytes += length;
     stream.endQueued = end;
     this.queuedBytes += length;
@@ -204,7 +204,7 @@ export class Sender {
     if (room === 0 && first.length > 0) return;
     const whole = room === first.length;
     if (whole) stream.queue.shift();
-    else stream.queue[0] = first.subarray(room);
+    else stream.queue[0] = compact(first.subarray(room));
     stream.queuedBytes -= room;
     this.queuedBytes -= room;
     const drained = stream.queue.length === 0;
@@ -249,4 +249,9 @@ export class Sender {
     payload.set(debug, 8);
     this.#frame(GOAWAY, 0, 0, payload);
   }
+}
+
+/** Queued data counts by its length. So a view must not keep a much larger buffer in memory while it waits. */
+function compact(bytes: Bytes): Bytes {
+  return bytes.buffer.byteLength > 2 * bytes.length ? new Uint8Array(bytes) : bytes;
 }

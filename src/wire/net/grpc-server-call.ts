@@ -265,6 +265,7 @@ export abstract class ServerCall implements Expiring {
     if (this.#lastingBytes > 0) this.countUntilEnd(-this.#lastingBytes);
     this.#isOver = true;
     this.#cancelCredit?.();
+    if (this.stream.held > 0) this.stream.credit(this.stream.held);
     this.#closeStream();
     this.owner.ended(this, code);
     this.#resumeNow?.();

@@ -47,7 +47,7 @@ interface Queued {
  */
 export class StreamCall extends ServerCall {
   readonly #handle: StreamingHandler;
-  readonly #reader: MessageReader;
+  #reader: MessageReader;
   readonly #queue = new AsyncQueue<Queued>();
   #queuedBytes = 0;
   /** The size of the request that the handler took last, and may still use. */
@@ -257,9 +257,12 @@ export class StreamCall extends ServerCall {
   protected override finish(code: number): void {
     super.finish(code);
     this.#noteHeld();
+    // The stream keeps this call for as long as its last answer waits for flow control.
+    this.#reader = new MessageReader(0);
     // The peer may still send on a call that has ended. These bytes are dropped, so credit them at
     // once.
     this.stream.holdCredit = false;
+    this.#queue.clear();
     this.#queue.fail(CALL_IS_OVER);
   }
 }

@@ -104,3 +104,19 @@ test('requests that a few bytes complete begin in many turns of the event loop',
     expect(begun - before).toBeLessThan(10);
   }
 });
+
+test('an answer that waits for flow control keeps no larger buffer in memory', async () => {
+  const grpc = new GrpcServer();
+  const sent: WeakRef<object>[] = [];
+  grpc.unary(KVService.Range, (_request, { stream }) => {
+    const large = new Uint8Array(100_000);
+    sent.push(new WeakRef(large.buffer));
+    stream.sendHeaders([[':status', '200']]);
+    stream.sendData(large.subarray(0, 30_000));
+    return new Promise(() => {});
+  });
+  sendOnAll(await openCalls(grpc), DATA, END_STREAM, REQUEST);
+  await eventually(() => sent.length === STREAMS.length, 'all answers');
+  collect();
+  expect(sent.filter((buffer) => buffer.deref())).toHaveLength(0);
+});
