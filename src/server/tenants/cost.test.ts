@@ -8,14 +8,13 @@ const put = (bytes: number): TxnRequest => ({
 });
 
 describe('a request', () => {
-  test('costs more with more bytes and with more watches', () => {
-    expect(costOfTxn(put(65_536), 0)).toBeGreaterThan(10 * costOfTxn(put(100), 0));
-    expect(costOfTxn(put(100), 50)).toBeGreaterThan(10 * costOfTxn(put(100), 0));
+  test('costs more with more bytes', () => {
+    expect(costOfTxn(put(65_536))).toBeGreaterThan(10 * costOfTxn(put(100)));
   });
 
   test('costs as much as its more expensive branch, including nested transactions', () => {
     const nested: TxnRequest = { failure: [{ type: 'txn', ...put(65_536) }] };
-    expect(costOfTxn(nested, 0)).toBeGreaterThan(costOfTxn(put(65_536), 0));
+    expect(costOfTxn(nested)).toBeGreaterThan(costOfTxn(put(65_536)));
   });
 
   test('costs more with more keys and bytes in the result, and with more counted keys', () => {
@@ -25,8 +24,8 @@ describe('a request', () => {
     expect(costOfRange({ kvs: [], count: 100_000 })).toBeGreaterThan(10);
     const range = { type: 'range', kvs: [kv], count: 1, more: false } as const;
     const inside = { type: 'txn', succeeded: true, results: [range] } as const;
-    expect(costOfResults([inside], 0)).toBeCloseTo(some);
+    expect(costOfResults([inside])).toBeCloseTo(some);
     const deletion = { type: 'delete', deleted: 1_000, prevKvs: [] } as const;
-    expect(costOfResults([deletion], 0)).toBeGreaterThan(10);
+    expect(costOfResults([deletion])).toBeGreaterThan(10);
   });
 });

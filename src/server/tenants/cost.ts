@@ -4,6 +4,7 @@
  * processor and disk; only their ratios matter.
  */
 import type { OperationResult, RangeResult, TxnRequest } from '../../model/transaction.ts';
+import type { WatchBatch } from '../../model/watch.ts';
 
 /** Base cost of every request. */
 export const REQUEST_MS = 0.02;
@@ -16,22 +17,20 @@ const KEY_COUNTED_MS = 5e-4;
 const KEY_READ_MS = 2e-3;
 const BYTE_READ_MS = 5e-6;
 
-/**
- * Cost of the more expensive branch. Each write may also be sent to all `watches` of the tenant.
- */
-export function costOfTxn(request: TxnRequest, watches: number): number {
-  return REQUEST_MS + operationsMs(request, watches);
+/** Cost of the more expensive branch. */
+export function costOfTxn(request: TxnRequest): number {
+  return REQUEST_MS + operationsMs(request);
 }
 
-function operationsMs(request: TxnRequest, watches: number): number {
+function operationsMs(request: TxnRequest): number {
   const branch = (operations: TxnRequest['success'] = []): number => {
     let ms = 0;
     for (const operation of operations) {
       ms += OPERATION_MS;
-      if (operation.type === 'txn') ms += operationsMs(operation, watches);
+      if (operation.type === 'txn') ms += operationsMs(operation);
       if (operation.type !== 'put') continue;
       const bytes = operation.key.length + (operation.value?.length ?? 0);
-      ms += bytes * BYTE_WRITTEN_MS + watches * (EVENT_MS + bytes * BYTE_READ_MS);
+      ms += bytes * BYTE_WRITTEN_MS;
     }
     return ms;
   };
@@ -45,12 +44,19 @@ export function costOfRange({ kvs, count }: Pick<RangeResult, 'kvs' | 'count'>):
   return count * KEY_COUNTED_MS + kvs.length * KEY_READ_MS + bytes * BYTE_READ_MS;
 }
 
-export function costOfResults(results: readonly OperationResult[], watches: number): number {
+export function costOfResults(results: readonly OperationResult[]): number {
   let ms = 0;
   for (const result of results) {
     if (result.type === 'range') ms += costOfRange(result);
-    if (result.type === 'delete') ms += result.deleted * (OPERATION_MS + watches * EVENT_MS);
-    if (result.type === 'txn') ms += costOfResults(result.results, watches);
+    if (result.type === 'delete') ms += result.deleted * OPERATION_MS;
+    if (result.type === 'txn') ms += costOfResults(result.results);
   }
   return ms;
+}
+
+/** Cost of sending events to one watch. */
+export function costOfEvents({ events }: Pick<WatchBatch, 'events'>): number {
+  let bytes = 0;
+  for (const { kv } of events) bytes += kv.key.length + kv.value.length;
+  return events.length * EVENT_MS + bytes * BYTE_READ_MS;
 }

@@ -112,6 +112,16 @@ describe('a tenant that is not alone', () => {
     expect(count('noisy')).toBeGreaterThan(before);
   });
 
+  test('does not pay for a costly request of another tenant', () => {
+    const [costly, second] = [queue.addTenant(), queue.addTenant()];
+    sendMany(second, 'second', 20);
+    sendMany(costly, 'costly', 3, 10_000);
+    sendMany(second, 'second', 20);
+    clock.advance(ROUND_MS * 12);
+    expect(count('second')).toBe(40);
+    expect(count('costly')).toBe(2);
+  });
+
   test('pauses after it blocked the event loop, and other tenants continue', () => {
     const [noisy, second, quiet] = [queue.addTenant(), queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');

@@ -26,7 +26,7 @@ const CREDIT_MS_MAX = 5;
  */
 const DEBT_MS_MAX = 100;
 const ROUND_MS = 50;
-/** Work in each round. If a round takes more, the next ones take less. */
+/** Work in each round. */
 const ROUND_WORK_MS = 1;
 /**
  * A tenant counts as active for this time after a request. Most renew their leases more often.
@@ -35,7 +35,7 @@ const ACTIVE_MS = 60_000;
 /** Waiting requests of one tenant. Further ones are refused. */
 const WAITING_MAX = 1_024;
 
-/** Longest pause of a tenant that blocked the event loop. */
+/** Longest pause of a tenant after a costly request. */
 const PAUSE_MS_MAX = 2_000;
 
 interface Waiting {
@@ -49,7 +49,6 @@ export class FairQueue {
   /** Tenants with waiting requests, the next one first. */
   readonly #waiting: TenantQueue[] = [];
   #workLeftMs = 0;
-  #roundAtMs = Number.NEGATIVE_INFINITY;
   #cancelRound: (() => void) | undefined;
   #last: TenantQueue | undefined;
   #lastAtMs = Number.NEGATIVE_INFINITY;
@@ -101,9 +100,18 @@ export class FairQueue {
     if (tenant.waiting.length === 0) this.#waiting.splice(this.#waiting.indexOf(tenant), 1);
   }
 
-  /** Takes `ms` from the work left in the round. A negative number gives it back. */
-  charge(ms: number): void {
-    this.#workLeftMs -= ms;
+  /**
+   * Takes `ms` from the work left in the round. A negative number gives it back. Work beyond that is paid for by this
+   * tenant alone: it misses the rounds that the work would have taken.
+   */
+  charge(tenant: TenantQueue, ms: number): void {
+    const excessMs = ms - this.#workLeftMs;
+    this.#workLeftMs = Math.max(0, -excessMs);
+    if (excessMs <= 0) return;
+    const now = this.#clock.now();
+    const pausedMs =
+      Math.max(0, tenant.pausedUntilMs - now) + (excessMs / ROUND_WORK_MS) * ROUND_MS;
+    tenant.pausedUntilMs = now + Math.min(PAUSE_MS_MAX, pausedMs);
   }
 
   /** Refuses all waiting requests. */
@@ -121,13 +129,11 @@ export class FairQueue {
 
   #runRound(): void {
     const now = this.#clock.now();
-    const rounds = (now - this.#roundAtMs) / ROUND_MS;
-    this.#roundAtMs = now;
-    this.#workLeftMs = Math.min(ROUND_WORK_MS, this.#workLeftMs + rounds * ROUND_WORK_MS);
+    this.#workLeftMs = ROUND_WORK_MS;
     for (let tenant = this.#takeNext(now); tenant; tenant = this.#takeNext(now)) {
       const { costMs, begin } = tenant.waiting.shift()!;
       if (tenant.waiting.length > 0) this.#waiting.push(tenant);
-      this.charge(costMs);
+      this.charge(tenant, costMs);
       begin();
     }
     this.#cancelRound = this.#waiting.length > 0 ? this.#scheduleRound() : undefined;
@@ -136,7 +142,7 @@ export class FairQueue {
   /** Removes and returns the first tenant that may run a request now. */
   #takeNext(nowMs: number): TenantQueue | undefined {
     const mayRun = (tenant: TenantQueue): boolean =>
-      (this.#workLeftMs > 0 && tenant.pausedUntilMs <= nowMs) || this.isAlone(tenant);
+      (this.#workLeftMs > 0 && tenant.pausedUntilMs < nowMs) || this.isAlone(tenant);
     const at = this.#waiting.findIndex(mayRun);
     return at < 0 ? undefined : this.#waiting.splice(at, 1)[0];
   }
@@ -189,7 +195,7 @@ export class TenantQueue {
   charge(ms: number): void {
     this.#debtMs += ms;
     // A tenant with waiting requests runs only in rounds, unless it is alone.
-    if (this.waiting.length > 0) this.#fairQueue.charge(ms);
+    if (this.waiting.length > 0) this.#fairQueue.charge(this, ms);
   }
 
   /** Pauses the tenant if its request blocked the event loop for too long. */
@@ -199,7 +205,7 @@ export class TenantQueue {
       PAUSE_MS_MAX,
       ((ms * ms) / ROUND_WORK_MS) * (ROUND_MS / ROUND_WORK_MS),
     );
-    this.pausedUntilMs = this.#fairQueue.now() + pauseMs;
+    this.pausedUntilMs = Math.max(this.pausedUntilMs, this.#fairQueue.now() + pauseMs);
   }
 
   #currentDebtMs(): number {

@@ -5,9 +5,9 @@ import { TokenBucket } from '../../base/token-bucket.ts';
 import type { Engine, TxnOptions } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Header, RangeResult, TxnRequest, TxnResult } from '../../model/transaction.ts';
-import type { Watch } from '../../model/watch.ts';
+import type { Watch, WatchBatch } from '../../model/watch.ts';
 import { relayWatch } from '../../model/watch-relay.ts';
-import { costOfRange, costOfResults, costOfTxn, REQUEST_MS } from './cost.ts';
+import { costOfEvents, costOfRange, costOfResults, costOfTxn, REQUEST_MS } from './cost.ts';
 import type { TenantQueue } from './fair-queue.ts';
 import { growthOf, Usage } from './usage.ts';
 
@@ -77,7 +77,7 @@ export class Meter {
     work: (call: Pick<TxnOptions, 'onEvaluated'>) => Promise<TxnResult>,
     signal?: AbortSignal,
   ): Promise<TxnResult> {
-    const estimatedMs = costOfTxn(request, this.#watches);
+    const estimatedMs = costOfTxn(request);
     let evaluatedMs = 0;
     const onEvaluated = (ms: number): void => {
       evaluatedMs = ms;
@@ -86,7 +86,7 @@ export class Meter {
     let resultMs = 0;
     try {
       const result = await this.#inTurn(estimatedMs, write, signal);
-      resultMs = costOfResults(result.results, this.#watches);
+      resultMs = costOfResults(result.results);
       return result;
     } finally {
       // The evaluation time includes comparisons, and exists also for a refused request.
@@ -119,7 +119,11 @@ export class Meter {
     this.#queue.charge(WATCH_MS);
     const watch = open();
     this.#watches++;
-    return relayWatch(watch, { onEnd: () => this.#watches-- });
+    const convert = (batch: WatchBatch): WatchBatch[] => {
+      this.#queue.charge(costOfEvents(batch));
+      return [batch];
+    };
+    return relayWatch(watch, { convert, onEnd: () => this.#watches-- });
   }
 
   async close(): Promise<void> {

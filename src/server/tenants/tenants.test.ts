@@ -1,4 +1,4 @@
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -34,6 +34,25 @@ const everything = { key: utf8('\0'), end: utf8('\0') };
 const IS_FALSE = { key: utf8('x'), target: 'version', result: '=', value: 99 } as const;
 const keys = async (on: Engine): Promise<string[]> =>
   (await on.range(everything)).kvs.map(({ key }) => text(key));
+
+test('a tenant pays for the events that its watches get, and not for idle watches', async () => {
+  const all = tenants();
+  const [a, b] = [all.view('a'), all.view('b')];
+  await put(b, 'x');
+  const watches = Array.from({ length: 1_000 }, () => a.watch({ key: utf8('watched') }));
+  await Promise.all(watches.map(({ created }) => created));
+  clock.advance(2_000);
+  const isAnsweredAtOnce = async (key: string): Promise<boolean> => {
+    const answered = put(a, key).then(() => true);
+    const isAtOnce = await Promise.race([answered, pause(100, false)]);
+    if (!isAtOnce) clock.advance(3_000);
+    return (await answered) && isAtOnce;
+  };
+  for (let i = 0; i < 10; i++) expect(await isAnsweredAtOnce('other')).toBe(true);
+  await put(a, 'watched');
+  await Promise.all(watches.map((watch) => watch[Symbol.asyncIterator]().next()));
+  expect(await isAnsweredAtOnce('other')).toBe(false);
+});
 
 describe('keys', () => {
   test('of one tenant are invisible to another one and to users without a tenant', async () => {
