@@ -22,7 +22,7 @@ export class MessageReader {
   #chunk: Bytes = EMPTY;
   #at = 0;
   /** The first part of an incomplete message. */
-  readonly #held = new GatheredBytes();
+  #held = new GatheredBytes();
   #fault: HoldfastError | undefined;
 
   /** `bytesMax`: the longest message. */
@@ -62,6 +62,12 @@ export class MessageReader {
   end(): void {
     if (this.#fault) throw this.#fault;
     if (this.pending > 0) throw grpcError(INTERNAL, 'the stream ended inside a message');
+  }
+
+  /** Drops all bytes. Dropping the reader is not enough: the stack trace of its error refers to it. */
+  clear(): void {
+    this.#held = new GatheredBytes();
+    this.#letGo();
   }
 
   /** The chunk has been read. It may be long, and another one may never come. */

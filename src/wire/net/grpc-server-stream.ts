@@ -47,7 +47,7 @@ interface Queued {
  */
 export class StreamCall extends ServerCall {
   readonly #handle: StreamingHandler;
-  #reader: MessageReader;
+  readonly #reader: MessageReader;
   readonly #queue = new AsyncQueue<Queued>();
   #queuedBytes = 0;
   /** The size of the request that the handler took last, and may still use. */
@@ -258,7 +258,7 @@ export class StreamCall extends ServerCall {
     super.finish(code);
     this.#noteHeld();
     // The stream keeps this call for as long as its last answer waits for flow control.
-    this.#reader = new MessageReader(0);
+    this.#reader.clear();
     // The peer may still send on a call that has ended. These bytes are dropped, so credit them at
     // once.
     this.stream.holdCredit = false;

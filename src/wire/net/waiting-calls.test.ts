@@ -3,11 +3,12 @@ import { connect, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { encodeFrame, rawFrame } from '../../../test/http2/frame-codec.ts';
 import { type Bytes, concatBytes, EMPTY, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { eventually } from '../../testing/waiting.ts';
+import { MessageReader } from '../grpc/message-reader.ts';
 import { CANCEL } from '../http2/errors.ts';
 import { DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST_STREAM } from '../http2/frame.ts';
 import { encodeFramed } from '../messages/codec.ts';
@@ -119,4 +120,18 @@ test('an answer that waits for flow control keeps no larger buffer in memory', a
   await eventually(() => sent.length === STREAMS.length, 'all answers');
   collect();
   expect(sent.filter((buffer) => buffer.deref())).toHaveLength(0);
+});
+
+test('a stream that has ended within a request drops it', async () => {
+  const push = vi.spyOn(MessageReader.prototype, 'push');
+  onTestFinished(() => push.mockRestore());
+  const readers = push.mock.contexts as MessageReader[];
+  const countHolding = (): number => new Set(readers.filter(({ pending }) => pending > 0)).size;
+  const grpc = new GrpcServer();
+  grpc.stream(KVService.Range, () => {});
+  const socket = await openCalls(grpc);
+  sendOnAll(socket, DATA, 0, REQUEST.subarray(0, -1));
+  await expect.poll(countHolding).toBe(STREAMS.length);
+  sendOnAll(socket, DATA, END_STREAM, EMPTY);
+  await expect.poll(countHolding).toBe(0);
 });
