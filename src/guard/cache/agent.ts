@@ -79,7 +79,7 @@ export const FLOOR_HEADER = 'holdfast-floor';
 const PURGE_HEADER = 'holdfast-purge';
 /** Tells nginx that this is no visitor; see `nginxLocation`. */
 const CHECK_HEADER = 'holdfast-check';
-/** nginx sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
+/** A cache sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
 const STORES_LATE_HEADER = 'holdfast-stores-late';
 /** What lets caches store an answer to a request with `Authorization`. */
 const SHARED = /(^|,)\s*(public|s-maxage|must-revalidate)\s*(=|,|$)/i;

@@ -1,6 +1,6 @@
 /**
  * The answers that are on their way from the origin into a cache. An answer that was sent completely may not be stored yet:
- * a worker of nginx that stalls would later store it over newer content. So for nginx it counts until the cache has
+ * after a stall or a lost packet, the cache would store it despite a purge. So it counts until the cache has
  * closed the connection, or has sent its next request on it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';

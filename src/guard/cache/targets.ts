@@ -46,6 +46,9 @@ sub vcl_hash {
   hash_data(req.url);
   return (lookup);
 }
+sub vcl_backend_fetch {
+  set bereq.http.Holdfast-Stores-Late = "1";
+}
 sub vcl_backend_response {
   set beresp.grace = 0s;
   set beresp.keep = 0s;
@@ -123,6 +126,7 @@ function cached(backend: string, zone: string): string {
   proxy_cache_lock on;
   proxy_cache_lock_age 1h;
   proxy_cache_use_stale off;
+  proxy_ignore_headers X-Accel-Buffering;
   open_file_cache off;
 `;
 }
