@@ -25,6 +25,23 @@ export function toPath(place: string | URL): string {
   return fileURLToPath(url);
 }
 
+export interface PinnedDirectory {
+  /** Must not be used after `release`, when it may lead to another directory. */
+  readonly path: string;
+  release(): void;
+}
+
+/**
+ * Returns a path that keeps leading to this directory when it is moved or deleted, and never to another one that takes
+ * its place. This needs the `/proc` of Linux. Elsewhere it is the same path.
+ */
+export function pinDirectory(path: string): PinnedDirectory {
+  if (process.platform !== 'linux' || !existsSync('/proc/self/fd'))
+    return { path, release: () => {} };
+  const fd = openSync(path, 'r');
+  return { path: `/proc/self/fd/${fd}`, release: () => closeSync(fd) };
+}
+
 /** Makes the entries of a directory durable. Windows neither supports nor needs this. */
 export function syncDirectorySync(path: string): void {
   if (process.platform === 'win32') return;

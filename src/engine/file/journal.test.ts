@@ -10,6 +10,7 @@ test('a journal that reuses its segment never looks deleted', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-journal-'));
   const start = { term: 0, sequence: 0, sum: 0 };
   const options = {
+    path: directory,
     directory,
     ownership: owning(1),
     salt: 7,

@@ -1,8 +1,15 @@
 /** The journal of one owner: one write and one sync make a batch durable. */
 import { closeSync, fdatasyncSync, statSync, writeSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Bytes } from '../../base/bytes.ts';
 import { storageFailed } from './errors.ts';
-import { isBefore, removeSegmentsBefore, type SegmentName, segmentsIn } from './files.ts';
+import {
+  isBefore,
+  removeSegmentsBefore,
+  type SegmentName,
+  segmentFile,
+  segmentsIn,
+} from './files.ts';
 import {
   BATCH_HEAD,
   type Position,
@@ -26,6 +33,8 @@ import type { AreFormerOwnersGone } from './take-directory.ts';
 const SEGMENT_BYTES_MAX = 2 ** 24;
 
 export interface JournalOptions extends SegmentOwner {
+  /** The directory as the user has named it. */
+  readonly path: string;
   /** A random number below 2^32; see `journal-format.ts`. */
   readonly salt: number;
   /** Size of the first segment. */
@@ -86,7 +95,8 @@ export class Journal {
   /** Whether another program has deleted or replaced the current segment, or moved the directory away. */
   get isDeleted(): boolean {
     if (this.#isRestarting) return false;
-    const { path, ino, dev } = this.#segment;
+    const { ino, dev } = this.#segment;
+    const path = join(this.#options.path, segmentFile(this.#segment));
     const present = statSync(path, { throwIfNoEntry: false });
     return present?.ino !== ino || present.dev !== dev;
   }

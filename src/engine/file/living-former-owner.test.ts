@@ -1,13 +1,24 @@
 /** If a former owner continues while its successor loads the store, files can look damaged or be missing once. */
-import { mkdtempSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { deferred } from '../../base/deferred.ts';
 import * as sockets from '../../base/local-socket.ts';
 import type { TxnRequest } from '../../model/transaction.ts';
 import { openFileEngine } from './engine.ts';
 import { damagedFile, missingFile } from './errors.ts';
 import { segmentFile, spareFile } from './files.ts';
+import { Journal } from './journal.ts';
 import * as load from './load.ts';
 
 vi.mock('./load.ts', async (original) => {
@@ -81,6 +92,32 @@ test('an owner whose directory was deleted writes no last checkpoint into a new 
   await former.close();
   expect(readFileSync(spare).toString('latin1', 0, 100)).toBe('of the new store');
 });
+
+test.runIf(process.platform === 'linux')(
+  'an owner changes only its own files, also between two checks of its ownership',
+  async () => {
+    const path = join(directory, 'store');
+    const former = await openFileEngine(path, { checkpointEveryBytes: 2 ** 20 });
+    const put = { type: 'put', key: Uint8Array.of(1), value: new Uint8Array(400_000) } as const;
+    const names = ['journal-0-1', 'journal-1-1'];
+    const { removeBefore } = Journal.prototype;
+    const removed = deferred<void>();
+    // The process is stopped after its checkpoint, and the directory is replaced.
+    const spy = vi.spyOn(Journal.prototype, 'removeBefore');
+    spy.mockImplementationOnce(async function (this: Journal, first) {
+      writeFileSync(join(path, names[0]!), '');
+      renameSync(path, join(directory, 'moved'));
+      mkdirSync(path);
+      for (const name of names) writeFileSync(join(path, name), '');
+      await removeBefore.call(this, first).finally(removed.resolve);
+    });
+    for (let i = 0; i < 3; i++) await former.txn({ success: [put] });
+    await removed.promise;
+    spy.mockRestore();
+    await former.close();
+    expect(readdirSync(path).sort()).toEqual(names);
+  },
+);
 
 test('an owner that ends just after it was found alive is replaced', async () => {
   const { socket, close } = await openShared();

@@ -25,12 +25,7 @@ import { isOwned } from './owner.ts';
 import { rewriteLastBatch, startWithoutJournal } from './recovery.ts';
 import { FileStore } from './store.ts';
 import type { SyncThread } from './sync-policy.ts';
-import {
-  closeOwnerSocket,
-  type OwnedDirectory,
-  type OwnershipOptions,
-  takeDirectory,
-} from './take-directory.ts';
+import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
 
 /** Lets a test reach every state of the files with little data. The defaults suit every store. */
 export interface StoreTestOptions {
@@ -58,20 +53,17 @@ export interface OpenedStore {
 /** If so many owners have left segments, the next one writes a checkpoint at its start. */
 const OWNERS_MAX = 8;
 
-export async function openStore(
-  directory: string,
-  options: OpenStoreOptions,
-): Promise<OpenedStore> {
-  const owned = await takeDirectory(directory, options);
-  const { ownership, socket, areFormerOwnersGone } = owned;
+export async function openStore(path: string, options: OpenStoreOptions): Promise<OpenedStore> {
+  const owned = await takeDirectory(path, options);
+  const { directory, ownership, socket, areFormerOwnersGone } = owned;
   const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
   try {
     return { store: await openOwned(owned, checkpoints, options), term: ownership.term, socket };
   } catch (error) {
     await checkpoints.close();
-    await closeOwnerSocket(directory, socket);
+    await owned.close();
     // After a takeover the successor changes the files, which can look like damage.
-    throw isOwned(ownership) ? openingFailed(directory, error) : ownedElsewhere();
+    throw isOwned(ownership) ? openingFailed(path, error) : ownedElsewhere();
   }
 }
 
@@ -120,9 +112,7 @@ async function openOwned(
     throw error;
   }
   return new FileStore({
-    directory,
-    ownership,
-    socket: owned.socket,
+    ...owned,
     clock: systemClock,
     table: loaded.table,
     journal,
@@ -140,15 +130,11 @@ async function openOwned(
  * which can look like damage, or replace files by a checkpoint that it has just finished.
  */
 async function load(
-  { directory, areFormerOwnersGone }: OwnedDirectory,
+  { path, areFormerOwnersGone }: OwnedDirectory,
   quotaBytes: number,
 ): Promise<Loaded> {
-  try {
-    return await loadStore(directory, quotaBytes);
-  } catch (error) {
-    if (await areFormerOwnersGone()) throw error;
-    return await loadStore(directory, quotaBytes);
-  }
+  if (await areFormerOwnersGone()) return await loadStore(path, quotaBytes);
+  return await loadStore(path, quotaBytes).catch(() => loadStore(path, quotaBytes));
 }
 
 /**
@@ -158,7 +144,7 @@ async function load(
  * - Many owners ended before their first checkpoint, as in a restart loop, and each has left a segment.
  */
 async function openJournal(
-  { directory, ownership, areFormerOwnersGone }: OwnedDirectory,
+  { path, directory, ownership, areFormerOwnersGone }: OwnedDirectory,
   { loaded, checkpoints, isCopy }: JournalContext,
   {
     requestBytesMax,
@@ -170,7 +156,7 @@ async function openJournal(
   const { position, table } = loaded;
   const salt = randomBytes(4).readUInt32BE();
   const isShared = shared || isServer;
-  const options = { directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
+  const options = { path, directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
   const segments = segmentsIn(directory);
   const old = (await areFormerOwnersGone()) ? segments.at(-1) : undefined;
   const owners = new Set(segments.map(({ term }) => term));
@@ -182,6 +168,7 @@ async function openJournal(
   const start = startWithoutJournal(ownership.term, position);
   await checkpoints.write(table, start);
   const journal = await Journal.open(options, position, old);
-  await journal.removeBefore(start.segment);
+  // The next checkpoint tries again.
+  await journal.removeBefore(start.segment).catch(() => {});
   return journal;
 }

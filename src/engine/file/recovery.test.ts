@@ -204,6 +204,7 @@ test.each([
   ['in the segment that a full disk allows', (journal: Journal) => journal.restart()],
 ])('a torn batch is no damage, whatever clients had written: %s', async (_, changeSegment) => {
   const options = {
+    path: directory,
     directory,
     ownership: owning(1),
     salt: 5,
@@ -241,6 +242,7 @@ test('a segment that is older than the checkpoint behind it is refused', async (
 
 test('a journal that continues from a later owner is refused', async () => {
   const options = {
+    path: directory,
     directory,
     ownership: owning(2),
     salt: 5,

@@ -24,7 +24,7 @@ import {
 import { removeSegmentsBefore } from './files.ts';
 import { beginNewHistory } from './new-history.ts';
 import { startWithoutJournal } from './recovery.ts';
-import { closeOwnerSocket, takeDirectory } from './take-directory.ts';
+import { takeDirectory } from './take-directory.ts';
 
 export interface RestoreOptions {
   /** The lowest era that the restored store may have. Needed if the clock of the machine is wrong. */
@@ -50,7 +50,7 @@ export async function restore(
   const owned = await takeDirectory(path, { allowFuse, isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
-    const known = knownProgress(directory, eraAtLeast);
+    const known = knownProgress(path, eraAtLeast);
     const era = Math.max(known.era, eraAtLeast);
     const highest = { ...known, era, atMs: eraFileWrittenAtMs(directory) };
     const next = beginNewHistory(table, highest, clock.wall());
@@ -65,7 +65,7 @@ export async function restore(
     await removeSegmentsBefore(directory, start.segment);
     return { era: next.era, revision: next.revision, records };
   } finally {
-    await closeOwnerSocket(path, owned.socket);
+    await owned.close();
   }
 }
 

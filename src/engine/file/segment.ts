@@ -19,7 +19,6 @@ const STEP_BYTES = 2 ** 20;
 const ZEROS = new Uint8Array(STEP_BYTES);
 
 export interface Segment extends SegmentName, Pick<Stats, 'ino' | 'dev'> {
-  readonly path: string;
   readonly fd: number;
   readonly bytes: number;
 }
@@ -30,10 +29,9 @@ export interface SegmentOwner {
 }
 
 function openSegment(directory: string, name: SegmentName): Segment {
-  const path = join(directory, segmentFile(name));
-  const fd = openSync(path, 'r+');
+  const fd = openSync(join(directory, segmentFile(name)), 'r+');
   const { size, ino, dev } = fstatSync(fd);
-  return { ...name, path, fd, bytes: size, ino, dev };
+  return { ...name, fd, bytes: size, ino, dev };
 }
 
 /** Creates a segment. It gets its name when it is complete and durable. */
@@ -82,7 +80,7 @@ async function writeDraft(
   const draft = join(directory, `draft-${segmentFile(name)}`);
   const file = await open(draft, constants.O_WRONLY | constants.O_CREAT, 0o600);
   try {
-    // Another store may have taken the place of the directory, and use the same names.
+    // Without `pinDirectory`, the name may belong to another store that has taken the place of this one.
     ownership.ensureOwned();
     setPermissions(file.fd, directory);
     await writeZeros(file, 0, bytes, { synced: true, pieceBytes: SEGMENT_PIECE_BYTES });

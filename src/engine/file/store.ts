@@ -8,7 +8,6 @@
 import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import type { LocalSocket } from '../../base/local-socket.ts';
 import { type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { commitFailed } from '../../mvcc/committer.ts';
 import { decodeState, STATE_KEY } from '../../mvcc/layout.ts';
@@ -27,10 +26,9 @@ import { raiseEraFile } from './era-file.ts';
 import { closedError, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
 import type { Journal } from './journal.ts';
 import type { Position } from './journal-format.ts';
-import type { Ownership } from './owner.ts';
 import type { JournalStart } from './recovery.ts';
 import { SyncPolicy, type SyncThread } from './sync-policy.ts';
-import { closeOwnerSocket } from './take-directory.ts';
+import type { OwnedDirectory } from './take-directory.ts';
 
 /** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
 const CHECKPOINT_BYTES = 2 ** 26;
@@ -49,11 +47,8 @@ const POSITION_MS = 1_000;
 /** How often at most the store checks that its journal still exists. Replacing the directory by a copy takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
-export interface FileStoreOptions {
-  readonly directory: string;
+export interface FileStoreOptions extends OwnedDirectory {
   readonly clock: Clock;
-  readonly ownership: Ownership;
-  readonly socket: LocalSocket;
   readonly table: OrderedTable;
   readonly journal: Journal;
   readonly checkpoints: Checkpoints;
@@ -170,8 +165,7 @@ export class FileStore implements Store {
   }
 
   close(): Promise<void> {
-    const { directory, socket } = this.#options;
-    this.#closing ??= this.#close().finally(() => closeOwnerSocket(directory, socket));
+    this.#closing ??= this.#close().finally(() => this.#options.close());
     return this.#closing;
   }
 
@@ -365,7 +359,7 @@ export class FileStore implements Store {
   /** The journal has all changes. The next attempt comes when it has grown again. */
   #warnOfCheckpoint(error: NodeJS.ErrnoException): void {
     if (!error.syscall || this.#closing || this.#failure) return;
-    const text = `a checkpoint of ${this.#options.directory} failed, so its journal grows: ${error.message}`;
+    const text = `a checkpoint of ${this.#options.path} failed, so its journal grows: ${error.message}`;
     process.emitWarning(text, 'HoldfastWarning');
   }
 

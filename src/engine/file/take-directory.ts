@@ -6,13 +6,13 @@ import { randomBytes } from 'node:crypto';
 import { accessSync, closeSync, constants, openSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { sleep } from '../../base/clock.ts';
-import { setPermissions } from '../../base/directories.ts';
+import { type PinnedDirectory, pinDirectory, setPermissions } from '../../base/directories.ts';
 import { diskAdvice } from '../../base/disk-advice.ts';
 import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../../base/local-socket.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type DirectoryOptions, hasStore, prepareDirectory, refuseRoot } from './directory.ts';
-import { openingFailed } from './errors.ts';
+import { openingFailed, ownedElsewhere } from './errors.ts';
 import { nextTerm, type Owner, Ownership, ownerOf, ownerText, TAKEOVER_WAIT_MS } from './owner.ts';
 
 /**
@@ -23,11 +23,16 @@ export type AreFormerOwnersGone = () => Promise<boolean>;
 
 /** A directory that this process owns. */
 export interface OwnedDirectory {
+  /** As the user has named it. Another store may take this place, whose files have the same names. */
+  readonly path: string;
+  /** The path for all changes of files; see `pinDirectory`. */
   readonly directory: string;
   readonly ownership: Ownership;
   /** While it is open, other processes see that the owner lives. */
   readonly socket: LocalSocket;
   readonly areFormerOwnersGone: AreFormerOwnersGone;
+  /** Call it once, when all work on the files has ended. */
+  close(): Promise<void>;
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
@@ -106,6 +111,7 @@ async function takeOver(
 ): Promise<OwnedDirectory> {
   const name = `${role}-${randomBytes(8).toString('hex')}.sock`;
   const socket = await listenIn(directory, name, { isGroupShared: true });
+  let pinned: PinnedDirectory | undefined;
   try {
     let living = readdirSync(directory).filter((one) => SOCKET.test(one) && one !== name);
     const ownership = Ownership.take(directory, term, { socket: name, clock: systemClock });
@@ -116,10 +122,15 @@ async function takeOver(
       if (living.length > 0) living = await removeDeadSockets(directory, living);
       return canProveEnd && living.length === 0;
     };
-    return { directory, ownership, socket, areFormerOwnersGone };
+    pinned = pinDirectory(directory);
+    ownership.ensureOwned();
+    const { path, release } = pinned;
+    const close = (): Promise<void> => closeOwnerSocket(path, socket).finally(release);
+    return { path: directory, directory: path, ownership, socket, areFormerOwnersGone, close };
   } catch (error) {
+    pinned?.release();
     await socket.close();
-    throw error;
+    throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
 }
 
@@ -127,7 +138,7 @@ async function takeOver(
  * Closes the socket of an owner that ends, and leaves an empty file in its place. The file refuses connections
  * like the socket of a killed process. Unlike a socket, it can be copied with the directory.
  */
-export async function closeOwnerSocket(directory: string, socket: LocalSocket): Promise<void> {
+async function closeOwnerSocket(directory: string, socket: LocalSocket): Promise<void> {
   await socket.close();
   try {
     const fd = openSync(join(directory, socket.name), 'w');
