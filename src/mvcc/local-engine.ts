@@ -206,21 +206,20 @@ export class LocalEngine {
 
   /** `onGrowth` is given when a transaction that reads much has its turn. */
   #submit(write: WriteTxn, onGrowth?: OnGrowth): Promise<TxnResult> {
-    const { inTurn, onEvaluated } = write.call;
-    const { clock } = this.#options;
+    const { call, counts } = write;
+    const { inTurn, onEvaluated } = call;
     const run = (writer: Writer): TxnResult | Promise<TxnResult> => {
-      const sinceMs = onEvaluated ? clock.now() : 0;
+      const sinceMs = onEvaluated ? this.#options.clock.now() : 0;
       try {
         return this.#write(write, writer, onGrowth);
       } catch (error) {
         if (error !== LARGE_READ) throw error;
         return mayBeUnused(inTurn!((own) => this.#submit(write, own)));
       } finally {
-        onEvaluated?.(clock.now() - sinceMs);
+        onEvaluated?.(this.#options.clock.now() - sinceMs);
       }
     };
-    const { operations, puts } = write.counts;
-    return this.#committer.submit(run, write.call, operations === 1 && puts === 1);
+    return this.#committer.submit(run, call, counts.operations === 1 && counts.puts === 1);
   }
 
   /** Throws `LARGE_READ` if the transaction must wait for its turn first. */
@@ -230,6 +229,7 @@ export class LocalEngine {
     onGrowth: OnGrowth | undefined,
   ): TxnResult | Promise<TxnResult> {
     if (counts.puts > 0) this.#requireSpace(writer, request);
+    else this.#space.trim(writer);
     const allowsLargeRead = !call.inTurn || onGrowth !== undefined;
     const { succeeded, results, revision, unfinished } = writer.txn(request, allowsLargeRead);
     const result = { header: { revision, era: writer.era }, succeeded, results };

@@ -43,11 +43,16 @@ export class Space {
     );
   }
 
-  /** Whether there is no space for more data, even after old history has been removed. */
-  #isOut(writer: Writer): boolean {
+  /** Removes old history if the disk is nearly full. Deletes need this, too: the log may grow by more than they free. */
+  trim(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
     if (store.isSpaceLow) removeOldest(writer, 4 * requestBytesMax);
-    if (store.isFull) return true;
+  }
+
+  /** Whether there is no space for more data, even after old history has been removed. */
+  #isOut(writer: Writer): boolean {
+    this.trim(writer);
+    if (this.#options.store.isFull) return true;
     const surplus = this.#surplus(writer);
     if (surplus <= 0) return false;
     const isHistoryEnough = logBytes(writer.table) >= surplus;

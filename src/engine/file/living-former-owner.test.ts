@@ -4,6 +4,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  readlinkSync,
   renameSync,
   rmSync,
   symlinkSync,
@@ -11,6 +12,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { deferred } from '../../base/deferred.ts';
 import * as sockets from '../../base/local-socket.ts';
@@ -118,6 +120,20 @@ test.runIf(process.platform === 'linux')(
     expect(readdirSync(path).sort()).toEqual(names);
   },
 );
+
+test('a former owner whose link was put back from a copy acknowledges nothing', async () => {
+  const former = await openFileEngine(directory, { shared: true });
+  const link = join(directory, 'owner-1');
+  const record = readlinkSync(link);
+  const unresponsiveSocket = former.socket.name;
+  const successor = await openFileEngine(directory, { shared: true, unresponsiveSocket });
+  symlinkSync(record, link);
+  await pause(50);
+  const put = former.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+  await expect(put).rejects.toThrow('taken over');
+  await former.close();
+  await successor.close();
+});
 
 test('an owner that ends just after it was found alive is replaced', async () => {
   const { socket, close } = await openShared();

@@ -10,12 +10,12 @@
  */
 import { readFileSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { syncDirectorySync } from '../../base/directories.ts';
 import { statFields } from '../../base/proc-stat.ts';
 import { recordedTerm } from './era-file.ts';
-import { fencedOut, ownedElsewhere } from './errors.ts';
+import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
 import { checkpointsIn, ownerTermsIn, segmentsIn } from './files.ts';
 
 /** ext4 stores the target of a link of up to 59 bytes in the inode, so the link needs no disk block. */
@@ -24,6 +24,8 @@ const LINK_BYTES_MAX = 59;
 const OWNERSHIP_CACHE_MS = 1;
 /** How long a new owner waits before its first answer. It must exceed `OWNERSHIP_CACHE_MS`. */
 export const TAKEOVER_WAIT_MS = 5;
+/** After so long without a check, an owner also looks for the link of a successor. */
+const PAUSE_MS = 20;
 
 export interface Owner {
   readonly term: number;
@@ -112,7 +114,18 @@ export class Ownership {
   ensureOwned(): void {
     const startMs = this.#clock.now();
     if (readRecord(this.#path) !== this.#record) throw fencedOut();
+    // During a long pause, the link may have been removed and then put back from a copy.
+    if (startMs > this.#trustedUntilMs + PAUSE_MS && this.#hasSuccessor()) throw fencedOut();
     this.#trustedUntilMs = startMs + OWNERSHIP_CACHE_MS;
+  }
+
+  #hasSuccessor(): boolean {
+    try {
+      return ownerTermsIn(dirname(this.#path)).some((term) => term > this.term);
+    } catch (error) {
+      if (isOutOfResources(error)) return false;
+      throw error;
+    }
   }
 
   /** The same for reads, with a result that is cached for `OWNERSHIP_CACHE_MS`. */

@@ -158,7 +158,8 @@ async function writePiece(file: FileHandle, from: number, to: number): Promise<v
 
 /** Throws `ENOSPC` before anything is written, which leaves the rest of the disk to other programs. */
 export async function ensureFree(directory: string, bytes: number): Promise<void> {
-  const { bavail, bsize } = await statfs(directory);
-  if (bytes <= bavail * bsize) return;
+  const { bavail, bfree, bsize } = await statfs(directory);
+  // Root may use the reserved blocks. If it got no new segment, the current one would grow into them without a limit.
+  if (bytes <= (process.geteuid?.() === 0 ? bfree : bavail) * bsize) return;
   throw Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' });
 }
