@@ -280,7 +280,7 @@ function countedTxn(
   call?: TxnOptions,
 ): Promise<TxnResult> {
   if (!call?.inTurn) return writes.add(engine.txn(request, call));
-  const mustWait = !engine.synchronous && allowsLargeRead(request);
+  const mustWait = !engine.synchronous && mayBeLargeRead(request);
   return writes.addInTurn(call.inTurn, (inTurn) => {
     if (!mustWait) return engine.txn(request, { ...call, inTurn });
     return inTurn(async () => {
@@ -296,7 +296,7 @@ const LONG_RANGE_KEYS = 2_048;
 /** More ranges may read much even if each has a single key, because values can have a megabyte. */
 const SHORT_RANGES_MAX = 16;
 
-function allowsLargeRead(request: TxnRequest): boolean {
+function mayBeLargeRead(request: TxnRequest): boolean {
   let ranges = 0;
   return someOperation(request, (operation) => {
     if (operation.type !== 'range' || operation.countOnly) return false;
