@@ -58,6 +58,8 @@ export interface CommitterOptions {
   readonly now: () => number;
   /** Resolves after the event loop has run. */
   readonly yieldToEventLoop: () => Promise<void>;
+  /** Called at the start of each round, before its requests are evaluated. */
+  readonly prepare?: (writer: Writer) => void;
   /** Called when a round is durable, before its requests are answered. */
   readonly publish: (state: State, revisions: readonly RevisionChanges[]) => void;
   /** Called once, when a round has failed. */
@@ -183,6 +185,7 @@ export class Committer {
     const isBehind = revision < leastRevision;
     const state = isBehind ? { ...this.#state, revision: leastRevision } : this.#state;
     const writer = new Writer(table, state, leases);
+    this.#options.prepare?.(writer);
     this.#take(writer, taken);
     if (!this.#backlog.isEmpty) this.#begin();
     if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));

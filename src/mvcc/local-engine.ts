@@ -146,6 +146,7 @@ export class LocalEngine {
       leases,
       now: () => options.clock.now(),
       yieldToEventLoop,
+      prepare: (writer) => this.#space.trim(writer),
       publish: (next, revisions) => {
         this.#hub.publish(next, revisions);
         if (revisions.length === 0) return;
@@ -229,7 +230,6 @@ export class LocalEngine {
     onGrowth: OnGrowth | undefined,
   ): TxnResult | Promise<TxnResult> {
     if (counts.puts > 0) this.#requireSpace(writer, request);
-    else this.#space.trim(writer);
     const allowsLargeRead = !call.inTurn || onGrowth !== undefined;
     const { succeeded, results, revision, unfinished } = writer.txn(request, allowsLargeRead);
     const result = { header: { revision, era: writer.era }, succeeded, results };

@@ -125,6 +125,17 @@ describe('on a full disk', () => {
     expect((await engine.range({ key })).count).toBe(1);
   });
 
+  test.each(['delete', 'revocation'])('a %s removes the oldest history, too', async (kind) => {
+    await open();
+    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    for (let i = 0; i < 10; i++) await put('k/1', 0, id);
+    store.isSpaceLow = true;
+    if (kind === 'delete') await engine.txn({ success: [{ type: 'delete', ...LINE }] });
+    else await engine.revokeLease(id);
+    const old = engine.range({ ...LINE, revision: 2 });
+    await expect(old).rejects.toMatchObject({ code: 'compacted' });
+  });
+
   test('puts and grants are refused, and everything that makes room goes on', async () => {
     await open();
     const { id } = await engine.grantLease({ ttlMs: 60_000 });

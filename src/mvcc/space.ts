@@ -43,7 +43,7 @@ export class Space {
     );
   }
 
-  /** Removes old history if the disk is nearly full. Deletes need this, too: the log may grow by more than they free. */
+  /** Removes old history if the disk is nearly full. The log may grow by more than a delete or a revocation frees. */
   trim(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
     if (store.isSpaceLow) removeOldest(writer, 4 * requestBytesMax);
