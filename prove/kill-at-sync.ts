@@ -170,7 +170,7 @@ class KillTest {
    */
   async takeOver(point: Point, ack: Script['ack'], tally: Tally): Promise<boolean> {
     const path = this.#directory();
-    const former = await openFileEngine(path, { ...SIZES, quotaBytes: 0, shared: true });
+    const former = await openFileEngine(path, { ...SIZES, quotaBytes: 0, role: 'shared' });
     const acknowledged = new Map<number, number>();
     for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await put(former, i));
     const ran = await this.#run(path, point, { ack, unresponsiveSocket: former.socket.name });

@@ -108,7 +108,7 @@ class TakeoverTest {
   async stop(point: Point, ignoresTakeover: boolean, tally: Tally): Promise<boolean> {
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
     const acknowledged = new Map<number, number>();
-    const first = await openFileEngine(path, { ...SIZES, quotaBytes: 0, shared: true });
+    const first = await openFileEngine(path, { ...SIZES, quotaBytes: 0, role: 'shared' });
     await putAll(first, 0, acknowledged);
     const second = this.#start(path, point, first.socket.name, ignoresTakeover);
     const isStopped = await hasStopped(second);
@@ -116,7 +116,7 @@ class TakeoverTest {
     const third = await openFileEngine(path, {
       ...SIZES,
       quotaBytes: 0,
-      shared: true,
+      role: 'shared',
       unresponsiveSocket,
     });
     await putAll(third, 10_000, acknowledged);
@@ -161,7 +161,7 @@ class TakeoverTest {
       ignoresTakeover,
       options: {
         ...SIZES,
-        shared: true,
+        role: 'shared',
         unresponsiveSocket,
         syncThread: index % 2 === 0 ? 'main' : 'pool',
       },

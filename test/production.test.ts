@@ -84,7 +84,7 @@ async function startServer(clock?: Clock): Promise<Served> {
     }
   });
   const open = async (unresponsiveSocket?: string): Promise<number> => {
-    const options = { ...(clock && { clock }), shared: true, unresponsiveSocket };
+    const options = { ...(clock && { clock }), role: 'shared' as const, unresponsiveSocket };
     const engine = await openFileEngine(path, options);
     const server = await serve({ engine, listen: { port: 0 } });
     running.push({ engine, server });

@@ -175,7 +175,7 @@ async function run(): Promise<void> {
     quotaBytes: 0,
     retainRevisions: 0,
     retainBytes: 0,
-    shared: true,
+    role: 'shared',
     unresponsiveSocket,
   });
   report('done {}');

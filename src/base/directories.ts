@@ -42,6 +42,16 @@ export function pinDirectory(path: string): PinnedDirectory {
   return { path: `/proc/self/fd/${fd}`, release: () => closeSync(fd) };
 }
 
+/** Runs a file operation. Returns `undefined` if the file does not exist. */
+export function unlessMissing<T>(operation: () => T): T | undefined {
+  try {
+    return operation();
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+    throw error;
+  }
+}
+
 /** Makes the entries of a directory durable. Windows neither supports nor needs this. */
 export function syncDirectorySync(path: string): void {
   if (process.platform === 'win32') return;

@@ -32,6 +32,7 @@ import { toHex, utf8 } from './bytes.ts';
 import { crc32c } from './checksum.ts';
 import { type Clock, sleep } from './clock.ts';
 import { type Deferred, deferred } from './deferred.ts';
+import { unlessMissing } from './directories.ts';
 import { fileIdentity } from './file-system.ts';
 import {
   type LocalSocket,
@@ -313,12 +314,7 @@ function readBootId(): string {
 function readLink(path: string): string | undefined {
   // Catching the error of a missing link takes many times as long.
   if (!lstatSync(path, { throwIfNoEntry: false })) return undefined;
-  try {
-    return readlinkSync(path);
-  } catch (error) {
-    if (codeOf(error) === 'ENOENT') return undefined;
-    throw error;
-  }
+  return unlessMissing(() => readlinkSync(path));
 }
 
 function codeOf(error: unknown): string {

@@ -125,7 +125,7 @@ export const command: Command = {
     const options = serverOptions(settings);
     const stored = storeOptions(url, settings);
     const engine = isDirectory(url)
-      ? await MultiProcessEngine.open(pathOf(url), { ...stored, isServer: true })
+      ? await MultiProcessEngine.open(pathOf(url), { ...stored, role: 'server' })
       : await openEngine(url, {
           ...stored,
           ...(url.startsWith('etcd') && { isForServer: true }),

@@ -100,7 +100,8 @@ async function becomeOwner(
   unresponsiveSocket: string | undefined,
   { store: options, unresponsiveMs }: JoinOptions,
 ): Promise<Membership> {
-  const engine = await openFileEngine(path, { ...options, shared: true, unresponsiveSocket });
+  const { role = 'shared' } = options;
+  const engine = await openFileEngine(path, { ...options, role, unresponsiveSocket });
   try {
     return await serveGuests(engine, unresponsiveMs);
   } catch (error) {

@@ -14,7 +14,7 @@ import { isNoSpace } from './errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from './files.ts';
 import type { OwnerCheck } from './owner.ts';
 import type { JournalStart } from './recovery.ts';
-import { ensureFree, writeZeros } from './segment.ts';
+import { ensureFree, writeZeros, type ZerosOptions } from './segment.ts';
 import { SpareFile } from './spare-file.ts';
 import type { AreFormerOwnersGone } from './take-directory.ts';
 
@@ -199,17 +199,10 @@ export class Checkpoints {
     }
   }
 
-  /**
-   * Writes zeros, so that the file system allocates the blocks. Without `synced`, a power cut may free them again.
-   */
-  async #extend(
-    file: FileHandle,
-    from: number,
-    to: number,
-    { synced = false } = {},
-  ): Promise<void> {
+  /** Writes zeros, so that the file system allocates the blocks. Without `synced`, a power cut may free them again. */
+  async #extend(file: FileHandle, from: number, to: number, options?: ZerosOptions): Promise<void> {
     try {
-      await writeZeros(file, from, to, { synced, signal: this.#closed.signal });
+      await writeZeros(file, from, to, { ...options, signal: this.#closed.signal });
     } catch (error) {
       // Leaves the rest of the disk to other programs.
       await file.truncate(from);

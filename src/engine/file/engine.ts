@@ -9,7 +9,7 @@ import { type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
 import { KEY_BYTES_MAX } from '../table/record-heap.ts';
 import type { DirectoryOptions } from './directory.ts';
-import { NO_RECORD, raiseEraFile, readEraFile } from './era-file.ts';
+import { NO_RECORD, readEraFile } from './era-file.ts';
 import { ownedElsewhere } from './errors.ts';
 import { type OpenedStore, openStore, type StoreTestOptions } from './open-store.ts';
 import type { OwnershipOptions } from './take-directory.ts';
@@ -21,7 +21,7 @@ export interface FileOptions
 /** Not part of the public API: options for the multi-process engine and for tests. */
 export interface InternalFileOptions
   extends FileOptions,
-    Pick<OwnershipOptions, 'shared' | 'isServer' | 'unresponsiveSocket'>,
+    Pick<OwnershipOptions, 'role' | 'unresponsiveSocket'>,
     StoreTestOptions {}
 
 export interface FileEngine extends EmbeddedEngine {
@@ -63,7 +63,7 @@ export async function openFileEngine(
     const { header } = await engine.status();
     const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;
     // The first write raises the revision to the clock, and the process may end directly after it.
-    raiseEraFile(path, term, { era, revision });
+    store.record({ era, revision });
   } catch (error) {
     await (engine ?? store).close().catch(() => {});
     // Only a takeover makes a new store unavailable. The caller may try again.
@@ -76,7 +76,7 @@ export async function openFileEngine(
     socket,
     raiseEra: async (era, call) => {
       const header = await raiseEra(era, call);
-      raiseEraFile(path, term, { era: header.era });
+      store.record({ era: header.era });
       return header;
     },
   };

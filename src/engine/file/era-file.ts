@@ -23,7 +23,7 @@ import {
 import { join } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
-import { setPermissions, syncDirectorySync } from '../../base/directories.ts';
+import { setPermissions, syncDirectorySync, unlessMissing } from '../../base/directories.ts';
 import { fileIdentity } from '../../base/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_MAX } from '../../model/token.ts';
@@ -58,13 +58,8 @@ export function readEraFile(directory: string): EraRecord | undefined {
 }
 
 function readLines(directory: string): string[] | undefined {
-  try {
-    const text = readFileSync(join(directory, ERA_FILE), 'utf8');
-    return text.split('\n').filter((line) => line.trim() !== '');
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
-    throw error;
-  }
+  const text = unlessMissing(() => readFileSync(join(directory, ERA_FILE), 'utf8'));
+  return text?.split('\n').filter((line) => line.trim() !== '');
 }
 
 /** Whether this directory is not a copy. False also if the inode line was never written. */

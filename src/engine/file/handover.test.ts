@@ -49,7 +49,7 @@ test('an owner that closes a large store ends its checkpoint early and writes no
 });
 
 test('a successor answers before disk space for its checkpoints is reserved', async () => {
-  const first = await openFileEngine(directory, { ...SIZES, shared: true });
+  const first = await openFileEngine(directory, { ...SIZES, role: 'shared' });
   await put(first, 'k');
   const filling = deferred<void>();
   const { writeZeros } = await vi.importActual<typeof segment>('./segment.ts');
@@ -58,7 +58,7 @@ test('a successor answers before disk space for its checkpoints is reserved', as
     await writeZeros(...args);
   });
   const unresponsiveSocket = first.socket.name;
-  const second = await openFileEngine(directory, { ...SIZES, shared: true, unresponsiveSocket });
+  const second = await openFileEngine(directory, { ...SIZES, role: 'shared', unresponsiveSocket });
   await put(second, 'k');
   filling.resolve();
   await second.close();

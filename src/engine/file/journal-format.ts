@@ -111,7 +111,7 @@ export function decodeBatch(file: Bytes, at: number): JournalBatch | undefined {
  * at all. So the file must be blank.
  */
 export function isTornEnd(file: Bytes, at: number, salt?: number): boolean {
-  if (salt === undefined) return isBlank(file, at, file.length);
+  if (salt === undefined) return isBlank(file, at);
   const hasHead = !isBlank(file, at, at + SECTOR_BYTES);
   if (hasHead && getUint32(file, at + HEAD_SUM_AT) !== headSum(file, at)) return false;
   const end = hasHead ? at + BATCH_HEAD + getUint32(file, at + 8) : at;
@@ -137,7 +137,7 @@ function countBlank(bytes: Bytes, from: number, to: number): number {
   return count;
 }
 
-function isBlank(bytes: Bytes, from: number, to: number): boolean {
+export function isBlank(bytes: Bytes, from = 0, to = bytes.length): boolean {
   const end = Math.min(to, bytes.length);
   for (let i = from; i < end; i++) if (bytes[i] !== 0) return false;
   return true;

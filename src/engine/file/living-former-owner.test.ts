@@ -7,6 +7,7 @@ import {
   readlinkSync,
   renameSync,
   rmSync,
+  statSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
@@ -19,9 +20,10 @@ import * as sockets from '../../base/local-socket.ts';
 import type { TxnRequest } from '../../model/transaction.ts';
 import { openFileEngine } from './engine.ts';
 import { damagedFile, missingFile } from './errors.ts';
-import { segmentFile, spareFile } from './files.ts';
+import { SPARE_JOURNAL, segmentFile, spareFile } from './files.ts';
 import { Journal } from './journal.ts';
 import * as load from './load.ts';
+import { FileStore } from './store.ts';
 
 vi.mock('./load.ts', async (original) => {
   const actual = await original<typeof load>();
@@ -42,7 +44,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 async function openShared(): Promise<{ socket: string; close: () => Promise<void> }> {
-  const engine = await openFileEngine(directory, { shared: true });
+  const engine = await openFileEngine(directory, { role: 'shared' });
   return { socket: engine.socket.name, close: () => engine.close() };
 }
 
@@ -55,10 +57,10 @@ test.each([
   missingFile('journal-1-2'),
   Object.assign(new Error('ENOENT: checkpoint-1-0'), { code: 'ENOENT' }),
 ])('the successor of an owner that may live loads the store again: %s', async (error) => {
-  const first = await openFileEngine(directory, { shared: true });
+  const first = await openFileEngine(directory, { role: 'shared' });
   failsOnce(error);
   const unresponsiveSocket = first.socket.name;
-  const second = await openFileEngine(directory, { shared: true, unresponsiveSocket });
+  const second = await openFileEngine(directory, { role: 'shared', unresponsiveSocket });
   await first.close();
   await second.close();
 });
@@ -122,11 +124,11 @@ test.runIf(process.platform === 'linux')(
 );
 
 test('a former owner whose link was put back from a copy acknowledges nothing', async () => {
-  const former = await openFileEngine(directory, { shared: true });
+  const former = await openFileEngine(directory, { role: 'shared' });
   const link = join(directory, 'owner-1');
   const record = readlinkSync(link);
   const unresponsiveSocket = former.socket.name;
-  const successor = await openFileEngine(directory, { shared: true, unresponsiveSocket });
+  const successor = await openFileEngine(directory, { role: 'shared', unresponsiveSocket });
   symlinkSync(record, link);
   await pause(50);
   const put = former.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
@@ -154,4 +156,35 @@ test('a superfluous segment that is listed and then removed does not matter', as
   // It is listed, and cannot be found.
   symlinkSync('removed', join(directory, segmentFile({ term: 0, number: 1 })));
   await (await openFileEngine(directory)).close();
+});
+
+test.each([
+  ['emptied', new Uint8Array(0)],
+  ['overwritten', new Uint8Array(2 ** 22).fill(1)],
+])('a reserved segment that another program has %s is not used', async (_, content) => {
+  await (await openFileEngine(directory, { role: 'shared' })).close();
+  writeFileSync(join(directory, SPARE_JOURNAL), content);
+  const next = await openFileEngine(directory);
+  await next.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+  await next.close();
+  expect(statSync(join(directory, segmentFile({ term: 2, number: 1 }))).size).toBe(2 ** 22);
+  const last = await openFileEngine(directory);
+  expect((await last.range({ key: Uint8Array.of(1) })).count).toBe(1);
+  await last.close();
+});
+
+test('a former owner records no era in a new store at its path', async () => {
+  const path = join(directory, 'store');
+  const former = await openFileEngine(path);
+  const { record } = FileStore.prototype;
+  const spy = vi.spyOn(FileStore.prototype, 'record');
+  spy.mockImplementationOnce(function (this: FileStore, reached) {
+    renameSync(path, join(directory, 'moved'));
+    mkdirSync(path);
+    record.call(this, reached);
+  });
+  await expect(former.raiseEra(9_000)).rejects.toThrow('taken over');
+  spy.mockRestore();
+  await former.close();
+  expect(readdirSync(path)).toEqual([]);
 });

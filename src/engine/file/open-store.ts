@@ -149,13 +149,12 @@ async function openJournal(
   {
     requestBytesMax,
     segmentBytes = firstSegmentBytes(requestBytesMax),
-    shared = false,
-    isServer = false,
+    role = 'exclusive',
   }: OpenStoreOptions,
 ): Promise<Journal> {
   const { position, table } = loaded;
   const salt = randomBytes(4).readUInt32BE();
-  const isShared = shared || isServer;
+  const isShared = role !== 'exclusive';
   const options = { path, directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
   const segments = segmentsIn(directory);
   const old = (await areFormerOwnersGone()) ? segments.at(-1) : undefined;

@@ -12,7 +12,7 @@ import { readFileSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from '
 import { hostname } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
-import { syncDirectorySync } from '../../base/directories.ts';
+import { syncDirectorySync, unlessMissing } from '../../base/directories.ts';
 import { statFields } from '../../base/proc-stat.ts';
 import { recordedTerm } from './era-file.ts';
 import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
@@ -158,12 +158,8 @@ function recordPath(directory: string, term: number): string {
 }
 
 function readRecord(path: string): string | undefined {
-  try {
-    return process.platform === 'win32' ? readFileSync(path, 'utf8') : readlinkSync(path);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
-    throw error;
-  }
+  const isFile = process.platform === 'win32';
+  return unlessMissing(() => (isFile ? readFileSync(path, 'utf8') : readlinkSync(path)));
 }
 
 /**

@@ -84,12 +84,12 @@ test('the same where the segment before is gone, too', async () => {
 });
 
 test('a checkpoint that a stopped owner publishes late, after its successor has begun', async () => {
-  const first = await openFileEngine(directory, { shared: true });
+  const first = await openFileEngine(directory, { role: 'shared' });
   await put(first, 'k1');
   const { table, position } = await loadStore(directory, 0);
   const mark = { position, segment: segmentsIn(directory).at(-1)! };
   const second = await openFileEngine(directory, {
-    shared: true,
+    role: 'shared',
     unresponsiveSocket: first.socket.name,
   });
   await put(second, 'k2');
@@ -102,9 +102,9 @@ test('a checkpoint that a stopped owner publishes late, after its successor has 
 });
 
 test('an owner that was replaced refuses its writes, and can be closed', async () => {
-  const first = await openFileEngine(directory, { shared: true });
+  const first = await openFileEngine(directory, { role: 'shared' });
   const second = await openFileEngine(directory, {
-    shared: true,
+    role: 'shared',
     unresponsiveSocket: first.socket.name,
   });
   await expect(put(first, 'k')).rejects.toMatchObject({ code: 'unavailable' });
@@ -468,11 +468,11 @@ test('a store whose directory can no longer be reached stops, and does not end i
 });
 
 test('owners that end right after their start do not fill the disk', async () => {
-  const engines = [await openFileEngine(directory, { shared: true })];
+  const engines = [await openFileEngine(directory, { role: 'shared' })];
   await put(engines[0]!, 'k');
   for (let i = 0; i < 20; i++) {
     const unresponsiveSocket = engines.at(-1)!.socket.name;
-    engines.push(await openFileEngine(directory, { shared: true, unresponsiveSocket }));
+    engines.push(await openFileEngine(directory, { role: 'shared', unresponsiveSocket }));
   }
   expect(segmentsIn(directory).length).toBeLessThanOrEqual(8);
   for (const engine of engines) await engine.close().catch(() => {});

@@ -5,7 +5,7 @@
  * The new era is at least that of the backup, the highest that was in use in this directory, the one that
  * follows from the clock, and the one that the operator asks for. It is recorded before the rename.
  */
-import type { Bytes } from '../../base/bytes.ts';
+import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -46,7 +46,11 @@ export async function restore(
   path: string,
   { eraAtLeast = 0, allowFuse, clock = systemClock }: RestoreOptions = {},
 ): Promise<Restored> {
-  const { table, records } = await load(backup);
+  const table = new OrderedTable();
+  for await (const entries of readBackup(backup)) {
+    for (const { key, value } of entries) table.put(key, value);
+  }
+  const records = table.count(EMPTY, undefined);
   const owned = await takeDirectory(path, { allowFuse, isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
@@ -86,16 +90,4 @@ function knownProgress(directory: string, eraAtLeast: number): EraRecord {
       { cause: error },
     );
   }
-}
-
-async function load(
-  backup: AsyncIterable<Bytes> | Iterable<Bytes>,
-): Promise<{ table: OrderedTable; records: number }> {
-  const table = new OrderedTable();
-  let records = 0;
-  for await (const entries of readBackup(backup)) {
-    records += entries.length;
-    for (const { key, value } of entries) table.put(key, value);
-  }
-  return { table, records };
 }

@@ -40,11 +40,8 @@ export class SpareFile {
    */
   async adopt(): Promise<void> {
     const areClosed = await this.#areFormerOwnersGone();
-    for (const name of readdirSync(this.#directory)) {
-      const [, kind, digits] = FORMER.exec(name) ?? [];
-      const term = Number(digits);
-      if (!kind || term >= this.#ownership.term) continue;
-      if (kind !== 'spare' && !areClosed) await this.#rename(name, heldFile(term));
+    for (const { name, term, mayBeOpen } of this.#formerFiles()) {
+      if (mayBeOpen && !areClosed) await this.#rename(name, heldFile(term));
       else if (this.#size(name) > this.#size(spareFile(this.#ownership.term)))
         await this.replaceBy(name);
       else await rm(join(this.#directory, name), { force: true });
@@ -53,11 +50,16 @@ export class SpareFile {
 
   /** Whether a former owner that may live has its spare file open. */
   async isOpenElsewhere(): Promise<boolean> {
-    const isOpen = (name: string): boolean => {
+    const mayBeOpen = this.#formerFiles().some((file) => file.mayBeOpen);
+    return mayBeOpen && !(await this.#areFormerOwnersGone());
+  }
+
+  #formerFiles(): { name: string; term: number; mayBeOpen: boolean }[] {
+    return readdirSync(this.#directory).flatMap((name) => {
       const [, kind, digits] = FORMER.exec(name) ?? [];
-      return kind !== 'spare' && Number(digits) < this.#ownership.term;
-    };
-    return readdirSync(this.#directory).some(isOpen) && !(await this.#areFormerOwnersGone());
+      const term = Number(digits);
+      return term < this.#ownership.term ? [{ name, term, mayBeOpen: kind !== 'spare' }] : [];
+    });
   }
 
   /** Renames another file to be the spare one. */

@@ -22,7 +22,7 @@ import type { OrderedTable } from '../table/ordered-table.ts';
 import { Batch, type PendingCommit } from './batch.ts';
 import type { Checkpoints } from './checkpoints.ts';
 import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';
-import { raiseEraFile } from './era-file.ts';
+import { type EraRecord, raiseEraFile } from './era-file.ts';
 import { closedError, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
 import type { Journal } from './journal.ts';
 import type { Position } from './journal-format.ts';
@@ -162,6 +162,13 @@ export class FileStore implements Store {
       this.#waiting = { run, resolve: () => resolve(result), reject };
       this.#schedule();
     });
+  }
+
+  /** Raises the numbers in the file `era`. Throws when another process has taken over. */
+  record(reached: Partial<EraRecord>, options?: { readonly sync: boolean }): void {
+    const { directory, ownership } = this.#options;
+    ownership.ensureOwned();
+    raiseEraFile(directory, ownership.term, reached, options);
   }
 
   close(): Promise<void> {
@@ -407,11 +414,9 @@ export class FileStore implements Store {
    * owner if the files are older, and batches are missing.
    */
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
-    const { directory, ownership, table } = this.#options;
     try {
-      ownership.ensureOwned();
-      const { revision } = decodeState(table.get(STATE_KEY));
-      raiseEraFile(directory, ownership.term, { sequence, revision }, options);
+      const { revision } = decodeState(this.#options.table.get(STATE_KEY));
+      this.record({ sequence, revision }, options);
     } catch {
       // The data is safe. Only the check for older files is weaker until the next record.
     }

@@ -63,9 +63,9 @@ test('all calls after a failed sync get the same advice', async () => {
 });
 
 test('reads and writes of a former owner get the same error', async () => {
-  const former = await openFileEngine(directory, { shared: true });
+  const former = await openFileEngine(directory, { role: 'shared' });
   const unresponsiveSocket = former.socket.name;
-  const owner = await openFileEngine(directory, { shared: true, unresponsiveSocket });
+  const owner = await openFileEngine(directory, { role: 'shared', unresponsiveSocket });
   const message = 'another process has taken over this store; this process no longer writes to it';
   await expect(former.range({ key: utf8('k') })).rejects.toMatchObject({ message });
   const write = former.txn({ success: [{ type: 'put', key: utf8('k') }] });

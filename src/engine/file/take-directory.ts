@@ -36,10 +36,8 @@ export interface OwnedDirectory {
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
-  /** This owner serves other processes. They may take over when it no longer answers. */
-  readonly shared?: boolean | undefined;
-  /** This shared owner is `holdfast serve`. A second server on the directory is refused. */
-  readonly isServer?: boolean | undefined;
+  /** A `shared` owner serves other processes, which take over if it stops answering. So does a `server`, which is unique. */
+  readonly role?: 'exclusive' | 'shared' | 'server' | undefined;
   /** The socket of a shared owner that does not answer. The store is taken over from it. */
   readonly unresponsiveSocket?: string | undefined;
 }
@@ -59,8 +57,7 @@ export async function takeDirectory(
       ? await checkReplaceable(directory, former, options.unresponsiveSocket)
       : !hasStore(directory);
     refuseRoot(directory);
-    const role = options.isServer ? 'server' : options.shared ? 'shared' : 'exclusive';
-    return await takeOver(directory, { term, canProveEnd, role });
+    return await takeOver(directory, { term, canProveEnd, role: options.role ?? 'exclusive' });
   } catch (error) {
     throw openingFailed(directory, error);
   }
