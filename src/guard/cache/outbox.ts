@@ -28,6 +28,8 @@ interface Purge {
   readonly target: string;
   /** The token of the purge, as text. A new grant has a higher one. */
   readonly floor: string;
+  /** The grant of a later holder. An agent that has seen it refuses the first grant as `stale`. */
+  readonly renewed?: string;
 }
 
 /** The table has other entries, too. */
@@ -93,19 +95,24 @@ export class PurgeOutbox {
     const { target, floor } = purge;
     const send = (grant: string): Promise<readonly UnconfirmedCache[]> =>
       purgeRegions(grant, target, this.#regions, { ...options, floor: BigInt(floor) });
-    let unconfirmed = await send(purge.grant);
-    if (renew && unconfirmed.some(isGrantRefused))
-      unconfirmed = await send(await renew(nameOfPage(target)));
+    let unconfirmed = await send(purge.renewed ?? purge.grant);
+    if (renew && unconfirmed.some(isGrantRefused)) {
+      const renewed = await renew(nameOfPage(target));
+      await this.#replace(purge, { ...purge, renewed });
+      unconfirmed = await send(renewed);
+    }
     // Where a newer purge came first, this one is not needed.
-    if (unconfirmed.every(({ error }) => error.code === 'stale')) await this.#remove(purge);
+    if (unconfirmed.every(({ error }) => error.code === 'stale')) await this.#replace(purge);
     return unconfirmed;
   }
 
-  /** Keeps a later purge of the same page and grant. It covers this one. */
-  async #remove(purge: Purge): Promise<void> {
+  /** Replaces or removes a stored purge. Keeps a later purge of the same page and grant, which covers this one. */
+  async #replace(purge: Purge, next?: Purge): Promise<void> {
     const key = keyOf(purge);
     await this.#table.transact((table) => {
-      if ((table.get(key) as Purge | undefined)?.id === purge.id) table.remove(key);
+      if ((table.get(key) as Purge | undefined)?.id !== purge.id) return;
+      if (next) table.put(key, next);
+      else table.remove(key);
     });
   }
 }

@@ -203,6 +203,26 @@ it('an outbox keeps a purge after its seal has expired, until a later holder rep
   expect(renewed).toEqual(['page']);
 });
 
+it('an outbox keeps an unconfirmed purge that it has sent with a new grant', async () => {
+  const [first, second] = [generateSealKey('first'), generateSealKey('second')];
+  const seal = (key: typeof first, token: bigint): string => {
+    const expiresAtMs = Date.now() + 60_000;
+    const grant = { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs };
+    return sealToken(sealKeySet([key]), grant);
+  };
+  const keys = sealKeySet([first, second]);
+  const east = await startRegion('east', [0], { keys: sealKeySet([second]), required: true });
+  const west = await startRegion('west', [Infinity], { keys, required: true });
+  const open = outboxes();
+  const options = { withinMs: 300, renew: async () => seal(second, 9n) };
+  await open([east.region, west.region]).purge(seal(first, 5n), '/page', { withinMs: 300 });
+  await open([east.region, west.region]).repeat(options);
+  for (let i = 0; i < 2; i++) {
+    const unconfirmed = await open([west.region]).repeat(options);
+    expect(unconfirmed).toMatchObject([{ region: 'west', error: { code: 'unavailable' } }]);
+  }
+});
+
 it('refuses a purge up to a token above that of its grant', async () => {
   const { agent } = await startRegion('east', []);
   const purge = agent.purge({ lock: 'page', token: 7n }, '/page', 8n);
