@@ -137,7 +137,7 @@ function countBlank(bytes: Bytes, from: number, to: number): number {
   return count;
 }
 
-export function isBlank(bytes: Bytes, from = 0, to = bytes.length): boolean {
+export function isBlank(bytes: Bytes, from = 0, to: number = bytes.length): boolean {
   const end = Math.min(to, bytes.length);
   for (let i = from; i < end; i++) if (bytes[i] !== 0) return false;
   return true;
