@@ -12,6 +12,7 @@ import { type Entry, type QueueKey, RoundRobin } from '../base/round-robin.ts';
 import type { CallOptions } from '../engine/contract.ts';
 import { abortError, HoldfastError, withOutcome } from '../model/errors.ts';
 import type { Revision } from '../model/transaction.ts';
+import { ChangeLimit } from './change-limit.ts';
 import { encodeState, STATE_KEY, type State } from './layout.ts';
 import type { Store, Table } from './table.ts';
 import { type LeaseRegister, type RevisionChanges, Writer } from './writer.ts';
@@ -55,6 +56,7 @@ export interface CommitterOptions {
   /** The first round raises the revision to this, if it is lower. */
   readonly leastRevision?: Revision;
   readonly leases: LeaseRegister;
+  readonly requestBytesMax?: number;
   readonly now: () => number;
   /** Resolves after the event loop has run. */
   readonly yieldToEventLoop: () => Promise<void>;
@@ -70,6 +72,7 @@ export class Committer {
   /** Called after each commit with the milliseconds from its evaluation until it was durable. */
   onCommit: ((ms: number) => void) | undefined;
   readonly #options: CommitterOptions;
+  readonly #limit: ChangeLimit;
   /** The state after the last evaluated round, which may not be durable yet. */
   #state: State;
   /** The requests since the last round. */
@@ -86,6 +89,7 @@ export class Committer {
 
   constructor(options: CommitterOptions) {
     this.#options = options;
+    this.#limit = new ChangeLimit(options);
     this.#state = options.state;
   }
 
@@ -184,7 +188,7 @@ export class Committer {
     const { revision } = this.#state;
     const isBehind = revision < leastRevision;
     const state = isBehind ? { ...this.#state, revision: leastRevision } : this.#state;
-    const writer = new Writer(table, state, leases);
+    const writer = new Writer(table, state, leases, this.#limit);
     this.#options.prepare?.(writer);
     this.#take(writer, taken);
     if (!this.#backlog.isEmpty) this.#begin();

@@ -101,9 +101,9 @@ export class Compactor {
   }
 }
 
-/** For a store without free space: removes some of the oldest history within a commit. */
-export function removeOldest(writer: Writer, bytes: number): void {
-  moveBound(writer, boundWithout(writer.table, bytes));
+/** For a store without free space: removes some of the oldest history within a commit, but none after `boundMax`. */
+export function removeOldest(writer: Writer, bytes: number, boundMax: Revision = Infinity): void {
+  moveBound(writer, Math.min(boundWithout(writer.table, bytes), boundMax));
   removeStep(writer.table, writer.state.compactRevision);
 }
 

@@ -144,6 +144,7 @@ export class LocalEngine {
       state,
       leastRevision,
       leases,
+      requestBytesMax: limits.requestBytesMax,
       now: () => options.clock.now(),
       yieldToEventLoop,
       prepare: (writer) => this.#space.trim(writer),
@@ -254,7 +255,12 @@ export class LocalEngine {
 
   watch(request: WatchRequest, call: CallOptions = {}): Watch {
     const { signal } = call;
-    const refusal = this.#refusal(signal) ?? refusalOfWatch(request);
+    const refusal = refusalOfWatch(request);
+    try {
+      this.#ensureOwner(signal);
+    } catch (error) {
+      return refusedWatch(HoldfastError.from(error, 'rejected'));
+    }
     if (refusal) return refusedWatch(refusal);
     return this.#hub.watch(request).queue.failOnAbort(signal);
   }
@@ -427,8 +433,8 @@ export class LocalEngine {
   }
 
   #ensureWritable(signal: AbortSignal | undefined): void {
-    const refusal = this.#refusal(signal);
-    if (refusal) throw refusal;
+    if (this.#failure) throw this.#failure;
+    this.#ensureOpen(signal);
   }
 
   /** For answers from memory, which do not check otherwise that this process still owns the store. */
@@ -441,12 +447,6 @@ export class LocalEngine {
   #ensureOpen(signal: AbortSignal | undefined): void {
     if (this.#closing) throw closedError();
     if (signal?.aborted) throw abortError(signal, 'rejected');
-  }
-
-  #refusal(signal: AbortSignal | undefined): HoldfastError | undefined {
-    if (this.#failure) return this.#failure;
-    if (this.#closing) return closedError();
-    return signal?.aborted ? abortError(signal, 'rejected') : undefined;
   }
 
   #requireSpace(writer: Writer, request?: TxnRequest): void {

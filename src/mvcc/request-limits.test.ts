@@ -163,6 +163,16 @@ it('an engine tells how long others waited for a transaction, also if it is refu
   await engine.close();
 });
 
+it('values that puts keep count toward the size of their request', async () => {
+  const engine = await openMemoryEngine({ requestBytesMax: 10_000 });
+  const puts = times(2, put);
+  for (const one of puts) await engine.txn({ success: [{ ...one, value: new Uint8Array(9_000) }] });
+  const keep = puts.map((one) => ({ ...one, ignoreValue: true }));
+  await expect(engine.txn({ success: keep })).rejects.toThrow('in several requests');
+  for (const one of keep) await engine.txn({ success: [one] });
+  await engine.close();
+});
+
 it('a lease with many keys ends in several revisions', () => {
   const table = new OrderedTable();
   const writer = new Writer(table, FRESH_STATE, { has: () => true });

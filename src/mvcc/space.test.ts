@@ -136,6 +136,26 @@ describe('on a full disk', () => {
     await expect(old).rejects.toMatchObject({ code: 'compacted' });
   });
 
+  test('a compaction up to the newest revision is not refused', async () => {
+    await open();
+    for (let i = 0; i < 10; i++) await put('k', 0);
+    store.isSpaceLow = true;
+    await engine.compact((await engine.status()).header.revision);
+  });
+
+  test('the values of a large delete do not stay in the history', async () => {
+    await open();
+    for (let i = 0; i < 5; i++) await put(`k/${i}`, MIB);
+    store.isSpaceLow = true;
+    store.isFull = true;
+    await engine.txn({ success: [{ type: 'delete', ...LINE }] });
+    await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
+    expect(logBytes(store.committed)).toBe(0);
+    const { header } = await engine.status();
+    await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
+    expect((await engine.status()).header).toEqual(header);
+  });
+
   test('puts and grants are refused, and everything that makes room goes on', async () => {
     await open();
     const { id } = await engine.grantLease({ ttlMs: 60_000 });

@@ -46,12 +46,24 @@ export class Space {
   /** Removes old history if the disk is nearly full. The log may grow by more than a delete or a revocation frees. */
   trim(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
-    if (store.isSpaceLow) removeOldest(writer, 4 * requestBytesMax);
+    // Stops before the newest revision, so that a request to compact up to there is not refused.
+    if (store.isSpaceLow) removeOldest(writer, 4 * requestBytesMax, writer.state.revision - 1);
+  }
+
+  /** Removes old history on a full disk. The newest revision counts, too: its record holds all values that it deleted. */
+  #makeRoom(writer: Writer): void {
+    const { store, requestBytesMax } = this.#options;
+    removeOldest(writer, 4 * requestBytesMax);
+    const { revision, compactRevision } = writer.state;
+    const isNewestLarge = revision === compactRevision && logBytes(writer.table) > requestBytesMax;
+    if (!isNewestLarge || !store.isFull) return;
+    writer.skipRevision();
+    removeOldest(writer, Infinity);
   }
 
   /** Whether there is no space for more data, even after old history has been removed. */
   #isOut(writer: Writer): boolean {
-    this.trim(writer);
+    if (this.#options.store.isSpaceLow) this.#makeRoom(writer);
     if (this.#options.store.isFull) return true;
     const surplus = this.#surplus(writer);
     if (surplus <= 0) return false;

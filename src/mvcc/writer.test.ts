@@ -3,6 +3,7 @@ import { utf8 } from '../base/bytes.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { OrderedTable } from '../engine/table/ordered-table.ts';
 import type { Operation, RangeOperation } from '../model/transaction.ts';
+import { ChangeLimit } from './change-limit.ts';
 import { encodeLease, FRESH_STATE, leaseKey } from './layout.ts';
 import { Writer } from './writer.ts';
 
@@ -33,7 +34,12 @@ it('more than the log can take is deleted in parts: refused before anything ran,
     value: new Uint8Array(1_000),
   });
   const remove: Operation = { type: 'delete', key: utf8('k/'), end: utf8('k0') };
-  const writer = new Writer(new OrderedTable(), FRESH_STATE, { has: () => false }, 5_700);
+  const writer = new Writer(
+    new OrderedTable(),
+    FRESH_STATE,
+    { has: () => false },
+    new ChangeLimit({ bytesMax: 5_700 }),
+  );
   for (let i = 0; i < 5; i++) writer.txn({ success: [put(`k/${i}`)] });
   const { revision } = writer.state;
   for (const success of [
@@ -94,7 +100,12 @@ it('a comparison sees the changes of earlier requests of the same commit', () =>
 
 it('a lease that holds more than the log can take ends in several revisions, itself the last', () => {
   const table = new OrderedTable();
-  const writer = new Writer(table, FRESH_STATE, { has: () => true }, 2_500);
+  const writer = new Writer(
+    table,
+    FRESH_STATE,
+    { has: () => true },
+    new ChangeLimit({ bytesMax: 2_500 }),
+  );
   const put = (i: number): Operation => ({
     type: 'put',
     key: utf8(`k/${i}`),
@@ -123,7 +134,12 @@ it('a lease that holds more than the log can take ends in several revisions, its
 
 it('puts that keep large values are refused together, before anything ran', () => {
   const table = new OrderedTable();
-  const writer = new Writer(table, FRESH_STATE, { has: () => true }, 10_000);
+  const writer = new Writer(
+    table,
+    FRESH_STATE,
+    { has: () => true },
+    new ChangeLimit({ bytesMax: 10_000 }),
+  );
   const keys = Array.from({ length: 4 }, (_, i) => utf8(`k${i}`));
   for (const key of keys)
     writer.txn({ success: [{ type: 'put', key, value: new Uint8Array(2_000) }] });

@@ -26,6 +26,7 @@ import type {
   TxnRequest,
 } from '../model/transaction.ts';
 import { isPlain } from '../model/txn-contents.ts';
+import { ChangeLimit, writtenBytes } from './change-limit.ts';
 import { CommitReads } from './commit-reads.ts';
 import { satisfies, valueBytesCompared } from './compare.ts';
 import { type Branch, LARGE_READ, RANGE_BYTES, remainingReadBudget } from './large-reads.ts';
@@ -56,21 +57,12 @@ import { VISIT_BYTES } from './read-limit.ts';
 import { STEP_BYTES, type Steps } from './steps.ts';
 import type { Table } from './table.ts';
 
-/**
- * The largest change in one revision, including the former values. The log stores it in one record, and all
- * other requests wait for it.
- */
-const CHANGED_BYTES_MAX = 64 * 1024 * 1024;
-/** The most keys that one request may change, because all other requests wait (about half a second). */
-const CHANGED_KEYS_MAX = 100_000;
 /** A lease with more keys ends in several revisions, so that other requests wait for at most about 50 ms. */
 const REVOKED_KEYS_MAX = 10_000;
 /** Keys that the comparisons of one request may visit in ranges, because all other requests wait (about 1 ms). */
 const COMPARED_KEYS_MAX = 10_000;
 /** Bytes that these comparisons may read of values (about 5 ms). */
 const COMPARED_BYTES_MAX = 16 * 1024 * 1024;
-/** An upper bound for what a store writes for a change besides keys and values. */
-const CHANGE_BYTES = 64;
 
 /** The changes of one revision, in order. */
 export interface RevisionChanges {
@@ -104,7 +96,7 @@ interface Entry {
 export class Writer implements LeaseKeys {
   readonly #table: Table;
   readonly #leases: LeaseRegister;
-  readonly #changedBytesMax: number;
+  readonly #limit: ChangeLimit;
   /** The changes of this commit so far. */
   readonly revisions: RevisionChanges[] = [];
   /** Updates of the state in memory, for when this commit is durable. They run even if its callers have given up. */
@@ -128,17 +120,14 @@ export class Writer implements LeaseKeys {
   #comparedBytes = 0;
   /** Bytes that the current request may still read before it reads much. */
   #readRoom = 0;
-  /** Keys that the current request will change, and bytes that it will write. */
-  #changedKeys = 0;
-  #changedBytes = 0;
 
   constructor(
     table: Table,
     state: State,
     leases: LeaseRegister,
-    changedBytesMax: number = CHANGED_BYTES_MAX,
+    limit: ChangeLimit = new ChangeLimit(),
   ) {
-    this.#changedBytesMax = changedBytesMax;
+    this.#limit = limit;
     this.#table = table;
     this.#reads = new CommitReads(table);
     this.#state = state;
@@ -170,6 +159,11 @@ export class Writer implements LeaseKeys {
     this.#state = { ...this.state, ...change };
   }
 
+  /** Raises the revision without a change, so that the log record of the last one can be compacted. */
+  skipRevision(): void {
+    this.#revision++;
+  }
+
   /** If the transaction reads much and `allowsLargeRead` is false, throws `LARGE_READ` before anything changes. */
   txn(request: TxnRequest, allowsLargeRead = true): Evaluated {
     this.#comparedKeys = 0;
@@ -199,7 +193,7 @@ export class Writer implements LeaseKeys {
       const entry = this.#lookUp(key);
       const more = writtenBytes(entry.stored, entry.record);
       // Each call deletes at least one key. Otherwise the lease would never end.
-      if (bytes > 0 && bytes + more > this.#changedBytesMax) return this.#revokeLater(id);
+      if (bytes > 0 && bytes + more > this.#limit.bytesMax) return this.#revokeLater(id);
       bytes += more;
       this.#remove(entry);
     }
@@ -277,8 +271,7 @@ export class Writer implements LeaseKeys {
 
   /** Runs all checks that can refuse the branch. Puts are checked first, as in etcd. */
   #checkBranch(branch: Branch): void {
-    this.#changedKeys = 0;
-    this.#changedBytes = 0;
+    this.#limit.reset();
     if (this.#pendingDeletes.length > 0) this.#pendingDeletes = [];
     this.#checkPuts(branch);
     this.#checkRanges(branch);
@@ -303,14 +296,14 @@ export class Writer implements LeaseKeys {
   #checkDelete(request: DeleteOperation): void {
     if (isSingle(request)) {
       const entry = this.#lookUp(request.key);
-      this.#countChange(entry.stored, entry.record);
+      this.#limit.count(entry.stored, entry.record);
       this.#pendingDeletes.push(entry);
       return;
     }
     const range = interval(request);
     if (isEmptyInterval(range)) return;
     const count = (stored: Bytes, record: Bytes): boolean => {
-      this.#countChange(stored, record);
+      this.#limit.count(stored, record);
       return true;
     };
     this.#table.scan(liveKey(range.start), liveEnd(range.end), count, { borrow: true });
@@ -325,15 +318,8 @@ export class Writer implements LeaseKeys {
         'a put that keeps the present value or lease needs a key that exists',
       );
     }
-    this.#countChange(stored, record, put.ignoreValue ? record : put.value);
-  }
-
-  #countChange(stored: Bytes, before: Bytes | undefined, after: Bytes = EMPTY): void {
-    this.#changedBytes += writtenBytes(stored, before) + after.length;
-    const isTooLong = ++this.#changedKeys > CHANGED_KEYS_MAX;
-    if (isTooLong || this.#changedBytes > this.#changedBytesMax) {
-      throw tooMuchChanged(this.#changedBytesMax);
-    }
+    const value = put.ignoreValue ? valueOfVersion(record!) : put.value;
+    this.#limit.count(stored, record, value?.length);
   }
 
   /** Runs the branch. A range can exceed the read limit after earlier writes, and then these are undone. */
@@ -461,13 +447,6 @@ export class Writer implements LeaseKeys {
   }
 }
 
-/**
- * Bytes that a change writes: the former record in the log, and the key there, in the table and at its lease.
- */
-function writtenBytes(stored: Bytes, record: Bytes | undefined): number {
-  return CHANGE_BYTES + 3 * stored.length + (record?.length ?? 0);
-}
-
 function keyValue({ stored, record }: Entry): KeyValue | undefined {
   return record && decodeVersion(keyOfLive(stored), record);
 }
@@ -481,14 +460,6 @@ function tooMuchCompared(): HoldfastError {
     'invalid-argument',
     `a transaction that writes may compare at most ${COMPARED_KEYS_MAX} keys in ranges, and ${COMPARED_BYTES_MAX} ` +
       'bytes of their values: compare smaller ranges, or a single key that each writer of the range also changes',
-  );
-}
-
-function tooMuchChanged(bytesMax: number): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
-    `one request may change at most ${CHANGED_KEYS_MAX} keys and write at most ${bytesMax} bytes, former ` +
-      'values included: change them in parts, such as smaller ranges',
   );
 }
 
