@@ -10,6 +10,7 @@ import {
   mkdirSync,
   openSync,
   realpathSync,
+  type Stats,
   statSync,
 } from 'node:fs';
 import { open } from 'node:fs/promises';
@@ -139,7 +140,16 @@ function setGroup(file: number | string, gid: number): void {
     if (typeof file === 'number') fchownSync(file, -1, gid);
     else chownSync(file, -1, gid);
   } catch (error) {
-    // This user is not in the group, and may write to the directory for another reason.
-    if ((error as NodeJS.ErrnoException).code !== 'EPERM') throw error;
+    // This user is not in the group (EPERM), or its user namespace does not map the group (EINVAL).
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== 'EPERM' && code !== 'EINVAL') throw error;
   }
+}
+
+/** Whether it is proven that the owner of a file can open what other users share in its directory; see `setPermissions`. */
+export function isOwnerInGroup(file: Stats, directory: Stats): boolean {
+  if ((directory.mode & 0o020) === 0 || file.gid !== directory.gid) return false;
+  // With the setgid bit, the files of all users get the group. Then only the permission to write shows a member.
+  const inheritsGroup = (directory.mode & 0o2000) !== 0;
+  return !inheritsGroup || (file.uid !== directory.uid && (directory.mode & 0o002) === 0);
 }

@@ -1,7 +1,7 @@
 /** Checks whether a directory can hold a store, and creates it if it is missing. */
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { foreignOwnerAdvice, makeDirectory } from '../../base/directories.ts';
+import { foreignOwnerAdvice, isOwnerInGroup, makeDirectory } from '../../base/directories.ts';
 import { sharedFileSystem } from '../../base/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_FILE, readEraFile } from './era-file.ts';
@@ -48,9 +48,10 @@ export function prepareDirectory(
 
 /** Root could take over the store of another user, who could not open the new files afterwards. */
 export function refuseRoot(path: string): void {
-  if (process.geteuid?.() !== 0 || (statSync(path).mode & 0o020) !== 0) return;
-  const uid = statSync(join(path, ERA_FILE), { throwIfNoEntry: false })?.uid;
-  if (!uid) return;
+  if (process.geteuid?.() !== 0) return;
+  const file = statSync(join(path, ERA_FILE), { throwIfNoEntry: false });
+  if (!file?.uid || isOwnerInGroup(file, statSync(path))) return;
+  const { uid } = file;
   const text = `the store at ${path} belongs to user ${uid}, who could not read files of root: run this with "sudo -u '#${uid}'"`;
   throw new HoldfastError('storage-failed', text);
 }

@@ -137,6 +137,15 @@ test('a former owner whose link was put back from a copy acknowledges nothing', 
   await successor.close();
 });
 
+test('a former owner starts no watch at its own last revision', async () => {
+  const former = await openFileEngine(directory, { role: 'shared' });
+  const unresponsiveSocket = former.socket.name;
+  const successor = await openFileEngine(directory, { role: 'shared', unresponsiveSocket });
+  await expect(former.watch({ key: Uint8Array.of(1) }).created).rejects.toThrow('taken over');
+  await former.close();
+  await successor.close();
+});
+
 test('an owner that ends just after it was found alive is replaced', async () => {
   const { socket, close } = await openShared();
   await close();

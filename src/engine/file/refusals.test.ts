@@ -314,9 +314,9 @@ test('a store beyond its quota of memory', async () => {
 });
 
 test('a store opens again after requests that change many large values with few bytes', async () => {
-  const quotaBytes = 2 ** 25;
-  const keys = Array.from({ length: 21 }, (_, i) => utf8(`large/${i}`));
-  const engine = await openFileEngine(path, { quotaBytes });
+  const quotaBytes = 18_000_000;
+  const keys = Array.from({ length: 11 }, (_, i) => utf8(`large/${i}`));
+  const engine = await openFileEngine(path, { quotaBytes, requestBytesMax: 2 ** 24 });
   for (const key of keys) {
     await engine.txn({ success: [{ type: 'put', key, value: new Uint8Array(1_500_000) }] });
   }
@@ -324,7 +324,7 @@ test('a store opens again after requests that change many large values with few 
   for (let i = 0; i < 4; i++) await engine.txn({ success: touch });
   await engine.close();
   const again = await openFileEngine(path, { quotaBytes });
-  expect((await again.range({ key: keys[0]!, end: utf8('large0') })).count).toBe(21);
+  expect((await again.range({ key: keys[0]!, end: utf8('large0') })).count).toBe(11);
   await again.close();
 });
 
@@ -398,6 +398,20 @@ describe.skipIf(process.getuid?.() !== 0)('a directory of another user', () => {
     const before = contentOf(path);
     expect(openAs(0, 0)).toEqual([expect.stringMatching(/^storage-failed .*sudo -u '#65534'/)]);
     expect(contentOf(path)).toBe(before);
+  });
+
+  test.each([
+    ['every user may write', 0, 0o777],
+    ['every user may write, and whose group new files inherit', 0, 0o2777],
+    ['a group may write to which its owner does not belong', UNPRIVILEGED_UID, 0o775],
+    ['passes such a group on to new files', UNPRIVILEGED_UID, 0o2775],
+  ])('that %s is not filled by root either', (_, uid, mode) => {
+    chmodSync(scratch, 0o755);
+    mkdirSync(path);
+    chownSync(path, uid, 0);
+    chmodSync(path, mode);
+    expect(openAs(UNPRIVILEGED_UID, UNPRIVILEGED_UID)).toEqual(['opened']);
+    expect(openAs(0, 0)).toEqual([expect.stringMatching(/^storage-failed .*sudo -u '#65534'/)]);
   });
 
   test('that the group may write is shared by both, in turns', async () => {

@@ -2,10 +2,11 @@
  * Segments of the journal. Each is a file of zeros that batches are written into. Its disk blocks are allocated
  * in advance, so a sync writes data and no metadata, and a write cannot fail on a full disk.
  */
-import { constants, existsSync, fstatSync, openSync, readFileSync, type Stats } from 'node:fs';
-import { type FileHandle, open, rename, rm, statfs } from 'node:fs/promises';
+import { constants, existsSync, fstatSync, openSync, type Stats } from 'node:fs';
+import { type FileHandle, open, readFile, rename, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setPermissions, syncDirectory, unlessMissing } from '../../base/directories.ts';
+import { EMPTY } from '../../base/bytes.ts';
+import { setPermissions, syncDirectory } from '../../base/directories.ts';
 import { type SegmentName, SPARE_JOURNAL, segmentFile } from './files.ts';
 import { isBlank, SECTOR_BYTES } from './journal-format.ts';
 import type { OwnerCheck } from './owner.ts';
@@ -59,14 +60,14 @@ export function hasReservedSegment(directory: string): boolean {
   return existsSync(join(directory, SPARE_JOURNAL));
 }
 
-/** Takes the segment that a former owner has reserved, if there is one. Removes one that another program has altered. */
+/** Takes the segment that a former owner has reserved, if there is one. Removes one that is altered or unreadable. */
 export async function takeReservedSegment(
   directory: string,
   name: SegmentName,
 ): Promise<Segment | undefined> {
   const path = join(directory, SPARE_JOURNAL);
-  const file = unlessMissing(() => readFileSync(path));
-  if (!file) return undefined;
+  if (!existsSync(path)) return undefined;
+  const file = await readFile(path).catch(() => EMPTY);
   if (file.length > SECTOR_BYTES && isBlank(file)) return await publish(directory, path, name);
   await rm(path, { force: true });
   return undefined;
