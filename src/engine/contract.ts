@@ -49,7 +49,7 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /**
    * The client for which a server sends the request. While more writes wait than an embedded engine can commit
-   * at once, clients take turns.
+   * at once, clients take turns. On etcd, each group has its own stream for watches.
    */
   readonly client?: QueueKey | undefined;
   /**

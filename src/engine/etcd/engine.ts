@@ -72,7 +72,7 @@ import { watchSpace } from './space-warning.ts';
 import { type SendOptions, TxnBatcher } from './txn-batcher.ts';
 import { progressOvertakesEvents, versionWarning } from './versions.ts';
 import type { EtcdWatch } from './watch.ts';
-import { Watches } from './watches.ts';
+import { WatchGroups } from './watch-groups.ts';
 
 const REQUEST_BYTES_MAX = 1.5 * 2 ** 20;
 const OPERATIONS_MAX = 128;
@@ -91,7 +91,7 @@ export class EtcdEngine implements Engine {
   readonly #clock: Clock;
   readonly #history: History;
   readonly #eras: Eras;
-  readonly #watches: Watches;
+  readonly #watches: WatchGroups;
   /** Absent for a Holdfast server, which compacts itself. */
   readonly #stopWatchingSpace: (() => void) | undefined;
   /** Absent if each transaction is a request of its own. */
@@ -131,7 +131,9 @@ export class EtcdEngine implements Engine {
     this.#renewalLimits = new RenewalLimits(channel.attemptMs, config.renewalMs);
     this.#clock = clock;
     this.#history = history;
-    this.#eras = new Eras(channel, history, () => this.#watches.failOutdated());
+    this.#eras = new Eras(channel, history, () => {
+      for (const watches of this.#watches.all) watches.failOutdated();
+    });
     this.auditor = createAuditor(channel);
     this.unary = channel.unary.bind(channel);
     if (history.keepsEra) {
@@ -141,7 +143,7 @@ export class EtcdEngine implements Engine {
     const headerOf = history.header.bind(history);
     const memory = new QueueMemory(config.watchBytesMax);
     const isEarly = version !== undefined && progressOvertakesEvents(version);
-    this.#watches = new Watches({
+    this.#watches = new WatchGroups({
       channel,
       clock: inBackground(clock),
       memory,
@@ -209,15 +211,15 @@ export class EtcdEngine implements Engine {
     }
   }
 
-  watch(request: WatchRequest, { signal }: CallOptions = {}): Watch {
+  watch(request: WatchRequest, { signal, client }: CallOptions = {}): Watch {
     const refusal = this.#refusal(signal) ?? refusalOfWatch(request);
     if (refusal) return refusedWatch(refusal);
-    return this.#watches.open(request).queue.failOnAbort(signal);
+    return this.#watches.open(request, client?.group).queue.failOnAbort(signal);
   }
 
   /** Learns with one request how far all watches have come. */
   requestProgress(): void {
-    this.#watches.requestProgress();
+    for (const watches of this.#watches.all) watches.requestProgress();
   }
 
   async grantLease(request: LeaseGrantRequest, { signal }: CallOptions = {}): Promise<LeaseGrant> {
@@ -357,7 +359,7 @@ export class EtcdEngine implements Engine {
     this.#closed = true;
     this.#batcher?.close(closedError());
     this.#stopWatchingSpace?.();
-    this.#watches.close();
+    for (const watches of this.#watches.all) watches.close();
     this.#channel.close();
   }
 
@@ -442,6 +444,7 @@ export class EtcdEngine implements Engine {
             countOnly: false,
             keysOnly: true,
             minModRevision: position + 1,
+            limit: 1,
           },
           { type: 'range', ...keys },
           { type: 'range', ...keys, revision: Math.max(1, position) },

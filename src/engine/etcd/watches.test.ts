@@ -1,5 +1,5 @@
 /** Watches on a real etcd over connections that break, and readers that do not keep up. */
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../test/servers/etcd.ts';
 import { startProxy, type TcpProxy } from '../../../test/servers/proxy.ts';
@@ -9,8 +9,10 @@ import { prefixRange } from '../../model/range.ts';
 import type { Watch } from '../../model/watch.ts';
 import { QueueMemory } from '../../model/watch-queue.ts';
 import type { Engine } from '../contract.ts';
+import { Channel } from './channel.ts';
 import type { EtcdOptions } from './config.ts';
 import { open } from './open.ts';
+import { progressOvertakesEvents } from './versions.ts';
 import { EtcdWatch } from './watch.ts';
 
 it('a watch continues after the last progress notification', () => {
@@ -70,6 +72,41 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       if (i % 50 === 25) proxy.cut();
     }
     expect(await told).toEqual(Array.from({ length: 300 }, (_, i) => `cut/${i}`));
+  });
+
+  it('the watches of one group do not delay those of another', async () => {
+    const engine = await behindProxy();
+    const watch = (group: string, key: string): Watch =>
+      engine.watch({ key: utf8(key) }, { client: { group, member: {} } });
+    const many = Array.from({ length: 500 }, () => watch('busy', 'large'));
+    const other = watch('other', 'small');
+    await Promise.all([...many, other].map(({ created }) => created));
+    let delivered = 0;
+    const all = many.map((one) => collect(one, 1).then(() => delivered++));
+    await put('large', 'x'.repeat(200_000));
+    await put('small');
+    await collect(other, 1);
+    const deliveredBefore = delivered;
+    await Promise.all(all);
+    expect(deliveredBefore).toBeLessThan(100);
+  });
+
+  it('requests for progress cause few reads at a time', async ({ skip }) => {
+    const engine = await behindProxy();
+    skip(!progressOvertakesEvents((await engine.status()).version), 'this etcd needs no reads');
+    const watches = Array.from({ length: 200 }, (_, i) => engine.watch({ key: utf8(`p/${i}`) }));
+    await Promise.all(watches.map(({ created }) => created));
+    const { unary } = Channel.prototype;
+    let [running, most] = [0, 0];
+    const spy = vi.spyOn(Channel.prototype, 'unary');
+    onTestFinished(() => spy.mockRestore());
+    spy.mockImplementation(function (this: Channel, ...args) {
+      most = Math.max(most, ++running);
+      return unary.apply(this, args).finally(() => running--);
+    });
+    for (const watch of watches) watch.requestProgress();
+    await Promise.all(watches.map((watch) => watch[Symbol.asyncIterator]().next()));
+    expect(most).toBeLessThan(20);
   });
 
   it('a watch whose events were compacted meanwhile fails with the oldest revision', async () => {

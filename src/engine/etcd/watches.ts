@@ -1,5 +1,5 @@
 /**
- * Runs all watches of an engine on one stream.
+ * Runs watches on one stream.
  *
  * Each watch knows the next revision that it needs. When the stream ends, a new one is opened, and all
  * watches are created again from there, so that each event arrives exactly once. If the history was replaced
@@ -45,14 +45,17 @@ export interface WatchesOptions {
    * Only for servers whose progress reports can overtake earlier events. Returns the newest revision if nothing
    * in the range of the watch has changed since its position.
    */
-  readonly readQuiet: ((watch: EtcdWatch) => Promise<Header | undefined>) | undefined;
+  readonly readQuiet: ReadQuiet | undefined;
 }
+
+type ReadQuiet = (watch: EtcdWatch) => Promise<Header | undefined>;
 
 /** The pause before the stream is opened again. It doubles with each failure up to the maximum. */
 const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 1_000;
 /** etcd ignores requests for progress while a watch is behind, so they are repeated. */
 const PROGRESS_AGAIN_MS = 250;
+const CONFIRMED_AT_ONCE = 8;
 
 /** A request that is too long for the server ends the stream of all watches. Every server accepts twice this. */
 const KEY_BYTES_MAX = 256 * 1024;
@@ -65,11 +68,15 @@ export class Watches {
   #retryMs = RETRY_MS_MIN;
   #cancelRetry: () => void = () => {};
   #cancelProgress: (() => void) | undefined;
+  #isConfirming = false;
   #closed = false;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
-    options.channel.onReplaced((connection) => this.#connectionReplaced(connection));
+  }
+
+  get isEmpty(): boolean {
+    return this.#watches.size === 0;
   }
 
   open(request: ModelRequest): EtcdWatch {
@@ -223,17 +230,26 @@ export class Watches {
   #progress({ creating }: Stream, response: WatchResponse): void {
     const { readQuiet, headerOf } = this.#options;
     const header = headerOf(response.header);
-    for (const watch of this.#watches) {
-      if (!watch.progressWanted || creating.includes(watch)) continue;
-      if (readQuiet) void this.#confirmProgress(watch, readQuiet);
-      else watch.progress(header);
-    }
+    const isNew = new Set(creating);
+    const waiting = [...this.#watches].filter((watch) => watch.progressWanted && !isNew.has(watch));
+    if (readQuiet) void this.#confirmAll(waiting, readQuiet);
+    else for (const watch of waiting) watch.progress(header);
   }
 
-  async #confirmProgress(
-    watch: EtcdWatch,
-    readQuiet: (watch: EtcdWatch) => Promise<Header | undefined>,
-  ): Promise<void> {
+  /** Each confirmation is a request, so few run at a time. Watches that come meanwhile ask again (`#askProgress`). */
+  async #confirmAll(watches: readonly EtcdWatch[], readQuiet: ReadQuiet): Promise<void> {
+    if (this.#isConfirming) return;
+    this.#isConfirming = true;
+    const remaining = watches.values();
+    const confirmNext = async (): Promise<void> => {
+      for (const watch of remaining) await this.#confirm(watch, readQuiet);
+    };
+    await Promise.all(Array.from({ length: CONFIRMED_AT_ONCE }, confirmNext));
+    this.#isConfirming = false;
+  }
+
+  async #confirm(watch: EtcdWatch, readQuiet: ReadQuiet): Promise<void> {
+    if (watch.queue.hasEnded) return;
     const { position } = watch;
     try {
       const header = await readQuiet(watch);
@@ -243,7 +259,7 @@ export class Watches {
     }
   }
 
-  #connectionReplaced(connection: number): void {
+  connectionReplaced(connection: number): void {
     const stream = this.#stream;
     if (stream?.connection === connection) this.#abandon(stream);
   }

@@ -152,7 +152,7 @@ export class Reads {
     const view = this.#options.view(call);
     return {
       capabilities: view.capabilities,
-      watch: (request, options) => view.watch(request, options),
+      watch: (request, options) => view.watch(request, { ...options, client: call.queueKey }),
       range: async (request, options) => this.range(request, call, options?.signal),
       txn: async (request, options) => {
         options?.authorize?.();

@@ -218,7 +218,8 @@ class WatchStream {
       if (!hasRoom) throw refusal('too many requests');
       await this.#backend.lookUpOwners(this.#call, [{ right: 'read', range }]);
       this.#authorize(view, range);
-      watch = supportListener(view.watch(range, { signal: this.#call.signal }));
+      const { signal, queueKey: client } = this.#call;
+      watch = supportListener(view.watch(range, { signal, client }));
       header = await watch.created;
       // Again, because `recheck` does not know this watch until it is in `#running`.
       this.#authorize(view, range);
