@@ -3,7 +3,7 @@
  * Prometheus have no client certificate.
  */
 import { once } from 'node:events';
-import type { Server } from 'node:http';
+import type { Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import type { Clock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -55,7 +55,9 @@ function limitConnections(server: Server): void {
     oldest!.destroy();
   });
   // A probe sends one request on each connection.
-  server.prependListener('request', (_request, response) => {
-    response.setHeader('connection', 'close');
-  });
+  for (const event of ['request', 'checkExpectation']) {
+    server.prependListener(event, (_request: unknown, response: ServerResponse) => {
+      response.setHeader('connection', 'close');
+    });
+  }
 }

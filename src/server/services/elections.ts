@@ -4,6 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../model/transaction.ts';
+import { weighEvents } from '../../model/watch.ts';
 import { type Claim, type ClaimRequest, claim, leaseOf, linePrefix } from './line.ts';
 import type { ScheduledEngine } from './reads.ts';
 
@@ -93,19 +94,25 @@ export async function leader(
   return { header, kv };
 }
 
-/** Yields the current leader, each of its proclamations, the next leader, and so on. */
+/**
+ * Yields the current leader, each of its proclamations, the next leader, and so on. Before it yields, it calls `onHeld`
+ * with the bytes that it keeps in memory from then on, because a slow client may suspend it for hours.
+ */
 export async function* observe(
   engine: ScheduledEngine,
   name: Bytes,
-  signal: AbortSignal,
+  { signal, onHeld }: { readonly signal: AbortSignal; readonly onHeld: (bytes: number) => void },
 ): AsyncGenerator<{ readonly header: Header; readonly kv: KeyValue }> {
   for (;;) {
     const { kvs, header } = await oldest(engine, name, signal);
     const current = kvs[0];
+    const firstBytes = current?.value.length ?? 0;
+    onHeld(firstBytes);
     if (current) yield { header, kv: current };
     const range = current ? { key: current.key } : prefixRange(linePrefix(name));
     await using watch = engine.watch({ ...range, startRevision: header.revision + 1 }, { signal });
     term: for await (const batch of watch) {
+      onHeld(firstBytes + weighEvents(batch.events));
       for (const event of batch.events) {
         if (!current || event.type === 'delete') break term;
         yield { header: batch.header, kv: event.kv };

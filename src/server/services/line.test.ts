@@ -10,6 +10,7 @@ import { eventually, within } from '../../testing/waiting.ts';
 import { ElectionService, LeaseService, LockService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/grpc-client.ts';
 import { type RunningServer, serve } from '../serve.ts';
+import { observe } from './elections.ts';
 import { claim } from './line.ts';
 
 const NAME = utf8('line');
@@ -206,3 +207,27 @@ test('observers of a large value are refused before they fill the memory', async
   };
   await expect(observeMany()).rejects.toThrow('too many requests');
 });
+
+test('an observer counts a whole batch of values while its client reads the first', async () => {
+  const key = utf8('line/7');
+  const put = () => engine.txn({ success: [{ type: 'put', key, value: new Uint8Array(1_000) }] });
+  await put();
+  let heldBytes = 0;
+  const onHeld = (bytes: number): void => {
+    heldBytes = bytes;
+  };
+  const values = observe(engine, NAME, { signal: new AbortController().signal, onHeld });
+  await values.next();
+  for (let i = 0; i < 100; i++) await put();
+  await values.next();
+  expect(heldBytes).toBeGreaterThan(100_000);
+  await values.return(undefined);
+});
+
+test('a waiter whose lease ends gets its error while the lock is still held', async () => {
+  await lock(clientOf(), HOLDER);
+  const waiting = lock(clientOf(), WAITER);
+  await eventually(async () => (await line()).length === 2, 'the claim');
+  await engine.revokeLease(WAITER);
+  await expect(waiting).rejects.toThrow('session is expired');
+}, 10_000);

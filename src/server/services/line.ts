@@ -145,7 +145,7 @@ async function join(
   };
 }
 
-/** Waits until no earlier claim is left. */
+/** Waits until no earlier claim is left, or until this one is deleted. */
 async function waitUntilFirst(
   engine: ScheduledEngine,
   prefix: Bytes,
@@ -166,14 +166,15 @@ async function waitUntilFirst(
     );
     const before = kvs[0];
     if (!before) return;
-    await waitForDeletion(engine, before.key, header.revision + 1, own.key, signal);
+    const deleted = await waitForDeletion(engine, before.key, header.revision + 1, own.key, signal);
+    if (deleted === own.key) return;
   }
 }
 
 /**
  * Waits until the key before this claim is deleted, or the claim's own key: a claim that is lost
  * need not wait for its turn. It watches two single keys, so that a release wakes one waiter, not
- * the whole line.
+ * the whole line. Returns the deleted key.
  */
 async function waitForDeletion(
   engine: ScheduledEngine,
@@ -181,13 +182,13 @@ async function waitForDeletion(
   startRevision: Revision,
   own: Bytes,
   signal: AbortSignal,
-): Promise<void> {
+): Promise<Bytes> {
   const over = linkAbort(signal);
   const ends = [key, own].map((watched) =>
     deletion(engine, { key: watched, startRevision }, over.signal),
   );
   try {
-    await Promise.race(ends);
+    return await Promise.race(ends);
   } finally {
     over.unlink();
     over.controller.abort();
@@ -199,9 +200,9 @@ async function deletion(
   engine: ScheduledEngine,
   from: { readonly key: Bytes; readonly startRevision: Revision },
   signal: AbortSignal,
-): Promise<void> {
+): Promise<Bytes> {
   await using watch = engine.watch({ ...from, noPut: true }, { signal });
-  for await (const { events } of watch) if (events.length > 0) return;
+  for await (const { events } of watch) if (events.length > 0) return from.key;
   throw new HoldfastError('closed', 'the watch ended while the claim waited');
 }
 

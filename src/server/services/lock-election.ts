@@ -9,6 +9,7 @@ import type { Method } from '../../wire/messages/descriptor.ts';
 import type { LeaderKey as WireLeaderKey } from '../../wire/messages/gen/election.ts';
 import { ElectionService, LockService } from '../../wire/messages/methods.ts';
 import { plainRpcError, statusOf, UNAVAILABLE, UNKNOWN } from '../../wire/messages/status.ts';
+import type { Requirement } from '../access/authorizer.ts';
 import { refusal } from '../access/refusal.ts';
 import type { Backend, Call } from '../backend.ts';
 import { ConnectionLeases } from './connection-leases.ts';
@@ -44,10 +45,8 @@ export function electionService(backend: Backend): Handler[] {
     if (!own) {
       throw new HoldfastError('invalid-argument', '"leader" field must be provided');
     }
-    return {
-      own,
-      view: backend.authorizedView(call, [{ right: 'write', range: { key: own.key } }]),
-    };
+    // The outcome tells the create revision of the key.
+    return { own, view: backend.authorizedView(call, readAndWrite({ key: own.key })) };
   };
   return [
     withPlainErrors(ElectionService.Campaign, async ({ name, lease, value }, call) => {
@@ -79,13 +78,9 @@ export function electionService(backend: Backend): Handler[] {
       reserveMemory(call, name);
       const allowed = backend.whileAllowed(call, [{ right: 'read', range: rangeOfLine(name) }]);
       const over = backend.shutdown.link(allowed.signal);
-      let largestBytes = 0;
+      const options = { signal: over.signal, onHeld: countHeldValues(call) };
       try {
-        for await (const { header, kv } of elections.observe(view, name, over.signal)) {
-          // The last value stays in memory until the next one comes.
-          const growth = Math.max(0, kv.value.length - largestBytes);
-          if (!call.countUntilEnd(VALUE_COPIES * growth)) throw refusal('too many requests');
-          largestBytes += growth;
+        for await (const { header, kv } of elections.observe(view, name, options)) {
           yield { header: backend.header(header), kv };
         }
       } finally {
@@ -100,8 +95,19 @@ export function electionService(backend: Backend): Handler[] {
 const WAITING_BYTES = 12_288;
 /** Copies of the name in memory: in keys and ranges, here and in the engine. */
 const NAME_COPIES = 8;
-/** The value that was read first, and the newest one with its encoded form. */
+/** A value as it was received, decoded, and encoded for the client. */
 const VALUE_COPIES = 3;
+
+/** Returns a function that replaces the bytes which count for the values of an observer. */
+function countHeldValues(call: Call): (bytes: number) => void {
+  let counted = 0;
+  return (bytes) => {
+    const growth = bytes - counted;
+    counted = bytes;
+    const hasRoom = call.countUntilEnd(VALUE_COPIES * growth);
+    if (!hasRoom && growth > 0) throw refusal('too many requests');
+  };
+}
 
 function reserveMemory(call: Call, name: Uint8Array): void {
   const hasRoom = call.countUntilEnd(WAITING_BYTES + NAME_COPIES * name.length);
@@ -116,6 +122,13 @@ function requireShortName({ length }: Uint8Array, { capabilities }: ScheduledEng
     'key-too-large',
     `the name of the election has ${length} bytes; fewer than ${keyBytesMax} are allowed`,
   );
+}
+
+function readAndWrite(range: KeyRange): Requirement[] {
+  return [
+    { right: 'write', range },
+    { right: 'read', range },
+  ];
 }
 
 function rangeOfLine(name: Uint8Array): KeyRange {
@@ -160,11 +173,7 @@ async function waitInLine<T>(
   work: (lease: LeaseId, wait: elections.Wait) => Promise<T>,
 ): Promise<T> {
   reserveMemory(call, name);
-  const range = rangeOfLine(name);
-  const allowed = backend.whileAllowed(call, [
-    { right: 'write', range },
-    { right: 'read', range },
-  ]);
+  const allowed = backend.whileAllowed(call, readAndWrite(rangeOfLine(name)));
   const over = backend.shutdown.link(allowed.signal);
   const claim = (id: LeaseId): Promise<T> =>
     work(id, {
