@@ -1,5 +1,6 @@
 import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
+import { SOURCE_FLAGS } from './scripts/source.mjs';
 
 /** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
 const FIRST =
@@ -32,8 +33,12 @@ const config: ViteUserConfig = {
     // A file cannot change this for its worker.
     maxConcurrency: 5,
     sequence: { sequencer: LongFirst },
-    // Tests kill servers, but cut no power, so etcd need not wait for the disk. This halves its processor time.
-    env: { ETCD_UNSAFE_NO_FSYNC: 'true' },
+    env: {
+      // Tests kill servers, but cut no power, so etcd need not wait for the disk. This halves its processor time.
+      ETCD_UNSAFE_NO_FSYNC: 'true',
+      // Tests use only their own certificates. Node.js would read these at each of a thousand starts, for 70 ms each.
+      NODE_EXTRA_CA_CERTS: '',
+    },
     testTimeout: 60_000,
     hookTimeout: 120_000,
     // Bundles of examples are plain JavaScript already.
@@ -42,7 +47,14 @@ const config: ViteUserConfig = {
       {
         extends: true,
         // Loading the modules again for each file would take a quarter of the processor time.
-        test: { include: ['{src,lab,test,console}/**/*.test.ts'], exclude: ALONE, isolate: false },
+        test: {
+          include: ['{src,lab,test,console}/**/*.test.ts'],
+          exclude: ALONE,
+          isolate: false,
+          // Node.js loads the modules itself. With Vite's module runner, each use of an import is the call of a getter.
+          experimental: { viteModuleRunner: false, nodeLoader: false },
+          execArgv: SOURCE_FLAGS,
+        },
       },
       { extends: true, test: { include: ALONE } },
     ],

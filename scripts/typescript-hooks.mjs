@@ -6,9 +6,17 @@ import { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'no
 import { fileURLToPath } from 'node:url';
 
 const CACHE = fileURLToPath(new URL('../.cache/source/', import.meta.url));
+const OPTIONS = {
+  target: 'node20',
+  jsx: 'automatic',
+  jsxImportSource: 'preact',
+  sourcemap: 'inline',
+  sourcesContent: false,
+};
 
 export async function load(url, context, next) {
-  const path = /^file:.*\.(mts|tsx?)$/.test(url) && fileURLToPath(url);
+  // Vitest adds a query to the URL of a test file.
+  const path = /^file:.*\.(mts|tsx?)(\?.*)?$/.test(url) && fileURLToPath(url);
   if (!path) return next(url, context);
   return { format: 'module', source: await withoutTypes(path), shortCircuit: true };
 }
@@ -21,7 +29,11 @@ async function withoutTypes(path) {
   if (present?.endsWith(version)) return present;
   const { transformSync } = await import('esbuild');
   const loader = path.endsWith('x') ? 'tsx' : 'ts';
-  const { code } = transformSync(readFileSync(path, 'utf8'), { loader, target: 'node20' });
+  const { code } = transformSync(readFileSync(path, 'utf8'), {
+    ...OPTIONS,
+    loader,
+    sourcefile: path,
+  });
   keep(kept, code + version);
   return code;
 }
