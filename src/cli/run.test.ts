@@ -190,6 +190,16 @@ describe('holdfast run', () => {
     expect(existsSync(path('cleaned'))).toBe(true);
   });
 
+  test('a program behind a script cleans up if all processes get SIGTERM, as from systemd', async () => {
+    const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
+    const script = 'echo $PPID > group; sh -c "$0"; true';
+    const { ran } = start('run', 'a', '--', 'sh', '-c', script, program);
+    await untilExists('begun');
+    process.kill(-Number(readFileSync(path('group'), 'utf8')), 'SIGTERM');
+    await ran;
+    expect(existsSync(path('cleaned'))).toBe(true);
+  });
+
   test('a signal ends the wait', async () => {
     const first = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');

@@ -54,11 +54,11 @@ export function superviseCommand(
   extend();
   order({ type: 'start', command, env: { ...environmentOf(grant), ...env } });
   const stopExtending = session.onRenewal(extend);
-  const end = (graceMs: number): void => {
+  const end = (graceMs: number): void => order({ type: 'end', graceMs });
+  grant.onEnd(() => {
     stopExtending();
-    order({ type: 'end', graceMs });
-  };
-  grant.onEnd(() => end(ownGraceMs));
+    end(ownGraceMs);
+  });
   let isOver = false;
   const finish = async (): Promise<Result> => {
     const ended = await result;

@@ -53,6 +53,8 @@ class Supervisor {
   #child: ChildProcess | undefined;
   #deadlineMs = Number.NEGATIVE_INFINITY;
   #graceMs = 0;
+  /** The time of SIGKILL after an order to end, unless the deadline comes first. */
+  #orderedKillMs = Number.POSITIVE_INFINITY;
   #isLost = false;
   #wasToldToEnd = false;
   #cancelTimers = (): void => {};
@@ -60,11 +62,16 @@ class Supervisor {
   run(): Promise<number> {
     if (!process.connected) throw new HoldfastError('invalid-argument', command.usage);
     // They also reach this process, as a member of the group.
-    for (const signal of FORWARDED) process.on(signal, () => {});
+    for (const signal of FORWARDED) process.on(signal, () => this.#onSignal(signal));
     process.on('message', (order: Order) => this.#follow(order));
     // The process that renews the lock was killed.
     process.once('disconnect', () => this.#signalGroup(this.#child ? 'SIGTERM' : 'SIGKILL'));
     return new Promise(() => {});
+  }
+
+  /** systemd signals all processes of a unit. Then a script may have ended before the order to end it arrives. */
+  #onSignal(signal: NodeJS.Signals): void {
+    if (!OTHER_SIGNALS.includes(signal)) this.#wasToldToEnd = true;
   }
 
   #follow(order: Order): void {
@@ -74,8 +81,12 @@ class Supervisor {
       const leftMs = Number(BigInt(order.atNs) - process.hrtime.bigint()) / 1e6;
       this.#deadlineMs = clock.now() + leftMs;
       this.#graceMs = order.graceMs;
-      if (this.#child) this.#endAt(this.#deadlineMs, order.graceMs);
-    } else this.#endAt(Math.min(this.#deadlineMs, clock.now() + order.graceMs), order.graceMs);
+      if (this.#child) this.#setTimers();
+    } else {
+      this.#orderedKillMs = Math.min(this.#orderedKillMs, clock.now() + order.graceMs);
+      this.#setTimers();
+      this.#terminate();
+    }
   }
 
   #start([program = '', ...args]: readonly string[], env: NodeJS.ProcessEnv): void {
@@ -85,28 +96,32 @@ class Supervisor {
       return;
     }
     this.#child = spawn(program, args, { stdio: 'inherit', env });
-    this.#endAt(this.#deadlineMs, this.#graceMs);
+    this.#setTimers();
     this.#child.once('error', ({ code }: NodeJS.ErrnoException) => this.#report({ error: code }));
     this.#child.once('exit', (code, signal) => void this.#onExit({ code, signal }));
   }
 
   /** A script or `npm run` ends at once at a signal, while the program that it has started still cleans up. */
   async #onExit(result: Result): Promise<void> {
-    const untilMs = clock.now() + this.#graceMs;
+    if (result.signal === 'SIGTERM') this.#wasToldToEnd = true;
+    const isOrdered = Number.isFinite(this.#orderedKillMs);
+    const untilMs = isOrdered ? this.#orderedKillMs : clock.now() + this.#graceMs;
     while (this.#wasToldToEnd && clock.now() < untilMs && hasOtherMembers(process.pid)) {
       await sleep(clock, MEMBERS_CHECK_MS);
     }
     this.#report(result);
   }
 
-  #endAt(killMs: number, graceMs: number): void {
+  #terminate(): void {
+    if (this.#isLost) return;
+    this.#isLost = true;
+    this.#signalGroup('SIGTERM');
+  }
+
+  #setTimers(): void {
     this.#cancelTimers();
-    this.#graceMs = graceMs;
-    const terminate = (): void => {
-      this.#isLost = true;
-      this.#signalGroup('SIGTERM');
-    };
-    const cancelTerm = clock.wakeAt(killMs - graceMs, terminate);
+    const killMs = Math.min(this.#deadlineMs, this.#orderedKillMs);
+    const cancelTerm = clock.wakeAt(this.#deadlineMs - this.#graceMs, () => this.#terminate());
     const cancelKill = clock.wakeAt(killMs, () => this.#signalGroup('SIGKILL'));
     this.#cancelTimers = () => {
       cancelTerm();

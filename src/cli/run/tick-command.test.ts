@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
@@ -74,4 +74,13 @@ test('a supervisor that crashes is reported as such', async () => {
   const job = (tick: Tick): Promise<void> => runTickCommand(tick, ['true'], program);
   const running = hf.schedule('crash', '0 0 1 1 *', job).run();
   await expect(running).rejects.toThrow('its supervisor ended with the exit code 7');
+});
+
+test('a command that must end has its grace time, also if the TTL is shorter', async () => {
+  const client = await connect(join(directory, 'short'), { ttl: '4s', log: () => {} });
+  onTestFinished(() => client.close());
+  const script = `trap 'sleep 4.2; touch cleaned; exit' TERM; while :; do sleep 0.05; done`;
+  const schedule = client.schedule('short', '0 0 1 1 *', { timeLimit: '3s' }, shell(script));
+  await schedule.run().catch(() => {});
+  await expect.poll(() => existsSync(join(directory, 'cleaned')), { timeout: 10_000 }).toBe(true);
 });
