@@ -165,6 +165,41 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(other!, lease.id)).toBeGreaterThan(before);
   });
 
+  it('an idle client notices a second restore of the same backup', async () => {
+    let etcd = await server();
+    const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
+    await etcd.kill();
+    await cp(data!, backup!, { recursive: true });
+    const restore = async (era: number): Promise<void> => {
+      await etcd.kill();
+      await rm(data!, { recursive: true });
+      await cp(backup!, data!, { recursive: true });
+      const restored = await etcd.restart();
+      onTestFinished(() => restored.stop());
+      etcd = restored;
+      await (await engineAt(etcd.port)).raiseEra(era);
+    };
+    await restore(1);
+    const idle = await engineAt(etcd.port);
+    await restore(2);
+    const other = await engineAt(etcd.port);
+    const { id } = await other.grantLease({ ttlMs: 60_000 });
+    const before = await grant(other, id);
+    await expect
+      .poll(() => idle.status().then(Boolean, () => false), { timeout: 20_000 })
+      .toBe(true);
+    expect(await grant(idle, id)).toBeGreaterThan(before);
+  });
+
+  it('a detached lock can be resumed directly after the era has risen', async () => {
+    const etcd = await server();
+    const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
+    await second.session();
+    const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
+    await first.engine.raiseEra(1);
+    expect((await second.resume(text)).held).toBe(true);
+  });
+
   it('an era that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
     const { port } = await server();
     const [a, b] = await Promise.all(

@@ -9,7 +9,7 @@
  * Another cluster id can also mean that a wrong server was started at the address. So calls also continue when the
  * cluster with the known id answers again, unless it has gone back itself.
  */
-import { text } from '../../base/bytes.ts';
+import { type Bytes, text } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { ERA_KEY } from '../../model/own-keys.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../model/transaction.ts';
@@ -40,7 +40,7 @@ export class History {
   #clusterId: bigint | undefined;
   #seen: Revision = 0;
   #era = 0;
-  #eraModRevision: Revision = 0;
+  #storedEra: Bytes | undefined;
   /** Set when the known cluster has gone back. Only a higher era ends this. */
   #regressed: HoldfastError | undefined;
   /** Set while another cluster answers, or a server that lacks a later era. */
@@ -113,13 +113,15 @@ export class History {
 
   /** Sets the era from the current value of its key. */
   adoptEra(kv: StoredEra | undefined): void {
-    this.#eraModRevision = kv?.modRevision ?? 0;
+    this.#storedEra = kv?.value;
     this.#era = Math.max(this.#era, eraOf(kv));
   }
 
-  /** A comparison that fails if the era was raised since this client read it. */
+  /** A comparison that fails if the era was raised since this client read it. After a restore, its revision may be the same. */
   eraUnchanged(): Compare {
-    return { key: ERA_KEY, target: 'mod', result: '=', value: this.#eraModRevision };
+    const value = this.#storedEra;
+    if (value) return { key: ERA_KEY, target: 'value', result: '=', value };
+    return { key: ERA_KEY, target: 'mod', result: '=', value: 0 };
   }
 
   /** Accepts the current history after the era was raised. */
