@@ -39,6 +39,7 @@ export interface RangeRequest extends KeyRange {
   readonly sortOrder?: SortOrder;
   /** A replica may answer from its own state, which may be old. */
   readonly serializable?: boolean;
+  /** Leaves out the values. etcd 3.7 also reports each `lease` as 0 then. */
   readonly keysOnly?: boolean;
   readonly countOnly?: boolean;
   readonly minModRevision?: Revision;

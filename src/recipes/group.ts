@@ -124,9 +124,9 @@ export class Group {
   #event(kv: KeyValue | undefined, previous: KeyValue | undefined): GroupEvent | undefined {
     const wasPresent = previous && !isLeaving(previous);
     if (!kv) return wasPresent ? { type: 'failed', member: this.#member(previous) } : undefined;
-    const member = this.#member(kv);
-    if (isLeaving(kv)) return wasPresent ? { type: 'left', member } : undefined;
-    return { type: previous ? 'changed' : 'joined', member };
+    if (isLeaving(kv))
+      return wasPresent ? { type: 'left', member: this.#member(previous) } : undefined;
+    return { type: previous ? 'changed' : 'joined', member: this.#member(kv) };
   }
 
   #member(kv: KeyValue): Member {

@@ -241,3 +241,15 @@ it('a claim is repeated if its session ends just after its request was refused',
     else await (grant as Grant).release();
   }
 });
+
+it('a late copy of an acquire does not bring back a claim that an operator has deleted', async () => {
+  const engine = await openMemoryEngine();
+  onTestFinished(() => engine.close());
+  const lateEngine = new LateTxnEngine(engine);
+  const [late, other] = [await client(lateEngine, '60s'), await client(engine, '60s')];
+  const stale = await late.lock('a').acquire();
+  await engine.txn({ success: [{ type: 'delete', key: stale.key }] });
+  await other.lock('a').acquire();
+  await lateEngine.arrive!();
+  expect((await engine.txn({ compare: [stale.ownership()] })).succeeded).toBe(false);
+});

@@ -2,7 +2,7 @@
 import { utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { makeToken } from '../model/token.ts';
-import type { LeaseId, TxnResult } from '../model/transaction.ts';
+import type { KeyValue, LeaseId, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { type ClientContext, withLimits, withSession } from './call/context.ts';
 import type { Duration } from './call/duration.ts';
@@ -25,6 +25,11 @@ export interface ResumeOptions extends WaitOptions {
   readonly ttl?: Duration | undefined;
 }
 
+interface Found {
+  readonly detached: DetachedGrant;
+  readonly claim: KeyValue;
+}
+
 /** Voids the text. After an error with an unknown outcome, the lock may have been released. Errors: `grant-lost`, `token-invalid`, `wrong-lock`. */
 export function resume(
   context: ClientContext,
@@ -40,23 +45,27 @@ export function renewDetached(
   text: string,
   options: WaitOptions = {},
 ): Promise<number> {
-  return withDetached(context, text, options, async (session, detached, interruption) => {
-    const { engine } = session.authority;
-    const { lease } = await findDetached(session, detached, interruption);
-    try {
-      const { ttlMs } = await session.call(() => engine.keepAlive(lease), interruption);
-      return ttlMs;
-    } catch (error) {
-      throw HoldfastError.is(error, 'lease-not-found') ? endedError(detached) : error;
-    }
-  });
+  return withDetached(
+    context,
+    text,
+    options,
+    async (session, { detached, claim: { lease } }, interruption) => {
+      const { engine } = session.authority;
+      try {
+        const { ttlMs } = await session.call(() => engine.keepAlive(lease), interruption);
+        return ttlMs;
+      } catch (error) {
+        throw HoldfastError.is(error, 'lease-not-found') ? endedError(detached) : error;
+      }
+    },
+  );
 }
 
 async function withDetached<T>(
   context: ClientContext,
   text: string,
   options: ResumeOptions,
-  work: (session: Session, detached: DetachedGrant, interruption: Interruption) => Promise<T>,
+  work: (session: Session, found: Found, interruption: Interruption) => Promise<T>,
 ): Promise<T> {
   const detached = parseDetached(text);
   const { namespace } = context.authority;
@@ -65,7 +74,8 @@ async function withDetached<T>(
     const message = `the lock "${lock}" is not "${name}" in the namespace "${namespace}" of this client`;
     throw new HoldfastError('wrong-lock', message);
   }
-  const mayRetry = (): boolean => false;
+  let hasBegun = false;
+  const mayRetry = (): boolean => !hasBegun;
   return await withLimits(
     context,
     options,
@@ -76,7 +86,9 @@ async function withDetached<T>(
           const message = `the grant is of the authority ${authorityName}, and this client is connected to ${here}: use the same URL`;
           throw new HoldfastError('wrong-lock', message);
         }
-        return await work(session, detached, interruption);
+        const claim = await findDetached(session, detached, interruption);
+        hasBegun = true;
+        return await work(session, { detached, claim }, interruption);
       }),
     { ...WAIT_OPTIONS, ttl: true },
   );
@@ -84,11 +96,10 @@ async function withDetached<T>(
 
 async function resumeOn(
   session: Session,
-  detached: DetachedGrant,
+  { detached, claim }: Found,
   interruption: Interruption,
 ): Promise<Grant> {
   const { identity, id, authority } = session;
-  const claim = await findDetached(session, detached, interruption);
   await ensureRenewable(session, claim.lease, detached, interruption);
   const { key, createRevision } = claim;
   const compare = [hasCreateRevision(key, createRevision)];

@@ -161,7 +161,7 @@ class Run implements Transaction {
       this.#requirements.push(...condition.ownerships());
     } else if (typeof condition?.target === 'string') this.#requirements.push(condition);
     else {
-      const text = 'require: expected a grant, or a comparison such as grant.ownership()';
+      const text = 'require: expected a grant or a comparison';
       throw new HoldfastError('invalid-argument', text);
     }
   }

@@ -116,16 +116,15 @@ export function decodeClaim(value: Bytes): ClaimRecord {
  * was held, because a waiter that was lost has not used the resource.
  */
 export function isClaim(prefix: Bytes, kv: KeyValue): boolean {
-  if (!mayBeClaim(prefix, kv)) return false;
+  if (kv.lease === 0n || !hasClaimForm(prefix, kv)) return false;
   const isNamedByLease = leaseOfClaim(prefix, kv.key) === kv.lease;
   if (isNamedByLease && !isDelayKey(prefix, kv)) return true;
   // A detached claim has another lease than the one in its key.
   return decodeClaim(kv.value).heldSinceMs !== undefined;
 }
 
-/** The same without the value. */
-export function mayBeClaim(prefix: Bytes, { key, lease }: KeyValue): boolean {
-  if (lease === 0n) return false;
+/** Whether a claim could have this key. */
+export function hasClaimForm(prefix: Bytes, { key }: KeyValue): boolean {
   // Claims of other kinds than locks have reserved names, and other forms.
   return leaseOfClaim(prefix, key) !== undefined || isReservedName(binaryString(prefix));
 }

@@ -76,8 +76,11 @@ async function readClaim(
   interruption: Interruption,
 ): Promise<KeyValue> {
   const { engine } = session.authority;
-  const { kvs } = await session.call(() => engine.range({ key: utf8(grant.key) }), interruption);
-  const [claim] = kvs;
+  // A transaction also reads the era of etcd. A claim must not move to a session that the next answer would end.
+  const request = { success: [{ type: 'range', key: utf8(grant.key) } as const] };
+  const { header, results } = await session.call(() => engine.txn(request), interruption);
+  session.ensureAlive(header);
+  const [claim] = results.flatMap((result) => (result.type === 'range' ? result.kvs : []));
   // The era rises at a failover of the store, and the claim may still be there.
   const createRevision = tokenRevision(BigInt(grant.token));
   if (claim?.createRevision === createRevision) return claim;

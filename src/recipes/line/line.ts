@@ -151,14 +151,18 @@ export function joinLines(session: Session, entry: LineEntry): Promise<Place | u
   const request = joinRequest(entry);
   // No other claim on this line can share the revision: the comparison covers the key.
   const shareRevision = entry.parts.length === 1 && entry.parts[0]!.line.coversOwnKeys;
-  return session
-    .call(() => engine.txn(request, { shareRevision }), entry.interruption)
-    .then((answer) => {
-      entry.attempt.isBegun = true;
-      if (!answer.succeeded) return joined(session, entry, answer);
-      const { header } = answer;
-      return { createRevision: header.revision, header, isFirst: true, newest: [] };
-    });
+  const { attempt } = entry;
+  attempt.timesSent = 0;
+  const send = (): Promise<TxnResult> => {
+    attempt.timesSent++;
+    return engine.txn(request, { shareRevision });
+  };
+  return session.call(send, entry.interruption).then((answer) => {
+    attempt.isBegun = true;
+    if (!answer.succeeded) return joined(session, entry, answer);
+    const { header } = answer;
+    return { createRevision: header.revision, header, isFirst: true, newest: [] };
+  });
 }
 
 function joinRequest({ attempt, parts, holdWrites, waitWrites, mayWait }: LineEntry): TxnRequest {

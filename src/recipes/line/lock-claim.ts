@@ -154,6 +154,7 @@ export class LockClaim {
         this.#attempt.free();
         return undefined;
       }
+      if (this.#attempt.timesSent > 1) place = await this.#refuseCopies(place, call);
       if (!place.isFirst && !this.#mayWait && (await isBlocked(this.#parts, place, call))) {
         const ending = this.#end();
         await (call ? call.race(ending) : ending);
@@ -185,6 +186,16 @@ export class LockClaim {
       mayWait: this.#mayWait,
       interruption,
     });
+  }
+
+  /**
+   * Closes the attempt. Otherwise a late copy could make the key again after an operator has deleted it, and the holder
+   * would take it for its own. That may have happened already, so the claim is confirmed like one that has waited.
+   */
+  async #refuseCopies(place: Place, call: Interruption | undefined): Promise<Place> {
+    const closing = this.#attempt.end([]);
+    await (call ? call.race(closing) : closing);
+    return { ...place, isFirst: false };
   }
 
   #grant({ createRevision }: Place, { era }: Header): GrantInit {

@@ -10,6 +10,8 @@ import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 /** Counts the bytes of the values that it returns. */
 class CountingEngine extends EngineWrapper {
   bytes = 0;
+  /** As etcd 3.7 does. */
+  hidesLeasesOfKeys = false;
   override range: Engine['range'] = async (...given) => {
     const answer = await this.inner.range(...given);
     this.#count(answer.kvs);
@@ -18,7 +20,11 @@ class CountingEngine extends EngineWrapper {
   override txn: Engine['txn'] = async (...given) => {
     const answer = await this.inner.txn(...given);
     for (const result of answer.results) this.#countResult(result);
-    return answer;
+    const [[operation] = [], [result]] = [given[0].success, answer.results];
+    const isHidden = this.hidesLeasesOfKeys && operation?.type === 'range' && operation.keysOnly;
+    if (!isHidden || result?.type !== 'range') return answer;
+    const kvs = result.kvs.map((kv) => ({ ...kv, lease: 0n }));
+    return { ...answer, results: [{ ...result, kvs }] };
   };
 
   #countResult(result: OperationResult): void {
@@ -81,4 +87,25 @@ it('the values of other data are not read', async () => {
   await grant.release();
   await (await waiting).release();
   expect(engine.bytes).toBeLessThan(1_000_000);
+});
+
+it('a long line is found on an engine that shows no leases with keysOnly', async () => {
+  const { engine, connect } = await setUp();
+  engine.hidesLeasesOfKeys = true;
+  const [hf, other] = [connect('a'), connect('b')];
+  const { token } = await hf.lock('orders').acquire();
+  for (let i = 0; i < 70; i++) await hf.lock(`orders/${i}`).acquire();
+  expect(await other.lock('orders').tryAcquire()).toBeUndefined();
+  expect((await other.lock('orders').inspect()).holder).toMatchObject({ token });
+});
+
+it('the values of data whose keys look like claims are not read', async () => {
+  const { engine, connect } = await setUp();
+  const value = new Uint8Array(1_000);
+  for (let i = 0; i < 1_000; i++) {
+    await engine.txn({ success: [{ type: 'put', key: utf8(`orders/${i}`), value }] });
+  }
+  engine.bytes = 0;
+  expect((await connect('a').lock('orders').inspect()).holder).toBeUndefined();
+  expect(engine.bytes).toBeLessThan(200_000);
 });

@@ -12,7 +12,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import { mayBeClaim } from './claim.ts';
+import { hasClaimForm } from './claim.ts';
 
 /** A range with more keys is read in pages. */
 const WHOLE_KEYS_MAX = 64;
@@ -48,7 +48,8 @@ export async function readClaims(
   const claims: KeyValue[] = [];
   for (let { key } = range, more = true; more; ) {
     const page = await read({ ...range, key, keysOnly: true, limit: PAGE_KEYS });
-    claims.push(...page.kvs.filter((kv) => mayBeClaim(prefix, kv)));
+    const candidates = page.kvs.filter((kv) => hasClaimForm(prefix, kv));
+    claims.push(...(await mayHaveLeases(txn, candidates)));
     more = page.more;
     if (more) key = keyAfter(page.kvs.at(-1)!.key);
   }
@@ -56,9 +57,23 @@ export async function readClaims(
   claims.sort((a, b) => a.createRevision - b.createRevision);
   for (let i = 0; i < claims.length; i += VALUES_READ) {
     const part = await read(...claims.slice(i, i + VALUES_READ).map(({ key }) => ({ key })));
-    kvs.push(...part.kvs);
+    kvs.push(...part.kvs.filter(({ lease }) => lease !== 0n));
   }
   return { header: whole.header, kvs };
+}
+
+/** Leaves out the keys that are known to have no lease. etcd 3.7 shows none with `keysOnly`, so a comparison asks. */
+async function mayHaveLeases(
+  txn: (request: TxnRequest) => Promise<TxnResult>,
+  kvs: readonly KeyValue[],
+): Promise<readonly KeyValue[]> {
+  const leased = kvs.filter(({ lease }) => lease !== 0n);
+  if (leased.length > 0 || kvs.length === 0) return leased;
+  const range = { key: kvs[0]!.key, end: keyAfter(kvs.at(-1)!.key) };
+  const { succeeded } = await txn({
+    compare: [{ ...range, target: 'lease', result: '=', value: 0n }],
+  });
+  return succeeded ? [] : kvs;
 }
 
 function kvsOf(result: OperationResult): readonly KeyValue[] {

@@ -268,6 +268,8 @@ export class Attempt {
   readonly name: string;
   /** The write that begins the attempt was answered, so a claim may exist. */
   isBegun = false;
+  /** How often that write was sent. If more than once, a copy may still be on its way. */
+  timesSent = 0;
   readonly #attempts: Attempts;
   #key: AttemptKey;
   #version: number;

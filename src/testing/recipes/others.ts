@@ -118,8 +118,8 @@ const GROUPS = [
       await world.until(() => events.length === 5, 'the failure');
       expectEqual(b.held, false);
       expectEqual(
-        events.map(([type]) => type),
-        ['joined', 'joined', 'changed', 'left', 'failed'],
+        events.map((event) => event.join(' ')),
+        ['joined A', 'joined B', 'changed A2', 'left A2', 'failed B'],
       );
       expectEqual(await world.client('x').group('g').members(), []);
       controller.abort();
