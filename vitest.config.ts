@@ -38,6 +38,7 @@ const config: ViteUserConfig = {
       ETCD_UNSAFE_NO_FSYNC: 'true',
       // Tests use only their own certificates. Node.js would read these at each of a thousand starts, for 70 ms each.
       NODE_EXTRA_CA_CERTS: '',
+      HOLDFAST_TESTS_BEGAN_MS: String(Date.now()),
     },
     testTimeout: 60_000,
     hookTimeout: 120_000,

@@ -16,12 +16,15 @@ const bundles = new Map<string, string>();
 
 /**
  * Returns the path of the bundle of a file, which is given from the root of the repository. Each
- * process makes a bundle once, so that it is never older than the sources.
+ * process makes a bundle once, so that it is never older than the sources. The processes of one test run share it.
  */
 export function bundled(path: string): string {
   const present = bundles.get(path);
   if (present) return present;
   const name = path.replaceAll('/', '-').replace(/\.ts$/, '');
+  const entry = join(FOLDER, `${name}.mjs`);
+  const madeAtMs = statSync(entry, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  if (madeAtMs > Number(process.env.HOLDFAST_TESTS_BEGAN_MS)) return entry;
   const { outputFiles } = buildSync({
     entryPoints: [{ in: join(ROOT, path), out: name }],
     outdir: FOLDER,
@@ -37,7 +40,6 @@ export function bundled(path: string): string {
     conditions: ['holdfast/source'],
     logLevel: 'error',
   });
-  const entry = join(FOLDER, `${name}.mjs`);
   // The entry is written last, because it imports the others.
   const isEntry = (file: { readonly path: string }): number => Number(file.path === entry);
   for (const file of outputFiles.sort((a, b) => isEntry(a) - isEntry(b))) {

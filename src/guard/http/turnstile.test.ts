@@ -2,7 +2,7 @@ import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { WAITING_MAX } from './order-queue.ts';
@@ -85,8 +85,8 @@ describe('the turnstile', () => {
   });
 
   it('waits for the operations of another copy of this module', async () => {
-    vi.resetModules();
-    const copy = await import('./turnstile.ts');
+    const { href } = new URL('./turnstile.ts?copy', import.meta.url);
+    const copy = (await import(href)) as typeof import('./turnstile.ts');
     expect(copy.Turnstile).not.toBe(Turnstile);
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
     const older = await new Turnstile('t', marks, { clock }).enter(held(33n), 'r');

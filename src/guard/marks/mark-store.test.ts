@@ -53,12 +53,12 @@ describe('stored marks', () => {
 
   it.skipIf(!existsSync('/dev/shm'))('cause one warning where a restart deletes them', async () => {
     // Other tests of this process may have caused the warning.
-    vi.resetModules();
-    const copy = await import('./mark-store.ts');
+    const { href } = new URL('./mark-table.ts?copy', import.meta.url);
+    const copy = (await import(href)) as typeof import('./mark-table.ts');
     const warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
     const path = mkdtempSync('/dev/shm/holdfast-marks-');
     roots.push(path);
-    for (let i = 0; i < 2; i++) await copy.FileMarks.open(path).close();
+    for (let i = 0; i < 2; i++) await copy.MarkTable.openApart(path).close();
     const text = expect.stringContaining(`${path} are on tmpfs, which is empty after a restart`);
     expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
     warn.mockRestore();

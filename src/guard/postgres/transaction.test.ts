@@ -25,6 +25,19 @@ interface Wired {
   };
 }
 
+let sharedLite: PGlite | undefined;
+afterAll(() => sharedLite?.close());
+
+/** Returns an empty database. It is the same for all tests, because its start takes seconds. */
+async function openPGlite(): Promise<PGlite> {
+  // Optimizing the WebAssembly of PGlite takes longer than the tests.
+  setFlagsFromString('--liftoff-only');
+  sharedLite ??= new PGlite();
+  await sharedLite.exec('drop schema if exists holdfast_guard cascade; drop table if exists seat');
+  await sharedLite.exec(`${installSql()}; create table seat (id text primary key)`);
+  return sharedLite;
+}
+
 const lacking = !installed(...postgresCommands);
 
 describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgresql-15)', () => {
@@ -107,8 +120,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const db = new Kysely<unknown>({
       dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url, max: 1 }) }),
     });
-    const lite = new PGlite();
-    await lite.exec(`${installSql()}; create table seat (id text primary key)`);
+    const lite = await openPGlite();
     const grant = held('r', 5n);
     for (const work of [failing, forgetful]) {
       const runs = [
@@ -126,7 +138,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       expect((await sql`select id from seat`.execute(db)).rows).toEqual([]);
       expect((await lite.query('select id from seat')).rows).toEqual([]);
     }
-    await Promise.all([sqlClient.end(), db.destroy(), lite.close()]);
+    await Promise.all([sqlClient.end(), db.destroy()]);
   });
 
   it('keeps a connection of Kysely from the pool until its rollback was answered', async () => {
@@ -235,27 +247,19 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('reports that rollback with PGlite, too, but not one that the work asks for', async () => {
-    // Optimizing the WebAssembly of PGlite takes longer than the test.
-    setFlagsFromString('--liftoff-only');
-    const lite = new PGlite();
-    try {
-      await lite.exec(installSql());
-      await lite.exec('create table seat (id text primary key)');
-      const failing = guard.transaction(lite, held('r', 5n), (tx) =>
-        insertTwice((text) => tx.query(text)),
-      );
-      await expect(failing).rejects.toMatchObject(rolledBack);
-      expect(await guard.mark(lite, 'r')).toBe(0n);
-      await guard.transaction(lite, held('r', 5n), (tx) => tx.rollback());
-      // Its clock counts whole milliseconds, and some of these transactions take less than one.
-      for (let i = 0; i < 200; i++) {
-        await lite.transaction((tx) => guard.admit(tx, held('r', 5n)));
-      }
-      const alone = lite.query(`select holdfast_guard.admit('r', 5)`);
-      await expect(alone).rejects.toMatchObject({ code: 'HF004' });
-    } finally {
-      await lite.close();
+    const lite = await openPGlite();
+    const failing = guard.transaction(lite, held('r', 5n), (tx) =>
+      insertTwice((text) => tx.query(text)),
+    );
+    await expect(failing).rejects.toMatchObject(rolledBack);
+    expect(await guard.mark(lite, 'r')).toBe(0n);
+    await guard.transaction(lite, held('r', 5n), (tx) => tx.rollback());
+    // Its clock counts whole milliseconds, and some of these transactions take less than one.
+    for (let i = 0; i < 200; i++) {
+      await lite.transaction((tx) => guard.admit(tx, held('r', 5n)));
     }
+    const alone = lite.query(`select holdfast_guard.admit('r', 5)`);
+    await expect(alone).rejects.toMatchObject({ code: 'HF004' });
   }, 180_000);
 
   it('rolls back if the grant is released before the end, for example by a forgotten await', async () => {
