@@ -58,7 +58,7 @@ export async function runLate(
     engines.push(duplicating);
     const planted = wrap ? wrap(duplicating, clock as never) : duplicating;
     const options = { clock, random: random.fork(), ttl: TTL_MS, holder: `p${i}` };
-    return new Client(planted, options);
+    return new Client(planted, { ...options, log: () => {} });
   });
   const run = new Run(seed, clock, random.fork());
   await engine.txn({

@@ -247,6 +247,8 @@ it('a late copy of an acquire does not bring back a claim that an operator has d
   onTestFinished(() => engine.close());
   const lateEngine = new LateTxnEngine(engine);
   const [late, other] = [await client(lateEngine, '60s'), await client(engine, '60s')];
+  await late.session();
+  lateEngine.arrive = undefined;
   const stale = await late.lock('a').acquire();
   await engine.txn({ success: [{ type: 'delete', key: stale.key }] });
   await other.lock('a').acquire();

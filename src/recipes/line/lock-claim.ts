@@ -195,7 +195,7 @@ export class LockClaim {
   async #refuseCopies(place: Place, call: Interruption | undefined): Promise<Place> {
     const closing = this.#attempt.end([]);
     await (call ? call.race(closing) : closing);
-    return { ...place, isFirst: false };
+    return place.isFirst ? { ...place, isFirst: false, newest: this.#parts.map(() => []) } : place;
   }
 
   #grant({ createRevision }: Place, { era }: Header): GrantInit {
