@@ -7,7 +7,7 @@ const PAUSE_MS_MAX = 60_000;
 
 /**
  * Yields before each attempt. After `withinMs` no attempt begins, except the first one. With `random`, callers that
- * compete do not repeat their attempts in the same order.
+ * compete spread their attempts over the pause.
  */
 export async function* attempts(
   clock: Clock,
@@ -18,6 +18,6 @@ export async function* attempts(
   for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)) {
     yield;
     if (clock.now() + pauseMs >= endMs) return;
-    await sleep(clock, pauseMs + PAUSE_MS * (random?.next() ?? 0));
+    await sleep(clock, pauseMs * (1 - (random?.next() ?? 0)));
   }
 }

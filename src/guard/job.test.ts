@@ -23,6 +23,8 @@ function behaves(run: With): void {
       state: 'run',
       attempt: 1,
     });
+    const number = run((jobs) => jobs.finish(held('a', 5n), 'a', 42 as never));
+    await expect(number).rejects.toMatchObject({ code: 'invalid-argument' });
     await run((jobs) => jobs.finish(held('a', 5n), 'a', 'made 3 reports'));
     const again = run((jobs) => jobs.finish(held('a', 5n), 'a'));
     await expect(again).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });

@@ -109,6 +109,9 @@ export class JobGuard {
    * another permit of the semaphore has since started it.
    */
   async finish(as: PresentedGrant, id: string, result?: string): Promise<void> {
+    if (result !== undefined && typeof result !== 'string') {
+      throw new HoldfastError('invalid-argument', 'result: expected text, such as JSON');
+    }
     const grant = await this.#verifier.verify(as, id);
     const refusal = await this.#raiseLockMark(grant, id);
     const answer = await this.#store.update<FinishAnswer>(id, (present) =>

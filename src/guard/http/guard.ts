@@ -232,7 +232,9 @@ export function problemOf(error: unknown): Problem {
 function describeRefusal(error: HoldfastError): Problem {
   const code = error instanceof TokenMissing ? 'token-missing' : error.code;
   const [status, title] = PROBLEMS[code] ?? [503, 'The guard cannot decide now'];
-  const { message: detail, details, outcome } = error;
+  const { message, details, outcome } = error;
+  // These messages have paths of this machine.
+  const detail = code === 'storage-failed' || code === 'corrupt' ? undefined : message;
   const numbers = { token: details.token?.toString(), mark: details.mark?.toString() };
   return {
     status,

@@ -1,4 +1,5 @@
 import {
+  appendFileSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -20,6 +21,19 @@ test('a new file that cannot replace the old one is closed and removed', async (
   await expect(file.commit([['mark', 1]])).rejects.toMatchObject({ syscall: 'rename' });
   expect(readdirSync(root)).toEqual(['marks']);
   expect(openFiles().filter((path) => path.startsWith(root))).toEqual([]);
+  rmSync(root, { recursive: true });
+});
+
+test('is current while it is missing, and again after an incomplete line', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
+  const file = new MarkFile(root);
+  expect(file.isCurrent).toBe(true);
+  await file.commit([['a', 1]]);
+  appendFileSync(join(root, 'marks'), '120 abcd');
+  expect(file.isCurrent).toBe(false);
+  await file.refresh();
+  expect([file.isCurrent, file.get('a')]).toEqual([true, 1]);
+  file.close();
   rmSync(root, { recursive: true });
 });
 

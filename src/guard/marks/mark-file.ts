@@ -100,8 +100,9 @@ export class MarkFile {
 
   /** Whether no process has written since `refresh` or `commit`. Then all values are durable. */
   get isCurrent(): boolean {
-    if (!this.#file?.isSynced) return false;
+    if (this.#damage || this.#file?.isSynced === false) return false;
     const now = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
+    if (!this.#file) return now === undefined;
     return now?.ino === this.#file.ino && now.size === BigInt(this.#file.end);
   }
 
@@ -132,6 +133,7 @@ export class MarkFile {
       await this.#readLines(file);
       if (history !== undefined && this.get(HISTORY) !== history)
         throw corrupt('their file was deleted while it was in use, and created again');
+      dropIncompleteLine(file);
       await rewriteLastLine(file);
       file.isSynced = true;
     } catch (error) {
@@ -296,8 +298,7 @@ async function append(file: OpenFile, line: Buffer): Promise<void> {
   const { nlink, size } = fstatSync(file.fd);
   if (nlink === 0) throw corrupt('their file was deleted while it was in use');
   if (size < file.end) throw corrupt('their file is shorter than it was');
-  // A crash may have left an incomplete line.
-  if (size > file.end) ftruncateSync(file.fd, file.end);
+  dropIncompleteLine(file, size);
   // If this fails, readers ignore the incomplete line.
   writeAt(file.fd, line, file.end);
   await withUnknownOutcome(() => fdatasyncAsync(file.fd));
@@ -347,4 +348,9 @@ function writeAt(fd: number, bytes: Buffer, at: number): void {
   for (let written = 0; written < bytes.length; ) {
     written += writeSync(fd, bytes, written, bytes.length - written, at + written);
   }
+}
+
+/** A crash may have left one. While it is there, the file does not count as current. */
+function dropIncompleteLine({ fd, end }: OpenFile, size = fstatSync(fd).size): void {
+  if (size > end) ftruncateSync(fd, end);
 }

@@ -67,6 +67,9 @@ describe('stored marks', () => {
   it('are reported as unavailable while another process keeps them locked', async () => {
     const [root, clock] = [fresh(), new ManualClock()];
     const marks = new FileMarks(MarkTable.openApart(root, clock));
+    const writer = FileMarks.open(root);
+    await writer.raise(grant(1n), 'reusable', 1);
+    await writer.close();
     const [locked, paused] = [deferred<void>(), deferred<void>()];
     const holding = new ProcessLock(root).run(() => {
       locked.resolve();

@@ -1,6 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
+import { systemRandom } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ObjectServer } from '../../testing/object-server.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
@@ -187,7 +188,9 @@ describe('the object store guard', () => {
         throw new Error('no answer');
       };
       const store = { url: server.url, fetch: send };
-      const guard = await ObjectGuard.open({ lock: 'r', store, clock: quick });
+      // Without chance, the pauses have their full length.
+      const random = { ...systemRandom, next: () => 0 };
+      const guard = await ObjectGuard.open({ lock: 'r', store, clock: quick, random });
       for (const [work, outcome] of [
         [() => guard.write(held(5n), 'f', 'x'), 'rejected'],
         [() => guard.admit(held(5n), 'f'), 'unknown'],
