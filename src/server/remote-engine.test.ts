@@ -1,4 +1,5 @@
 /** One client must not delay the others on a server whose engine is an etcd. */
+import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../test/servers/etcd.ts';
@@ -7,7 +8,12 @@ import { deferred } from '../base/deferred.ts';
 import type { Engine } from '../engine/contract.ts';
 import { open } from '../engine/etcd/open.ts';
 import { eventually } from '../testing/waiting.ts';
-import { AuthService, LeaseService, MaintenanceService } from '../wire/messages/methods.ts';
+import {
+  AuthService,
+  KVService,
+  LeaseService,
+  MaintenanceService,
+} from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
 import { REMOTE_CALLS_MAX } from './services/remote-calls.ts';
@@ -67,6 +73,37 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
     expect(await flood).toHaveLength(500);
   });
 
+  test('limits the reads of streams, too', async () => {
+    const engine = await openEngine();
+    const { client } = await startGateway(engine);
+    const range = engine.range.bind(engine);
+    let [running, most] = [0, 0];
+    engine.range = async (...given) => {
+      most = Math.max(most, ++running);
+      await pause(100);
+      return await range(...given).finally(() => running--);
+    };
+    await times(400, async () => {
+      const call = client.stream(KVService.RangeStream);
+      call.send({ key: utf8('k') });
+      call.halfClose();
+      for await (const _ of call.responses());
+    });
+    expect(most).toBeLessThan(REMOTE_CALLS_MAX + 5);
+  });
+
+  test('refuses a transaction that reads the same key again and again', async () => {
+    const { client } = await startGateway(await openEngine());
+    const read = (name: (i: number) => string) => {
+      const success = Array.from({ length: 64 }, (_, i) => ({
+        requestRange: { key: utf8(name(i)) },
+      }));
+      return client.unary(KVService.Txn, { success: [{ requestTxn: { success } }] });
+    };
+    await read((i) => `k${i}`);
+    await expect(read(() => 'k')).rejects.toThrow('too many operations');
+  });
+
   test('reads the status once for many calls', async () => {
     const engine = await openEngine();
     const { client } = await startGateway(engine);
@@ -99,4 +136,19 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
     await client.unary(AuthService.UserAdd, { name: 'ann', password: 'secret' });
     await eventually(() => server.backend.access.state.users.has('ann'), 'the user', 20_000);
   });
+
+  // The last test, because it turns access control on.
+  test('guessed passwords do not block the logins of other users', async () => {
+    const { server, client } = await startGateway(await openEngine());
+    const root = { name: 'root', password: 'secret' };
+    await client.unary(AuthService.UserAdd, root);
+    await client.unary(AuthService.UserGrantRole, { user: 'root', role: 'root' });
+    await client.unary(AuthService.AuthEnable, {});
+    const attacker = new GrpcClient({ port: server.port });
+    onTestFinished(() => attacker.destroy());
+    const guess = () => attacker.unary(AuthService.Authenticate, { name: 'x', password: 'x' });
+    await Promise.allSettled([Promise.race(Array.from({ length: 500 }, guess))]);
+    await pause(500);
+    expect((await client.unary(AuthService.Authenticate, root)).token).not.toBe('');
+  }, 30_000);
 });

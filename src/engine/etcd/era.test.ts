@@ -185,9 +185,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const other = await engineAt(etcd.port);
     const { id } = await other.grantLease({ ttlMs: 60_000 });
     const before = await grant(other, id);
-    await expect
-      .poll(() => idle.status().then(Boolean, () => false), { timeout: 20_000 })
-      .toBe(true);
+    const isConnected = () => idle.leaseInfo(id).then(Boolean, () => false);
+    await expect.poll(isConnected, { timeout: 20_000 }).toBe(true);
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 

@@ -1,13 +1,14 @@
 /** Estimates how much a range reads, before it runs. */
+import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
-import { isSingle, type KeyRange } from '../../model/range.ts';
+import { interval, isEmptyInterval, isSingle, type KeyRange } from '../../model/range.ts';
 import {
   keysVisited,
   type PlainOperation,
   type RangeRequest,
   type TxnRequest,
 } from '../../model/transaction.ts';
-import { someCompare, someOperation } from '../../model/txn-contents.ts';
+import { flattenTxn, someCompare, someOperation } from '../../model/txn-contents.ts';
 
 export interface ReadSize {
   /** Keys that the engine examines. They take time. */
@@ -51,4 +52,26 @@ export function readsSeveralKeys(request: TxnRequest): boolean {
   const readsSeveral = (one: PlainOperation): boolean =>
     one.type === 'range' && (++ranges > 1 || !isSingle(one) || Boolean(one.revision));
   return someOperation(request, readsSeveral) || someCompare(request, (one) => !isSingle(one));
+}
+
+/** The highest number of ranges in a transaction that contain the same key. Comparisons of single keys do not count. */
+export function countOverlaps(request: TxnRequest): number {
+  const { compare, operations } = flattenTxn(request);
+  const ranges = [
+    ...compare.filter((one) => !isSingle(one)),
+    ...operations.filter(({ type }) => type === 'range'),
+  ];
+  const edges: [key: Bytes, change: number][] = [];
+  for (const range of ranges.map(interval)) {
+    if (isEmptyInterval(range)) continue;
+    edges.push([range.start, 1]);
+    if (range.end) edges.push([range.end, -1]);
+  }
+  edges.sort((a, b) => compareBytes(a[0], b[0]) || a[1] - b[1]);
+  let [open, most] = [0, 0];
+  for (const [, change] of edges) {
+    open += change;
+    most = Math.max(most, open);
+  }
+  return most;
 }

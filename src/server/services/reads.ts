@@ -7,7 +7,9 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import type { Engine, InTurn, Operator, TxnOptions } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseInfo } from '../../model/lease.ts';
+import { isSingle } from '../../model/range.ts';
 import type { Status } from '../../model/status.ts';
 import type {
   LeaseId,
@@ -22,7 +24,7 @@ import type { Call } from '../backend.ts';
 import { SharedReads } from '../shared-reads.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
-import { ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
+import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
 import { RemoteCalls } from './remote-calls.ts';
 import { WriteMemory } from './write-memory.ts';
 
@@ -40,6 +42,8 @@ export interface ReadsOptions {
 
 /** How many reads of a remote engine run at once. They mostly wait for the network. */
 const PARALLEL_REMOTE_READS = 8;
+/** How often a transaction may read one key of a remote engine, which has no limit for the size of an answer. */
+const REMOTE_OVERLAPS_MAX = 16;
 
 /** An engine whose reads take turns with those of other clients. */
 export type ScheduledEngine = Pick<Engine, 'capabilities' | 'range' | 'txn' | 'watch'>;
@@ -90,6 +94,17 @@ export class Reads {
     call: Call,
     signal?: AbortSignal,
   ): RangeResult | Promise<RangeResult> {
+    if (!this.remoteCalls || !isSingle(request)) return this.#range(request, call, signal);
+    // The queues limit only longer ranges, and streams have no limit of their own.
+    const read = async (): Promise<RangeResult> => this.#range(request, call, signal);
+    return this.remoteCalls.run('read of a key', call, read);
+  }
+
+  #range(
+    request: RangeRequest,
+    call: Call,
+    signal?: AbortSignal,
+  ): RangeResult | Promise<RangeResult> {
     const { authorizer, tenants, view } = this.#options;
     const queue = request.revision ? this.#past : this.#present;
     const tenant = authorizer.tenantOf(call.identity);
@@ -109,6 +124,7 @@ export class Reads {
     const options = given?.client ? given : { ...given, client: call.queueKey };
     return this.#writes.run(options.client!.group, request, () => {
       if (!readsSeveralKeys(request)) return view.txn(request, options);
+      if (this.remoteCalls && countOverlaps(request) > REMOTE_OVERLAPS_MAX) throw readsTooOften();
       const inTurn = this.#txns.inTurn(call, options.authorize);
       // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
       return view.txn(request, Object.assign({}, options, { inTurn }));
@@ -160,6 +176,11 @@ export class Reads {
       },
     };
   }
+}
+
+function readsTooOften(): HoldfastError {
+  const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;
+  return new HoldfastError('too-many-operations', text);
 }
 
 async function* partsInTurn<T>(source: AsyncIterable<T>, inTurn: InTurn): AsyncGenerator<T> {

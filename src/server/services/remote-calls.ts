@@ -6,7 +6,7 @@
  */
 import { type Clock, waitAtMost } from '../../base/clock.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
-import { ElectionService, LockService } from '../../wire/messages/methods.ts';
+import { AuthService, ElectionService, LockService } from '../../wire/messages/methods.ts';
 import { refusal } from '../access/refusal.ts';
 import type { Call } from '../backend.ts';
 import type { Handler } from './service.ts';
@@ -38,10 +38,13 @@ export class RemoteCalls {
     }
   }
 
-  /** Streams are not changed: their handlers call `run` for each request that needs it. */
+  /**
+   * Streams are not changed: renewals and `Reads` call `run` for each request. Neither are logins. They share one read of
+   * the engine, and guesses that wait for `LoginThrottle` would occupy all places.
+   */
   limited(handler: Handler): Handler {
-    if (handler.kind !== 'unary') return handler;
     const { path } = handler.method;
+    if (handler.kind !== 'unary' || path === AuthService.Authenticate.path) return handler;
     const run = async (request: never, call: Call): Promise<object> => {
       const bytes = countMessages(request) * MESSAGE_BYTES;
       if (!call.countUntilEnd(bytes)) throw refusal('too many requests');
