@@ -102,7 +102,12 @@ export class ConnectionLeases {
     lease.cancelRenewal?.();
     if (!this.#leases.has(lease.id)) return;
     const atMs = this.#clock.now() + TTL_MS / 3;
-    lease.cancelRenewal = this.#clock.wakeAt(atMs, () => void this.#renew(lease));
+    lease.cancelRenewal = this.#clock.wakeAt(atMs, () => void this.#renewInTurn(lease));
+  }
+
+  #renewInTurn(lease: ConnectionLease): Promise<void> {
+    const renew = (): Promise<void> => this.#renew(lease);
+    return this.#backend.reads.remoteCalls?.run('renewal of a lock', lease, renew) ?? renew();
   }
 
   async #renew(lease: ConnectionLease): Promise<void> {

@@ -27,7 +27,11 @@ export class RemoteCalls {
   }
 
   /** Runs `task` in its turn among the calls of this method and group. */
-  async run<T>(path: string, call: Call, task: () => Promise<T>): Promise<T> {
+  async run<T>(
+    path: string,
+    call: Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>,
+    task: () => Promise<T>,
+  ): Promise<T> {
     const name = `${path} ${call.queueKey.group}`;
     const limit = this.#limits.get(name) ?? new ConcurrencyLimit(REMOTE_CALLS_MAX);
     this.#limits.set(name, limit);
