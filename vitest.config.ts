@@ -2,15 +2,22 @@ import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { SOURCE_FLAGS } from './scripts/source.mjs';
 
-/** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
-const FIRST =
-  /(durability|recipes|conformance|conformance-file|postgres.engine|examples|hosts|console|cli.run|demo|fuzz)\.test\.ts$/;
+/**
+ * These take longest, mostly because they wait. A new clone would start some of them last, alone. `hosts` is far behind
+ * `console`, for whose end it would wait (`test/support/network-lock.ts`).
+ */
+const FIRST = [
+  /(console|cli.run)\.test\.ts$/,
+  /(durability|recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)\.test\.ts$/,
+  /(hosts|etcd.channel)\.test\.ts$/,
+  /./,
+];
 
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const isLong = ({ moduleId }: TestSpecification): boolean => FIRST.test(moduleId);
-    const sorted = await super.sort(files);
-    return [...sorted.filter(isLong), ...sorted.filter((file) => !isLong(file))];
+    const rank = ({ moduleId }: TestSpecification): number =>
+      FIRST.findIndex((pattern) => pattern.test(moduleId));
+    return (await super.sort(files)).sort((a, b) => rank(a) - rank(b));
   }
 }
 
@@ -28,7 +35,7 @@ const config: ViteUserConfig = {
   test: {
     pool: 'forks',
     // Many tests wait for real servers, so two cores can run more than two.
-    maxWorkers: 4,
+    maxWorkers: 5,
     // Concurrent tests hold leases in real time, and with more of them a busy machine renews too late.
     // A file cannot change this for its worker.
     maxConcurrency: 5,

@@ -12,6 +12,7 @@ import { type Client, connect } from '../src/client.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
 import { PASSWORDS, Stage } from './security/stage.ts';
 import { installed } from './servers/daemon.ts';
+import { lockNetwork, NETWORK_LOCK_MS } from './support/network-lock.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
 const WAIT_MS = 20_000;
@@ -32,6 +33,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   /** Those that a test expects. Some are only logged while the page closes. */
   let expectedErrors: RegExp | undefined;
 
+  beforeAll(lockNetwork, NETWORK_LOCK_MS);
   beforeAll(async () => {
     expect(await buildConsole()).toBeUndefined();
     const executablePath = locate('chromium')!;

@@ -2,16 +2,17 @@
  * Runs the examples with several hosts. They are also the shortest form of `prove gateway`, `prove green-wave` and
  * `prove charging-pad`.
  */
-import { expect, test } from 'vitest';
+import { beforeAll, expect, test } from 'vitest';
 import { story as greenWave } from '../examples/green-wave.ts';
 import { story as robots } from '../examples/robots-in-a-partition.ts';
 import { story as routers } from '../examples/router-pair.ts';
 import type { Story } from '../scripts/experiment.ts';
 import { missing } from '../scripts/packages.mjs';
 import { Network, NO_NETWORK } from './servers/network.ts';
+import { lockNetwork, NETWORK_LOCK_MS } from './support/network-lock.ts';
 import { runExperiment } from './support/run-experiment.ts';
 
-const isPermitted = Network.isPermitted();
+beforeAll(lockNetwork, NETWORK_LOCK_MS);
 
 test.for<[string, Story]>([
   ['two routers never have the same address, although keepalived adds it to both', routers],
@@ -20,7 +21,7 @@ test.for<[string, Story]>([
 ])('%s', { timeout: 240_000 }, async ([, story], { skip }) => {
   const packages = missing({ ...story.needs });
   skip(packages.length > 0, `needs ${packages.join(', ')}`);
-  skip(!isPermitted, NO_NETWORK);
+  skip(!Network.isPermitted(), NO_NETWORK);
   const { report, log } = await runExperiment(story);
   expect(report, log.join('\n')).toMatchObject({ ok: true });
 });

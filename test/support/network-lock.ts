@@ -1,0 +1,28 @@
+/**
+ * Chromium ends its requests with ERR_NETWORK_CHANGED whenever this machine gets or loses an address. So tests with a
+ * browser and tests that create networks take turns.
+ */
+import { mkdirSync } from 'node:fs';
+import { deferred } from '../../src/base/deferred.ts';
+import { ProcessLock } from '../../src/base/process-lock.ts';
+
+const DIRECTORY = new URL('../../.cache/network-lock', import.meta.url).pathname;
+/** The longest time for which another file of tests may keep the lock. */
+export const NETWORK_LOCK_MS = 600_000;
+
+/** For `beforeAll`. Resolves with the function that releases the lock. */
+export async function lockNetwork(): Promise<() => Promise<void>> {
+  mkdirSync(DIRECTORY, { recursive: true });
+  const lock = new ProcessLock(DIRECTORY);
+  const [locked, released] = [deferred<void>(), deferred<void>()];
+  const holding = lock.run(() => {
+    locked.resolve();
+    return released.promise;
+  });
+  await Promise.race([locked.promise, holding]);
+  return async () => {
+    released.resolve();
+    await holding;
+    await lock.close();
+  };
+}
