@@ -43,6 +43,9 @@ interface PageRequest {
   readonly number: number;
 }
 
+/** For each connection. With thousands of waiting requests, each garbage collection would pause the server for long. */
+const WAITING_PAGES_MAX = 100;
+
 /** Alarms that a health check can ignore. Other queries have no effect. */
 const EXCLUDABLE = ['NOSPACE', 'CORRUPT'];
 
@@ -54,6 +57,8 @@ export class Endpoints {
   readonly #pages: ReadonlyMap<string, MakePage>;
   readonly #probes: ReadonlyMap<string, MakePage>;
   readonly #timeSlicer: TimeSlicer;
+  /** How many requests of each connection wait for their turn. */
+  readonly #waiting = new WeakMap<object, number>();
   /** The number of requests for pages so far. */
   #requests = 0;
   /** The newest page of each address. It also answers all requests that arrived before it was made. */
@@ -102,11 +107,19 @@ export class Endpoints {
 
   /**
    * Clients can ask for thousands of pages at once, so each turn of the event loop begins one.
-   * Returns the number of the request. Its client may have left meanwhile.
+   * Returns the number of the request. It may be over by then, because it was refused or its client has left.
    */
   async #turn(exchange: Exchange): Promise<number> {
     const number = ++this.#requests;
+    const { socket } = exchange;
+    const waiting = this.#waiting.get(socket) ?? 0;
+    if (waiting >= WAITING_PAGES_MAX) {
+      respond(exchange, page(429, 'text/plain', 'too many requests on this connection\n'));
+      return number;
+    }
+    this.#waiting.set(socket, waiting + 1);
     await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+    this.#waiting.set(socket, this.#waiting.get(socket)! - 1);
     return number;
   }
 

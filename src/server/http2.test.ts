@@ -226,21 +226,32 @@ describe('plain HTTP/2', () => {
     expect(renders).toBeLessThan(requests / 2);
   });
 
+  test('only a limited number of requests for pages wait on one connection', async () => {
+    const statuses = Array.from({ length: 1_000 }, async () => {
+      const [headers] = await once(session.request({ ':path': '/version' }).resume(), 'response');
+      return headers[':status'];
+    });
+    expect(new Set(await Promise.all(statuses))).toEqual(new Set([200, 429]));
+  });
+
   test('requests for pages are forgotten when their client leaves, and not in their turn', async () => {
-    const requests = 3_000;
+    const [connections, requests] = [30, 100];
     // Those of earlier tests in this process.
     const before = queryObjects(Stream, { format: 'count' });
     const get = Uint8Array.of(0x82, 0x86, 0x84);
     const frames = Array.from({ length: requests }, (_, i) => rawFrame(1, 5, 2 * i + 1, get));
     const { port, backend } = stage.server;
-    const socket = connectTcp(port, '127.0.0.1').on('error', () => {});
-    socket.write(concatBytes(PREFACE, rawFrame(4, 0, 0, new Uint8Array(0)), ...frames));
-    const mostBytes = (requests / 2) * EXCHANGE_BYTES;
+    const sockets = Array.from({ length: connections }, () => {
+      const socket = connectTcp(port, '127.0.0.1').on('error', () => {});
+      socket.write(concatBytes(PREFACE, rawFrame(4, 0, 0, new Uint8Array(0)), ...frames));
+      return socket;
+    });
+    const mostBytes = ((connections * requests) / 2) * EXCHANGE_BYTES;
     await eventually(() => backend.clientMemory.heldBytes > mostBytes, 'the requests to arrive');
-    socket.destroy();
-    await eventually(() => backend.clientMemory.heldBytes === 0, 'the end of the connection');
+    for (const socket of sockets) socket.destroy();
+    await eventually(() => backend.clientMemory.heldBytes === 0, 'the end of the connections');
     // Each turn begins one page.
-    for (let turns = 0; turns < requests / 10; turns++) await nextTurn();
+    for (let turns = 0; turns < (connections * requests) / 10; turns++) await nextTurn();
     expect(queryObjects(Stream, { format: 'count' })).toBeLessThanOrEqual(before);
   });
 

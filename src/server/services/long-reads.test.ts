@@ -192,3 +192,33 @@ test('a read of an earlier revision is a long read, even of a single key', async
   expect(held.every((bytes) => bytes > 3_000_000)).toBe(true);
   expect(held).toHaveLength(2);
 });
+
+test('a group that leaves its responses unread gets one a second, and others pass it', async () => {
+  const [engine, clock] = [new SlowEngine(), new ManualClock()];
+  const unread = new Map([['slow', 2 ** 30]]);
+  const answerBytesOf = (group: string): number => unread.get(group) ?? 0;
+  const reads = new LongReads({ clock, hasManyUnread: () => false, answerBytesOf });
+  const read = (group: string, keys: string): void => {
+    const call = { queueKey: { group, member: {} }, signal, countAnswerBytes: () => {} };
+    const request = { key: utf8(keys), end: utf8('~') };
+    void reads.range(engine as unknown as Engine, request, call as unknown as Call);
+  };
+  const endAndWait = async (ms: number): Promise<string | undefined> => {
+    await nextTurn();
+    engine.end.at(-1)!();
+    await nextTurn();
+    clock.advance(ms);
+    await nextTurn();
+    return engine.begun.at(-1);
+  };
+  for (const keys of ['5000', '5001', '5002']) read('slow', keys);
+  read('other', '9000');
+  expect(await endAndWait(0)).toBe('9000');
+  expect(await endAndWait(900)).toBe('9000');
+  expect(await endAndWait(200)).toBe('5001');
+  expect(await endAndWait(100)).toBe('5001');
+  read('slow', '2000');
+  expect(await endAndWait(0)).toBe('2000');
+  unread.clear();
+  expect(await endAndWait(25)).toBe('5002');
+});

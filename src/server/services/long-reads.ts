@@ -22,6 +22,14 @@ import { type ReadSize, sizeOfRange, UNCOUNTED } from './read-size.ts';
  */
 const PAUSE_FACTOR = 9;
 const PAUSE_MS_MAX = 250;
+/**
+ * Each large response causes long garbage collections. So while a group of clients leaves this much unread, it gets one
+ * in `SLOW_GROUP_MS`. Whether it has read them meanwhile is checked every `SLOW_GROUP_CHECK_MS`.
+ */
+const SLOW_GROUP_BYTES = 2 ** 24;
+const SLOW_GROUP_MS = 1_000;
+const LARGE_RESPONSE_KEYS = 4_096;
+const SLOW_GROUP_CHECK_MS = 25;
 /** How long other reads may pass a read, for each key of the read … */
 const DELAY_MS_PER_KEY = 0.1;
 /**
@@ -37,6 +45,9 @@ const ESTIMATE_BYTES_MAX = 33_554_432;
 
 interface Waiting {
   readonly dueMs: number;
+  /** The estimate that is counted for its response already. */
+  readonly countedBytes: number;
+  readonly isLarge: boolean;
   readonly begin: () => void;
 }
 
@@ -50,6 +61,8 @@ export interface LongReadsOptions {
   readonly clock: Clock;
   /** Whether clients leave many responses unread. */
   readonly hasManyUnread: () => boolean;
+  /** The memory that is counted for the responses to a group, including the estimates of reads that wait. */
+  readonly answerBytesOf?: ((group: string) => number) | undefined;
   /** Reads that run at the same time. More than one helps only if they wait for something. */
   readonly parallel?: number;
   /** Runs when a range begins: its permission may have been revoked while it waited. */
@@ -63,6 +76,9 @@ export class LongReads {
   /** How long the reads of each connection and group took since the queue was last empty. */
   #connectionMs = new WeakMap<object, number>();
   readonly #groupMs = new Map<string, number>();
+  /** When the last large read of each group ended, for as long as reads wait or run. */
+  readonly #groupEndMs = new Map<string, number>();
+  #cancelCheck: (() => void) | undefined;
   #running = 0;
 
   constructor(options: LongReadsOptions) {
@@ -117,12 +133,14 @@ export class LongReads {
     const { queueKey } = call;
     let isCounted = isAlreadyCounted;
     const dueMs = clock.now() + size.visited * DELAY_MS_PER_KEY;
-    await this.#turn(queueKey, dueMs, signal);
+    const isLarge = size.returned >= LARGE_RESPONSE_KEYS;
+    const countedBytes = isCounted ? estimate(size) : 0;
+    await this.#turn(queueKey, { dueMs, isLarge, countedBytes }, signal);
     // The client may have left earlier responses unread since the request arrived.
     for (let room = call.whenAnswersRead?.(); room; room = call.whenAnswersRead?.()) {
       this.#endTurn();
       await abortable(room, signal).catch(() => {});
-      await this.#turn(queueKey, dueMs, signal);
+      await this.#turn(queueKey, { dueMs, isLarge, countedBytes: 0 }, signal);
       isCounted = false;
     }
     if (!isCounted) call.countAnswerBytes(estimate(size));
@@ -132,6 +150,7 @@ export class LongReads {
     } finally {
       const readMs = clock.now() - begunAtMs;
       this.#charge(queueKey, readMs);
+      if (isLarge) this.#groupEndMs.set(queueKey.group, clock.now());
       void this.#pause(readMs).then(() => this.#endTurn());
     }
   }
@@ -141,7 +160,7 @@ export class LongReads {
     this.#admit();
   }
 
-  #turn(queueKey: QueueKey, dueMs: number, signal: AbortSignal): Promise<void> {
+  #turn(queueKey: QueueKey, read: Omit<Waiting, 'begin'>, signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) {
         reject(abortError(signal, 'rejected'));
@@ -155,11 +174,11 @@ export class LongReads {
         removeListener();
         resolve();
       };
-      const waiting: Waiting = { dueMs, begin };
+      const waiting: Waiting = { ...read, begin };
       const client = this.#clients.get(queueKey.member) ?? { queueKey, reads: [] };
       this.#clients.set(queueKey.member, client);
       let at = client.reads.length;
-      while (at > 0 && client.reads[at - 1]!.dueMs > dueMs) at--;
+      while (at > 0 && client.reads[at - 1]!.dueMs > read.dueMs) at--;
       client.reads.splice(at, 0, waiting);
       this.#admit();
     });
@@ -186,18 +205,45 @@ export class LongReads {
     while (this.#running < parallel && this.#clients.size > 0) {
       let next: Client | undefined;
       let earliest = Number.POSITIVE_INFINITY;
+      const slow = this.#slowGroups();
       for (const client of this.#clients.values()) {
         const order = this.#orderOf(client);
-        if (order >= earliest) continue;
+        const mustWait = client.reads[0]!.isLarge && slow.has(client.queueKey.group);
+        if (order >= earliest || mustWait) continue;
         next = client;
         earliest = order;
       }
+      if (!next) return void this.#admitLater();
       this.#running++;
-      this.#take(next!, 0).begin();
+      this.#take(next, 0).begin();
     }
     if (this.#running > 0) return;
     this.#connectionMs = new WeakMap();
     this.#groupMs.clear();
+    this.#groupEndMs.clear();
+  }
+
+  #admitLater(): void {
+    const { clock } = this.#options;
+    this.#cancelCheck?.();
+    this.#cancelCheck = clock.wakeAt(clock.now() + SLOW_GROUP_CHECK_MS, () => this.#admit());
+  }
+
+  /** The groups whose large reads must wait, because they have not read the responses to earlier ones. */
+  #slowGroups(): Set<string> {
+    const { clock, answerBytesOf } = this.#options;
+    const unread = new Map<string, number>();
+    for (const [group, endMs] of this.#groupEndMs) {
+      const bytes = clock.now() < endMs + SLOW_GROUP_MS ? (answerBytesOf?.(group) ?? 0) : 0;
+      if (bytes >= SLOW_GROUP_BYTES) unread.set(group, bytes);
+    }
+    for (const { queueKey, reads } of unread.size > 0 ? this.#clients.values() : []) {
+      const estimated = reads.reduce((sum, { countedBytes }) => sum + countedBytes, 0);
+      const bytes = (unread.get(queueKey.group) ?? 0) - estimated;
+      if (bytes >= SLOW_GROUP_BYTES) unread.set(queueKey.group, bytes);
+      else unread.delete(queueKey.group);
+    }
+    return new Set(unread.keys());
   }
 
   #orderOf({ reads, queueKey: { group, member } }: Client): number {

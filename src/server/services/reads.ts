@@ -67,15 +67,17 @@ export class Reads {
     const { clock, budget, engine, authorizer, authorizeAgain } = options;
     this.#options = options;
     const parallel = engine.synchronous ? 1 : PARALLEL_REMOTE_READS;
-    const newQueue = (): LongReads =>
+    const newQueue = (answerBytesOf?: (group: string) => number): LongReads =>
       new LongReads({
         clock,
         // With access control, clients without a login get no long answers.
         hasManyUnread: () => budget.hasManyUnread({ ofUsersOnly: !authorizer.isOpen }),
+        answerBytesOf,
         parallel,
         authorize: (range, call, view) => authorizeAgain(call, view, [{ right: 'read', range }]),
       });
-    this.#present = newQueue();
+    // Only here is the size of a response known before it is read.
+    this.#present = newQueue(engine.synchronous && ((group) => budget.answerBytesOf(group)));
     this.#past = newQueue();
     this.#txns = newQueue();
     this.#snapshots = newQueue();

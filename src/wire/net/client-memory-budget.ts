@@ -54,6 +54,7 @@ type Noted = Required<Omit<CountedConnection, 'evict'>>;
 
 interface GroupTotal {
   heldBytes: number;
+  answerBytes: number;
   readonly isAnonymous: boolean;
   readonly connections: Set<CountedConnection>;
 }
@@ -103,6 +104,11 @@ export class ClientMemoryBudget {
     return users + (ofUsersOnly ? 0 : anonymous) >= this.bytesMax * PRESSURE_SHARE;
   }
 
+  /** The memory for answers to the connections of one group. */
+  answerBytesOf(group: string): number {
+    return this.#groups.get(group)?.answerBytes ?? 0;
+  }
+
   /** What an answer of `bytes` counts. */
   sizeOfAnswer(bytes: number): number {
     return Math.min(bytes, this.bytesMax * ANSWER_SHARE);
@@ -137,8 +143,14 @@ export class ClientMemoryBudget {
     this.#total += heldBytes;
     this.#lasting += lastingBytes;
     this.#unread[isAnonymous ? 'anonymous' : 'users'] += answerBytes;
-    const total = this.#groups.get(name) ?? { heldBytes: 0, isAnonymous, connections: new Set() };
+    const total = this.#groups.get(name) ?? {
+      heldBytes: 0,
+      answerBytes: 0,
+      isAnonymous,
+      connections: new Set(),
+    };
     total.heldBytes += heldBytes;
+    total.answerBytes += answerBytes;
     total.connections.add(connection);
     this.#groups.set(name, total);
   }
@@ -153,6 +165,7 @@ export class ClientMemoryBudget {
     this.#unread[isAnonymous ? 'anonymous' : 'users'] -= noted.answerBytes;
     const total = this.#groups.get(name)!;
     total.heldBytes -= noted.heldBytes;
+    total.answerBytes -= noted.answerBytes;
     total.connections.delete(connection);
     if (total.connections.size === 0) this.#groups.delete(name);
   }
