@@ -139,6 +139,7 @@ function countBlank(bytes: Bytes, from: number, to: number): number {
 
 export function isBlank(bytes: Bytes, from = 0, to: number = bytes.length): boolean {
   const end = Math.min(to, bytes.length);
-  for (let i = from; i < end; i++) if (bytes[i] !== 0) return false;
-  return true;
+  if (from >= end || bytes[from] !== 0) return from >= end;
+  // Each byte equals the next one. A loop would take 14 ms of a takeover for each blank segment.
+  return Buffer.compare(bytes.subarray(from, end - 1), bytes.subarray(from + 1, end)) === 0;
 }
