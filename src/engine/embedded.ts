@@ -1,4 +1,8 @@
 /** Makes an `Engine` from a `LocalEngine`. Each embedded engine adds only its store. */
+import { concatBytes, utf8 } from '../base/bytes.ts';
+import { leaseHex } from '../model/lease.ts';
+import { DETACHED_LEASES } from '../model/own-keys.ts';
+import type { LeaseId } from '../model/transaction.ts';
 import { LocalEngine, type LocalEngineOptions } from '../mvcc/local-engine.ts';
 import type { Engine, Operator, SynchronousEngine } from './contract.ts';
 
@@ -49,4 +53,10 @@ export async function embeddedEngine(
       backup: () => local.backup(),
     },
   };
+}
+
+/** Marks a lease, so that it also counts down while the store is closed. */
+export async function detachLease(engine: Pick<Engine, 'txn'>, lease: LeaseId): Promise<void> {
+  const key = concatBytes(DETACHED_LEASES, utf8(leaseHex(lease)));
+  await engine.txn({ success: [{ type: 'put', key, lease }] });
 }

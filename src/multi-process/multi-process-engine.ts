@@ -7,7 +7,6 @@
  * engine. Watches continue where they were.
  */
 import { abortable } from '../base/abort.ts';
-import { concatBytes, utf8 } from '../base/bytes.ts';
 import { refProcess, systemClock, unrefProcess } from '../base/system.ts';
 import type {
   CallOptions,
@@ -17,17 +16,11 @@ import type {
   Operator,
   SynchronousEngine,
 } from '../engine/contract.ts';
+import { detachLease } from '../engine/embedded.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
-import {
-  type LeaseGrant,
-  type LeaseGrantRequest,
-  type LeaseInfo,
-  type LeaseRenewal,
-  leaseHex,
-} from '../model/lease.ts';
-import { DETACHED_LEASES } from '../model/own-keys.ts';
+import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
   Header,
   LeaseId,
@@ -110,10 +103,7 @@ export class MultiProcessEngine implements Engine {
 
   bindLease = (lease: LeaseId): Promise<void> => this.#leases.bind(lease);
 
-  detachLease = async (lease: LeaseId): Promise<void> => {
-    const key = concatBytes(DETACHED_LEASES, utf8(leaseHex(lease)));
-    await this.txn({ success: [{ type: 'put', key, lease }] });
-  };
+  detachLease = (lease: LeaseId): Promise<void> => detachLease(this, lease);
 
   /** The current role of this process. */
   async role(): Promise<Membership['role']> {

@@ -158,7 +158,7 @@ export class LeaseManager {
   /** Renews a lease at once; `undefined` if that needs a commit, or the lease is ending. */
   renewSync(id: LeaseId): Lease | undefined {
     const lease = this.leases.get(id);
-    if (!lease || !lives(lease) || lease.mustStoreRenewal) return undefined;
+    if (!lease || !lives(lease) || lease.mustStoreRenewal || lease.ttlMs === 0) return undefined;
     this.leases.renew(lease, this.#options.clock.now());
     return lease;
   }

@@ -5,7 +5,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { revisionByClock } from '../../model/new-history.ts';
 import type { Limits } from '../../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../../mvcc/layout.ts';
-import { type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
+import { detachLease, type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
 import { KEY_BYTES_MAX } from '../table/record-heap.ts';
 import type { DirectoryOptions } from './directory.ts';
@@ -58,7 +58,7 @@ export async function openFileEngine(
     engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
     const known = readEraFile(path) ?? NO_RECORD;
     const revision = revisionByClock((options.clock ?? systemClock).wall());
-    // The data may be behind, as after an interrupted restore. The rule is that of `beginNewHistory`.
+    // The data may be behind, as after an interrupted restore. That restore has recorded its era, which is enough unless the clock is behind.
     const nextEra = known.era + (revision <= known.revision ? 1 : 0);
     const { header } = await engine.status();
     const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;
@@ -69,11 +69,12 @@ export async function openFileEngine(
     // Only a takeover makes a new store unavailable. The caller may try again.
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
-  const { raiseEra } = engine;
+  const { raiseEra, txn } = engine;
   return {
     ...engine,
     path,
     socket,
+    detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
       const header = await raiseEra(era, call);
       store.record({ era: header.era });

@@ -67,7 +67,7 @@ export class Journal {
   /**
    * Starts a journal that continues after `position`. Its first batch names that position and is durable when
    * this resolves. From then on, batches that a former owner may still write are ignored. `old` is a superfluous
-   * segment that is reused if the disk is full.
+   * segment, which is reused unless one is reserved.
    */
   static async open(
     options: JournalOptions,

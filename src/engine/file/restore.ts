@@ -54,7 +54,7 @@ export async function restore(
   const owned = await takeDirectory(path, { allowFuse, isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
-    const known = knownProgress(path, eraAtLeast);
+    const known = knownProgress(directory, eraAtLeast);
     const era = Math.max(known.era, eraAtLeast);
     const highest = { ...known, era, atMs: eraFileWrittenAtMs(directory) };
     const next = beginNewHistory(table, highest, clock.wall());
@@ -85,7 +85,7 @@ function knownProgress(directory: string, eraAtLeast: number): EraRecord {
     }
     throw new HoldfastError(
       'corrupt',
-      `the file "era" in ${directory} is damaged; it records the highest era that was in use. Restore ` +
+      'the file "era" of the store is damaged; it records the highest era that was in use. Restore ' +
         'with --era-at-least and a higher era than every one that was in use',
       { cause: error },
     );

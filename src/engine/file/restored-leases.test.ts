@@ -3,6 +3,7 @@ import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -97,3 +98,18 @@ test('a store acknowledges nothing after a copy has taken the place of its direc
   await expect(put()).rejects.toMatchObject({ code: 'storage-failed' });
   await engine.close().catch(() => {});
 });
+
+test.each([true, false])(
+  'a cooldown passes while the store is closed (exclusive: %s)',
+  async (exclusive) => {
+    const path = mkdtempSync(join(tmpdir(), 'holdfast-cooldown-'));
+    onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+    const begins = async (): Promise<boolean> => {
+      await using hf = await connect(path, { engine: { exclusive } });
+      return await hf.lock('a').cooldown('2s');
+    };
+    expect(await begins()).toBe(true);
+    await pause(4_000);
+    expect(await begins()).toBe(true);
+  },
+);
