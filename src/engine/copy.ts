@@ -108,8 +108,9 @@ async function copyLeases(
   const copied = new Set<LeaseId>();
   for (const id of ids) {
     try {
-      const { grantedTtlMs } = await from.leaseInfo(id, { signal });
-      await to.grantLease({ id, ttlMs: grantedTtlMs }, { signal });
+      const { grantedTtlMs, remainingTtlMs } = await from.leaseInfo(id, { signal });
+      // A restored store reports a TTL of 0 for its leases, which cannot be renewed.
+      await to.grantLease({ id, ttlMs: Math.max(grantedTtlMs, remainingTtlMs) }, { signal });
       copied.add(id);
     } catch (error) {
       if (!HoldfastError.is(error, 'lease-not-found')) throw error;

@@ -46,7 +46,7 @@ const QUOTA_BYTES = 8 * 2 ** 30;
 /** A table can address 32 GiB. Snapshots and fragmentation take a part of that. */
 const QUOTA_BYTES_MAX = 16 * 2 ** 30;
 /**
- * All changes of one request, including the former values, may take four times as much (`mvcc/writer.ts`).
+ * All changes of one request, including the former values, may take four times as much (`mvcc/change-limit.ts`).
  */
 const REQUEST_BYTES_MAX = 16 * 2 ** 20;
 const RETAIN_BYTES_MIN = 16 * 2 ** 20;

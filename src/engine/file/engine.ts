@@ -58,7 +58,7 @@ export async function openFileEngine(
     engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
     const known = readEraFile(path) ?? NO_RECORD;
     const revision = revisionByClock((options.clock ?? systemClock).wall());
-    // The data may be behind, as after an interrupted restore. That restore has recorded its era, which is enough unless the clock is behind.
+    // An interrupted restore has recorded an era that the data lacks. If the clock is behind, too, the next one is needed.
     const nextEra = known.era + (revision <= known.revision ? 1 : 0);
     const { header } = await engine.status();
     const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;

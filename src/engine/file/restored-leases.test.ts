@@ -10,6 +10,8 @@ import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 import { connect } from '../../client.ts';
 import type { Engine } from '../contract.ts';
+import { copy } from '../copy.ts';
+import { openMemoryEngine } from '../memory/engine.ts';
 import { openFileEngine } from './engine.ts';
 import { raiseEraFile, readEraFile } from './era-file.ts';
 import { restore } from './restore.ts';
@@ -38,6 +40,9 @@ test('a restored lock stays taken, but cannot be renewed or resumed', async () =
   await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
   expect(await after.lock('held').tryAcquire()).toBeUndefined();
   expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+  await using target = await openMemoryEngine();
+  await copy(after.engine, target);
+  expect((await target.leaseInfo(session.id)).remainingTtlMs).toBeGreaterThan(60_000);
 });
 
 test('after an interrupted restore, the era does not pass that of the next restore on that day', async () => {

@@ -36,7 +36,7 @@ export interface OwnedDirectory {
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
-  /** A `shared` owner serves other processes, which take over if it stops answering. So does a `server`, which is unique. */
+  /** `shared` serves other processes, and is replaced if it stops answering. So is `server`, which refuses a second one. */
   readonly role?: 'exclusive' | 'shared' | 'server' | undefined;
   /** The socket of a shared owner that does not answer. The store is taken over from it. */
   readonly unresponsiveSocket?: string | undefined;
