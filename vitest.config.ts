@@ -24,6 +24,7 @@ class LongFirst extends BaseSequencer {
 /** These tests replace modules or measure their process, so each needs one of its own. */
 const ALONE = [
   'test/grpc/garbage.test.ts',
+  'src/mvcc/pauses.test.ts',
   'src/engine/file/{era-file,handover,living-former-owner}.test.ts',
   'src/guard/file/permissions.test.ts',
   'src/guard/marks/{shared-file-system,unsynced}.test.ts',
@@ -35,7 +36,7 @@ const config: ViteUserConfig = {
   test: {
     pool: 'forks',
     // Many tests wait for real servers, so two cores can run more than two.
-    maxWorkers: 5,
+    maxWorkers: 4,
     // Concurrent tests hold leases in real time, and with more of them a busy machine renews too late.
     // A file cannot change this for its worker.
     maxConcurrency: 5,
