@@ -133,7 +133,12 @@ test.skipIf(process.platform !== 'linux')(
     const hf = await connectTo(`etcd://127.0.0.1:${port}`);
     const idle = Array.from({ length: 250 }, () => connect(Number(port), '127.0.0.1'));
     await Promise.all(idle.map((socket) => once(socket, 'connect')));
-    for (const socket of idle) socket.on('error', () => {});
+    for (const socket of idle) socket.on('error', () => {}).resume();
+    // The kernel completes a connection before the server accepts it. Only a full server closes some.
+    await eventually(
+      () => idle.filter((socket) => socket.destroyed).length >= 50,
+      'closed connections',
+    );
     await hf.lock('x').run(() => {});
     const open = readdirSync(`/proc/${server.child.pid}/fd`).length;
     expect(open).toBeGreaterThan(100);
