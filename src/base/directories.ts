@@ -1,4 +1,4 @@
-/** Finds and creates directories, makes their entries durable, and sets the permissions of new files in them. */
+/** Finds and creates directories, makes their entries durable, and opens files in them and sets their permissions. */
 import {
   chmodSync,
   chownSync,
@@ -9,6 +9,7 @@ import {
   fsyncSync,
   mkdirSync,
   openSync,
+  readSync,
   realpathSync,
   type Stats,
   statSync,
@@ -53,15 +54,29 @@ export function unlessMissing<T>(operation: () => T): T | undefined {
   }
 }
 
-/** Makes the entries of a directory durable. Windows neither supports nor needs this. */
-export function syncDirectorySync(path: string): void {
-  if (process.platform === 'win32') return;
-  const fd = openSync(path, 'r');
+/** Opens a file for the duration of `use`, which must be synchronous. */
+export function withFile<T>(path: string, flags: string, use: (fd: number) => T): T {
+  const fd = openSync(path, flags);
   try {
-    fsyncSync(fd);
+    return use(fd);
   } finally {
     closeSync(fd);
   }
+}
+
+/** Fills `bytes` from the current position of a file. Returns false if the file ends before. */
+export function readFully(fd: number, bytes: Uint8Array): boolean {
+  for (let done = 0, read = 0; done < bytes.length; done += read) {
+    read = readSync(fd, bytes, done, bytes.length - done, null);
+    if (read === 0) return false;
+  }
+  return true;
+}
+
+/** Makes the entries of a directory durable. Windows neither supports nor needs this. */
+export function syncDirectorySync(path: string): void {
+  if (process.platform === 'win32') return;
+  withFile(path, 'r', fsyncSync);
 }
 
 /** `syncDirectorySync` without blocking the event loop. */

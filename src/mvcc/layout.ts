@@ -208,7 +208,7 @@ export interface LoggedChange {
 const CHANGE_HEAD = 12;
 
 /** The memory for short log records. They are copied into a table at once, so one buffer serves all. */
-const shortLog = new ArrayBuffer(4_096);
+const shortLog = new ArrayBuffer(65_536);
 
 /** The result is valid until the next call. */
 export function encodeLog(changes: readonly LoggedChange[]): Bytes {

@@ -70,7 +70,7 @@ export function applyChanges(table: Table, changes: Bytes): void {
     const value = changes.subarray(keyEnd, end);
     if (kind === LOG) {
       if (length > logged.length) throw unreadable();
-      table.put(key, encodeLog(logged.slice(logged.length - length)));
+      table.put(key, encodeLog(logged.splice(logged.length - length)));
     } else if (kind === REMOVE_RANGE) {
       table.removeRange(key, value);
     } else if (kind === PUT || kind === REMOVE) {

@@ -7,12 +7,13 @@
  *          number (6), whether it is pending (1) · bytes of all records (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
  */
-import { closeSync, openSync, readSync } from 'node:fs';
+import { closeSync, openSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { crc32 } from 'node:zlib';
-import { type Bytes, EMPTY, getUint32, getUint48, putUint32, putUint48 } from '../../base/bytes.ts';
+import { type Bytes, getUint32, getUint48, putUint32, putUint48 } from '../../base/bytes.ts';
+import { readFully } from '../../base/directories.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { CHUNK_BYTES } from '../table/record-heap.ts';
 import { damagedFile, storeTooNew } from './errors.ts';
@@ -97,7 +98,7 @@ export async function writeCheckpoint(
   for (const chunk of chunksOf(table)) {
     signal?.throwIfAborted();
     putUint32(chunk, 0, chunk.length - CHUNK_HEAD);
-    sum = crc32(chunk.subarray(CHUNK_HEAD), sum);
+    sum = continueSum(sum, chunk.subarray(CHUNK_HEAD));
     putUint32(chunk, 4, sum);
     await write(chunk);
     written += chunk.length - CHUNK_HEAD;
@@ -111,24 +112,14 @@ export async function writeCheckpoint(
   await file.sync();
 }
 
-/** Yields chunks with space for their heads. They share one buffer. The last one is empty. */
+/** For an empty array without memory of its own, `crc32` returns 0 instead of `sum`. */
+function continueSum(sum: number, records: Bytes): number {
+  return records.length === 0 ? sum : crc32(records, sum);
+}
+
 function* chunksOf(table: OrderedTable): Generator<Bytes> {
-  const buffer = new Uint8Array(CHUNK_HEAD + CHUNK_BYTES);
-  for (let from: Bytes | undefined = EMPTY; from; ) {
-    const { end, next } = table.copyRecords(from, buffer.subarray(CHUNK_HEAD));
-    if (end > 0) yield buffer.subarray(0, CHUNK_HEAD + end);
-    else if (next) {
-      // A record that is larger than a chunk gets a chunk of its own.
-      const record = table.copyRecord(next);
-      const chunk = new Uint8Array(CHUNK_HEAD + record.length);
-      chunk.set(record, CHUNK_HEAD);
-      yield chunk;
-      from = Uint8Array.of(...next, 0);
-      continue;
-    }
-    from = next;
-  }
-  yield buffer.subarray(0, CHUNK_HEAD);
+  yield* table.chunks(CHUNK_HEAD);
+  yield new Uint8Array(CHUNK_HEAD);
 }
 
 /** Reads and verifies a checkpoint. `ensureFits` is called first, with the memory that the records need. */
@@ -150,7 +141,7 @@ export async function loadCheckpoint(
       // A damaged length must not cause an allocation without bounds.
       if (length > head.bytes) throw damagedFile(checkpointFile(name));
       const records = readExactly(fd, length, name);
-      sum = crc32(records, sum);
+      sum = continueSum(sum, records);
       if (sum !== getUint32(chunkHead, 4)) throw damagedFile(checkpointFile(name));
       if (length === 0) break;
       table.appendChunk(records);
@@ -165,10 +156,6 @@ export async function loadCheckpoint(
 
 function readExactly(fd: number, length: number, name: CheckpointName): Bytes {
   const bytes = new Uint8Array(length);
-  for (let done = 0; done < length; ) {
-    const read = readSync(fd, bytes, done, length - done, null);
-    if (read === 0) throw damagedFile(checkpointFile(name));
-    done += read;
-  }
+  if (!readFully(fd, bytes)) throw damagedFile(checkpointFile(name));
   return bytes;
 }

@@ -10,11 +10,9 @@
  * stale, and the next start begins a new history.
  */
 import {
-  closeSync,
   fdatasyncSync,
   fstatSync,
   linkSync,
-  openSync,
   readFileSync,
   rmSync,
   statSync,
@@ -23,7 +21,12 @@ import {
 import { join } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
-import { setPermissions, syncDirectorySync, unlessMissing } from '../../base/directories.ts';
+import {
+  setPermissions,
+  syncDirectorySync,
+  unlessMissing,
+  withFile,
+} from '../../base/directories.ts';
 import { fileIdentity } from '../../base/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_MAX } from '../../model/token.ts';
@@ -66,18 +69,16 @@ function readLines(directory: string): string[] | undefined {
 export function isOriginal(directory: string): boolean {
   const line = readLines(directory)?.find((one) => INODE_LINE.test(one));
   if (!line) return false;
-  const fd = openSync(join(directory, ERA_FILE), 'r');
-  try {
-    return line.trimEnd() === inodeLine(fd).trimEnd();
-  } finally {
-    closeSync(fd);
-  }
+  return line.trimEnd() === withFile(join(directory, ERA_FILE), 'r', inodeLine).trimEnd();
 }
 
 /** Writes the inode line. Call this when the data of a new store or a new history is durable. */
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
-  write(join(directory, ERA_FILE), inodeLine, { flags: 'r+', at: LINES * LINE_LENGTH, sync: true });
+  withFile(join(directory, ERA_FILE), 'r+', (fd) => {
+    writeSync(fd, inodeLine(fd), LINES * LINE_LENGTH);
+    fdatasyncSync(fd);
+  });
 }
 
 /** A copy has another inode, or at least another creation time, which no program can set. */
@@ -131,7 +132,10 @@ export function raiseEraFile(
     // Another owner may have created the file meanwhile.
     if (!create(directory, term, line, at)) raiseEraFile(directory, term, reached, { sync });
   } else if (line !== formatLine(known)) {
-    write(join(directory, ERA_FILE), line, { flags: 'r+', at, sync });
+    withFile(join(directory, ERA_FILE), 'r+', (fd) => {
+      writeSync(fd, line, at);
+      if (sync) fdatasyncSync(fd);
+    });
   }
 }
 
@@ -158,8 +162,11 @@ function create(directory: string, term: number, line: string, at: number): bool
   const lines = blank.slice(0, at) + line + blank.slice(at + LINE_LENGTH);
   const text = lines + ' '.repeat(INODE_LINE_LENGTH);
   const draft = join(directory, `draft-${ERA_FILE}-${term}`);
-  const prepare = (fd: number): void => setPermissions(fd, directory);
-  write(draft, text, { flags: 'w', at: 0, sync: true, prepare });
+  withFile(draft, 'w', (fd) => {
+    setPermissions(fd, directory);
+    writeSync(fd, text, 0);
+    fdatasyncSync(fd);
+  });
   try {
     linkSync(draft, join(directory, ERA_FILE));
   } catch (error) {
@@ -170,26 +177,4 @@ function create(directory: string, term: number, line: string, at: number): bool
   }
   syncDirectorySync(directory);
   return true;
-}
-
-interface WriteOptions {
-  readonly flags: string;
-  readonly at: number;
-  readonly sync: boolean;
-  readonly prepare?: (fd: number) => void;
-}
-
-function write(
-  path: string,
-  text: string | ((fd: number) => string),
-  { flags, at, sync, prepare }: WriteOptions,
-): void {
-  const fd = openSync(path, flags);
-  try {
-    prepare?.(fd);
-    writeSync(fd, typeof text === 'string' ? text : text(fd), at);
-    if (sync) fdatasyncSync(fd);
-  } finally {
-    closeSync(fd);
-  }
 }

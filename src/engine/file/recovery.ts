@@ -5,10 +5,11 @@
  * former owner that was stopped may write into its own segments later. So the history is traced back from the
  * newest term, and batches that no successor continued from are ignored. They were never acknowledged.
  */
-import { closeSync, fdatasyncSync, openSync, readFileSync, writeSync } from 'node:fs';
+import { fdatasyncSync, fstatSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { Bytes } from '../../base/bytes.ts';
+import { readFully, withFile } from '../../base/directories.ts';
 import { damagedFile, missingFile, mixedFiles, olderFiles, truncatedFile } from './errors.ts';
 import { isBefore, type SegmentName, segmentFile, segmentsIn } from './files.ts';
 import {
@@ -62,13 +63,10 @@ export function recover(
  */
 export function rewriteLastBatch(directory: string, { last }: Recovered): void {
   if (!last) return;
-  const fd = openSync(join(directory, segmentFile(last.segment)), 'r+');
-  try {
+  withFile(join(directory, segmentFile(last.segment)), 'r+', (fd) => {
     writeSync(fd, last.bytes, 0, last.bytes.length, last.at);
     fdatasyncSync(fd);
-  } finally {
-    closeSync(fd);
-  }
+  });
 }
 
 /** The batches of one owner that belong to the history. */
@@ -86,6 +84,7 @@ class Recovery {
   readonly #segments: readonly SegmentName[];
   #position: Position;
   #batches = 0;
+  #buffer = new Uint8Array(0);
   #last: Recovered['last'];
   /** The salt of the owner whose batches are being read; `undefined` before its first batch. */
   #salt: number | undefined;
@@ -150,7 +149,7 @@ class Recovery {
   }
 
   #firstBatchIn(name: SegmentName, salt?: number): JournalBatch | undefined {
-    const file = readSegment(this.#directory, name);
+    const file = this.#read(name);
     const batch = decodeBatch(file, 0);
     if (!batch && !isTornEnd(file, 0, salt)) throw damagedFile(segmentFile(name));
     return batch;
@@ -173,7 +172,7 @@ class Recovery {
 
   /** Returns whether the journal continues in the next segment of this owner. */
   async #replaySegment(name: SegmentName, end: Position | undefined): Promise<boolean> {
-    const file = readSegment(this.#directory, name);
+    const file = this.#read(name);
     const { position: start } = this.#start;
     let last = start.sequence;
     let sliceEnd = SLICE_BYTES;
@@ -211,15 +210,21 @@ class Recovery {
     this.#position = { term: batch.term, sequence: batch.sequence, sum: batch.sum };
     this.#last = { segment, at, bytes };
   }
+
+  /** The result is valid until the next call. New memory for each segment would cost more than the reading. */
+  #read(name: SegmentName): Bytes {
+    this.#last &&= { ...this.#last, bytes: this.#last.bytes.slice() };
+    return withFile(join(this.#directory, segmentFile(name)), 'r', (fd) => {
+      const { size } = fstatSync(fd);
+      if (size > this.#buffer.length) this.#buffer = new Uint8Array(size);
+      const file = this.#buffer.subarray(0, size);
+      // A segment gets its name when it is complete, so an empty one was truncated.
+      if (size === 0 || !readFully(fd, file)) throw truncatedFile(segmentFile(name));
+      return file;
+    });
+  }
 }
 
 function isSame(a: Position, b: Position): boolean {
   return a.term === b.term && a.sequence === b.sequence && a.sum === b.sum;
-}
-
-function readSegment(directory: string, name: SegmentName): Bytes {
-  const { buffer, byteOffset, length } = readFileSync(join(directory, segmentFile(name)));
-  // A segment gets its name when it is complete, so an empty one was truncated.
-  if (length === 0) throw truncatedFile(segmentFile(name));
-  return new Uint8Array(buffer, byteOffset, length);
 }

@@ -35,11 +35,13 @@ const CHECKPOINT_BYTES = 2 ** 26;
 /** With more, replaying small changes would take longer than loading the table. */
 const CHECKPOINT_PART = 1 / 8;
 /**
- * A checkpoint keeps removed records in memory. So the table may grow by a sixteenth of its quota at once, and by another
- * quarter as the checkpoint progresses. Faster commits wait.
+ * What is written during a checkpoint stays in memory, and a restart replays it. So memory may grow only by this part
+ * of the quota, and by this part of the distance between checkpoints. Faster commits wait.
  */
-const GROWTH_AT_ONCE = 1 / 16;
-const GROWTH_IN_PROPORTION = 1 / 4;
+const GROWTH_OF_QUOTA = 5 / 16;
+const GROWTH_OF_DISTANCE = 3 / 4;
+/** This part of the growth is allowed at once, the rest as the checkpoint progresses. */
+const GROWTH_AT_ONCE = 1 / 5;
 /** For how long batches may follow each other before the event loop runs. */
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
@@ -374,9 +376,10 @@ export class FileStore implements Store {
     const { journal, checkpoints, quotaBytes } = this.#options;
     this.#checkpointedBytes = journal.writtenBytes;
     const { usedBytes } = table;
+    const distance = Math.max(CHECKPOINT_BYTES, table.recordBytes * CHECKPOINT_PART);
+    const most = Math.min(GROWTH_OF_QUOTA * quotaBytes, GROWTH_OF_DISTANCE * distance);
     const allowGrowth = (part: number): void => {
-      const growth = GROWTH_AT_ONCE + part * GROWTH_IN_PROPORTION;
-      this.#usedBytesMax = usedBytes + growth * quotaBytes;
+      this.#usedBytesMax = usedBytes + most * (GROWTH_AT_ONCE + part * (1 - GROWTH_AT_ONCE));
       if (this.#waiting) this.#schedule();
     };
     allowGrowth(0);

@@ -237,13 +237,11 @@ describe('the ordered table', () => {
   test('a checkpoint of its records, taken over, is the same table', () => {
     const table = new OrderedTable();
     for (let i = 0; i < 5_000; i++) table.put(utf8(`${i % 3}/${i}`), new Uint8Array(i % 300));
+    // These are larger than a chunk.
+    for (const name of ['0/', '1/7', '1/70'])
+      table.put(utf8(name), new Uint8Array(300_000).fill(7));
     const copy = new OrderedTable();
-    const page = new Uint8Array(65_536);
-    for (let from: Bytes | undefined = FIRST; from; ) {
-      const { end, next } = table.copyRecords(from, page);
-      copy.appendChunk(page.slice(0, end));
-      from = next;
-    }
+    for (const chunk of table.chunks(8)) copy.appendChunk(chunk.slice(8));
     const plain = new PlainTable();
     table.scan(FIRST, undefined, (at, value) => {
       plain.values.set(binaryString(at), value);

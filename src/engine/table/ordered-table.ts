@@ -4,7 +4,7 @@
  */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import type { ScanOptions, Snapshot, Table } from '../../mvcc/table.ts';
-import { addToList, type Pin, RecordHeap, type RecordList } from './record-heap.ts';
+import { addToList, CHUNK_BYTES, type Pin, RecordHeap, type RecordList } from './record-heap.ts';
 import { SortedIndex } from './sorted-index.ts';
 
 export class OrderedTable implements Table {
@@ -118,38 +118,34 @@ export class OrderedTable implements Table {
   }
 
   /**
-   * Copies records into `target`, starting at the key `from`, in the format of checkpoints. Returns the end
-   * of the copied records, and the next key if some are left.
+   * Yields all records in key order, in the format of checkpoints. Each chunk begins with `headBytes` for the caller,
+   * and is valid until the next one. The table must not change meanwhile.
    */
-  copyRecords(from: Bytes, target: Bytes): { readonly end: number; readonly next?: Bytes } {
-    let end = 0;
-    let next: Bytes | undefined;
-    for (const index of this.#between(from, undefined)) {
-      const { from: first, to } = index.interval(from, undefined);
-      index.visit(first, to, (address) => {
-        const after = this.#records.copyTo(target, end, address);
-        if (after === undefined) next = this.#records.key(address);
-        else end = after;
-        return after !== undefined;
-      });
-      if (next) return { end, next };
+  *chunks(headBytes: number): Generator<Bytes> {
+    const usual = new Uint8Array(headBytes + CHUNK_BYTES);
+    let chunk = usual;
+    let end = headBytes;
+    for (const index of this.#indexes) {
+      for (const addresses of index?.addresses() ?? []) {
+        for (let i = 0; i < addresses.length; i++) {
+          const bytes = this.#records.bytesAt(addresses[i]!);
+          if (end + bytes > chunk.length) {
+            if (end > headBytes) yield chunk.subarray(0, end);
+            chunk = bytes > CHUNK_BYTES ? new Uint8Array(headBytes + bytes) : usual;
+            end = headBytes;
+          }
+          chunk.set(this.#records.record(addresses[i]!), end);
+          end += bytes;
+        }
+      }
     }
-    return { end };
+    if (end > headBytes) yield chunk.subarray(0, end);
   }
 
-  /** Copies the record of an existing key in the same format. */
-  copyRecord(key: Bytes): Bytes {
-    const index = this.#index(key[0]!);
-    index.seek(key);
-    const copy = new Uint8Array(this.#records.bytesAt(index.address));
-    this.#records.copyTo(copy, 0, index.address);
-    return copy;
-  }
-
-  /** Adds records that `copyRecords` has written. Their keys must come after all keys of the table. */
+  /** Adds the records of one of the `chunks`. Their keys must come after all keys of the table. */
   appendChunk(memory: Bytes): void {
-    this.#records.appendChunk(memory, (firstByte, address) =>
-      this.#index(firstByte).append(address),
+    this.#records.appendChunk(memory, (firstByte, addresses, bytes) =>
+      this.#index(firstByte).append(addresses, bytes),
     );
   }
 

@@ -229,18 +229,24 @@ export class RecordHeap {
     else this.#spareBlocks.push(entries);
   }
 
-  /**
-   * Uses memory that was filled by `copyTo` as a chunk. Visits each record with the first byte of its key.
-   */
-  appendChunk(memory: Bytes, visit: (firstByte: number, address: number) => void): void {
+  /** Uses memory that is full of records as a chunk. Visits each run of records with the same first byte. */
+  appendChunk(
+    memory: Bytes,
+    visit: (firstByte: number, addresses: number[], bytes: number) => void,
+  ): void {
     const chunk = this.#addChunk(memory);
     const base = chunk * CHUNK_UNITS;
     const units = memory.length / UNIT_BYTES;
     this.#chunks[chunk]!.end = units;
     this.#chunks[chunk]!.used = units;
     this.usedBytes += memory.length;
-    for (let at = 0; at < units; at += this.#unitsAt(base + at)) {
-      visit(memory[at * UNIT_BYTES + HEAD_BYTES]!, base + at);
+    for (let at = 0; at < units; ) {
+      const from = at;
+      const section = this.#sectionAt(base + at);
+      const addresses: number[] = [];
+      for (; at < units && this.#sectionAt(base + at) === section; at += this.#unitsAt(base + at))
+        addresses.push(base + at);
+      visit(section, addresses, (at - from) * UNIT_BYTES);
     }
   }
 
@@ -279,7 +285,8 @@ export class RecordHeap {
 
   /** The length of the common prefix of two keys. Views of the keys would cost more than the comparison. */
   prefixLength(address: number, other: number): number {
-    const [a, b] = [this.#memory[address >>> CHUNK_BITS]!, this.#memory[other >>> CHUNK_BITS]!];
+    const a = this.#memory[address >>> CHUNK_BITS]!;
+    const b = this.#memory[other >>> CHUNK_BITS]!;
     const from = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
     const otherFrom = (other & (CHUNK_UNITS - 1)) * UNIT_BYTES;
     const end = HEAD_BYTES + Math.min(keyLength(a, from), keyLength(b, otherFrom));
@@ -310,14 +317,10 @@ export class RecordHeap {
     return this.#unitsAt(address) * UNIT_BYTES;
   }
 
-  /** Copies a record and returns the offset after it; `undefined` if it does not fit. */
-  copyTo(target: Bytes, at: number, address: number): number | undefined {
-    const bytes = this.bytesAt(address);
-    if (at + bytes > target.length) return undefined;
+  /** A view of a whole record. */
+  record(address: number): Bytes {
     const from = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
-    const memory = this.#memory[address >>> CHUNK_BITS]!;
-    target.set(memory.subarray(from, from + bytes), at);
-    return at + bytes;
+    return this.#memory[address >>> CHUNK_BITS]!.subarray(from, from + this.bytesAt(address));
   }
 
   /**

@@ -32,6 +32,8 @@ interface Block extends IndexBlock {
 
 /** Where the abbreviated keys begin in the entries of a block. */
 const KEYS = BLOCK_ENTRIES;
+/** Differs from every length of a prefix, so all abbreviated keys are computed again. */
+const UNKNOWN_LENGTH = -1;
 
 export interface Cursor {
   readonly block: number;
@@ -55,6 +57,8 @@ export class SortedIndex {
   #at = 0;
   #key: Bytes | undefined;
   #found = false;
+  /** A key that was not found has the common prefix of its block. */
+  #hasPrefix = false;
   /** Bytes of all records in the index. */
   bytes: number;
 
@@ -78,16 +82,21 @@ export class SortedIndex {
   seek(key: Bytes): boolean {
     if (key === this.#key) return this.#found;
     const blocks = this.#blocks;
-    const records = this.#records;
     this.#key = key;
     this.#found = false;
     this.#block = Math.max(0, blocks.length - 1);
     const last = blocks[this.#block];
     this.#at = last?.count ?? 0;
     // The common case for the log, whose records arrive in order.
-    if (!last || records.compare(last.entries[last.count - 1]!, key) < 0) return false;
+    if (!last || this.#isAfter(last, key)) return false;
     this.#block = this.#blockOf(key);
     return this.#seekIn(blocks[this.#block]!, key);
+  }
+
+  #isAfter({ entries, count, prefixLength }: Block, key: Bytes): boolean {
+    const start = this.#records.comparePrefix(entries[count - 1]!, key, prefixLength);
+    this.#hasPrefix = start === 0;
+    return (start || this.#records.compare(entries[count - 1]!, key, prefixLength)) < 0;
   }
 
   /** The index of the block in which the key is or would be. */
@@ -133,6 +142,7 @@ export class SortedIndex {
     // The search was right only if the key has the common prefix. This comes last, because a key that is found needs
     // no further record.
     const start = records.comparePrefix(entries[0]!, key, prefixLength);
+    this.#hasPrefix = start === 0;
     this.#at = start === 0 ? low : start < 0 ? count : 0;
     return false;
   }
@@ -159,18 +169,21 @@ export class SortedIndex {
     this.#place(block, this.#at, address);
   }
 
-  /** Adds a record whose key comes after all others. */
-  append(address: number): void {
+  /** Adds records of `bytes` in total. Their keys are sorted and come after all others. */
+  append(addresses: readonly number[], bytes: number): void {
     this.#key = undefined;
-    this.bytes += this.#records.bytesAt(address);
+    this.bytes += bytes;
     const blocks = this.#ownBlocks();
-    const last = blocks.length - 1;
-    let block = last < 0 ? undefined : this.#ownBlock(last);
-    if (!block || block.count === BLOCK_ENTRIES) {
-      block = this.#newBlock();
-      this.#push(block);
+    for (let from = 0; from < addresses.length; ) {
+      if ((blocks.at(-1)?.count ?? BLOCK_ENTRIES) === BLOCK_ENTRIES) this.#push(this.#newBlock());
+      const block = this.#ownBlock(blocks.length - 1);
+      const added = addresses.slice(from, from + BLOCK_ENTRIES - block.count);
+      block.entries.set(added, block.count);
+      block.count += added.length;
+      block.prefixLength = UNKNOWN_LENGTH;
+      this.#updatePrefixLength(block);
+      from += added.length;
     }
-    this.#place(block, block.count, address);
   }
 
   #push(block: Block): void {
@@ -187,7 +200,7 @@ export class SortedIndex {
     entries[at] = address;
     block.count++;
     // A key between two keys of the block has their common prefix, too.
-    if (at === 0 || at === count) this.#updatePrefixLength(block);
+    if (at === 0 || (at === count && !this.#hasPrefix)) this.#updatePrefixLength(block);
     // The new first key of all may lack the common prefix of `#starts`.
     const isFirst = at === 0 && block === this.#blocks[0];
     if (isFirst && block.prefixLength < (this.#starts?.prefixLength ?? 0)) this.#starts = undefined;
@@ -254,6 +267,11 @@ export class SortedIndex {
     return { block, at: this.#blocks[block]?.count ?? 0 };
   }
 
+  /** The addresses of all records, one block at a time. */
+  *addresses(): Generator<Uint32Array> {
+    for (const { entries, count } of this.#blocks) yield entries.subarray(0, count);
+  }
+
   count(from: Cursor, to: Cursor): number {
     let count = to.at - from.at;
     for (let block = from.block; block < to.block; block++) count += this.#blocks[block]!.count;
@@ -283,6 +301,8 @@ export class SortedIndex {
   /** Splits a full block, and moves to the half into which the new record belongs. */
   #split(block: Block): Block {
     const next = this.#newBlock();
+    // The halves have longer prefixes.
+    this.#hasPrefix = false;
     // If keys arrive in order, the old block stays full. Otherwise both halves get space.
     const isAtEnd = this.#at === BLOCK_ENTRIES && this.#block === this.#blocks.length - 1;
     const kept = isAtEnd ? BLOCK_ENTRIES : BLOCK_ENTRIES / 2;
@@ -331,7 +351,7 @@ export class SortedIndex {
 
   #newBlock(): Block {
     const { entries, createdAfter } = this.#records.newIndexBlock();
-    return { entries, createdAfter, owner: this.#owner, count: 0, prefixLength: -1 };
+    return { entries, createdAfter, owner: this.#owner, count: 0, prefixLength: UNKNOWN_LENGTH };
   }
 }
 
