@@ -47,7 +47,7 @@ export async function startHoldfast(
       child.kill('SIGKILL');
       throw new Error(`the server did not start:\n${log}`);
     }
-    await pause(50);
+    await pause(20);
   }
   return { port, pid: child.pid!, directory, builtInMs, stop: () => stopProcess(child) };
 }

@@ -1,5 +1,6 @@
 /** `holdfast serve`: serves the etcd v3 protocol on one port, with any engine. */
 import { parseArgs } from 'node:util';
+import { waitAtMost } from '../base/clock.ts';
 import { systemClock } from '../base/system.ts';
 import type { Engine } from '../engine/contract.ts';
 import { pathOf } from '../engine/file/open.ts';
@@ -103,6 +104,8 @@ type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'
 /** Covers the sync of a good disk, and a round trip to a client on the same machine. */
 const BUSY_POLL_MICROSECONDS = 300;
 const GRACE_SECONDS = 10;
+/** How long the server goes on while its store writes a last checkpoint. */
+const PREPARE_CLOSE_MS = 5_000;
 /** How long the process waits at its end for the reader of the log. */
 const FLUSH_MS = 1_000;
 /** `file:`, a plain path, or `memory:`. */
@@ -148,6 +151,7 @@ export const command: Command = {
       console.error(welcome(server.url, server.backend.authorizer.isOpen));
     }
     await terminated();
+    await waitAtMost(systemClock, Math.min(graceMs, PREPARE_CLOSE_MS), engine.prepareClose?.());
     await server.drain(graceMs, delayMs);
     stopFollowing();
     await engine.close();

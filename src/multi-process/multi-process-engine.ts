@@ -105,6 +105,8 @@ export class MultiProcessEngine implements Engine {
 
   detachLease = (lease: LeaseId): Promise<void> => detachLease(this, lease);
 
+  prepareClose = async (): Promise<void> => await this.#member?.engine.prepareClose?.();
+
   /** The current role of this process. */
   async role(): Promise<Membership['role']> {
     return (await this.#membership(undefined)).role;

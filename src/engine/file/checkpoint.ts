@@ -112,7 +112,7 @@ export async function writeCheckpoint(
   await file.sync();
 }
 
-/** For an empty array without memory of its own, `crc32` returns 0 instead of `sum`. */
+/** For some empty arrays, `crc32` returns 0 instead of `sum`. */
 function continueSum(sum: number, records: Bytes): number {
   return records.length === 0 ? sum : crc32(records, sum);
 }

@@ -74,6 +74,7 @@ export async function openFileEngine(
     ...engine,
     path,
     socket,
+    prepareClose: () => store.prepareClose(),
     detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
       const header = await raiseEra(era, call);

@@ -48,6 +48,27 @@ test('an owner that closes a large store ends its checkpoint early and writes no
   await next.close();
 });
 
+test('a store that prepares to close writes a checkpoint while commits go on, and loses none', async () => {
+  const first = await openFileEngine(directory, SIZES);
+  for (let i = 0; i < 9; i++) await put(first, `large${i}`, 1_000_000);
+  const before = checkpointsIn(directory);
+  let isPrepared = false;
+  let keys = 0;
+  const write = async (): Promise<void> => {
+    while (!isPrepared) await put(first, `k${keys++}`);
+  };
+  const writing = Promise.all([write(), write()]);
+  await first.prepareClose!();
+  isPrepared = true;
+  expect(checkpointsIn(directory)).not.toEqual(before);
+  expect(keys).toBeGreaterThan(4);
+  await writing;
+  await first.close();
+  const next = await openFileEngine(directory, SIZES);
+  expect((await next.range({ key: utf8('k'), end: utf8('l'), countOnly: true })).count).toBe(keys);
+  await next.close();
+});
+
 test('a successor answers before disk space for its checkpoints is reserved', async () => {
   const first = await openFileEngine(directory, { ...SIZES, role: 'shared' });
   await put(first, 'k');

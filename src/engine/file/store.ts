@@ -34,6 +34,8 @@ import type { OwnedDirectory } from './take-directory.ts';
 const CHECKPOINT_BYTES = 2 ** 26;
 /** With more, replaying small changes would take longer than loading the table. */
 const CHECKPOINT_PART = 1 / 8;
+/** Before the store closes, a checkpoint is due after this part of the usual distance. */
+const CLOSING_PART = 1 / 8;
 /**
  * What is written during a checkpoint stays in memory, and a restart replays it. So memory may grow only by this part
  * of the quota, and by this part of the distance between checkpoints. Faster commits wait.
@@ -87,6 +89,7 @@ export class FileStore implements Store {
   #usedBytesMax = Number.POSITIVE_INFINITY;
   #dataVersion = nextDataVersion();
   #failure: HoldfastError | undefined;
+  #isClosingSoon = false;
   #closing: Promise<void> | undefined;
   #idle: (() => void) | undefined;
   /** The last batch that was acknowledged. */
@@ -173,6 +176,16 @@ export class FileStore implements Store {
     raiseEraFile(directory, ownership.term, reached, options);
   }
 
+  /** Shortens the journal while commits go on, so that the next start has little to replay. */
+  async prepareClose(): Promise<void> {
+    await this.#checkpointing;
+    if (this.#failure || this.#closing) return;
+    this.#isClosingSoon = true;
+    if (this.#inFlight) await this.#writing;
+    else this.#checkpointIfDue();
+    await this.#checkpointing;
+  }
+
   close(): Promise<void> {
     this.#closing ??= this.#close().finally(() => this.#options.close());
     return this.#closing;
@@ -192,7 +205,8 @@ export class FileStore implements Store {
     await this.#writing;
     await this.#reserving;
     await this.#checkpointing;
-    if (isSmall && !this.#failure) this.#checkpointIfDue(CHECKPOINT_BYTES / 8);
+    this.#isClosingSoon = true;
+    if (isSmall && !this.#failure) this.#checkpointIfDue();
     await this.#checkpointing;
     await checkpoints.close();
     this.#cancelEraFileUpdate?.();
@@ -348,15 +362,17 @@ export class FileStore implements Store {
       });
   }
 
-  /** A checkpoint is due when the journal has grown by `growthBytes` since the last one. */
-  #checkpointIfDue(growthBytes?: number): void {
-    const { journal, table, checkpointEveryBytes = CHECKPOINT_BYTES } = this.#options;
+  /** No batch may be in flight, because the position of the journal must be that of the durable table. */
+  #checkpointIfDue(): void {
+    const { journal, table, checkpointEveryBytes } = this.#options;
     // A checkpoint would wait until the spare file is filled, and keep removed records in memory for that time.
     const mustWait = this.#options.checkpoints.isFilling && !this.#closing;
     if (this.#checkpointing || mustWait) return;
     const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
-    if (grownBytes < (growthBytes ?? checkpointEveryBytes)) return;
-    if (growthBytes === undefined && grownBytes < table.recordBytes * CHECKPOINT_PART) return;
+    const dueBytes = this.#isClosingSoon
+      ? CLOSING_PART * checkpointDistance(table)
+      : checkpointDistance(table, checkpointEveryBytes);
+    if (grownBytes < dueBytes) return;
     const { position, segment } = journal;
     this.#checkpointing = this.#writeCheckpoint(this.#durable.snapshot(), { position, segment })
       .catch((error) => this.#warnOfCheckpoint(error))
@@ -376,7 +392,7 @@ export class FileStore implements Store {
     const { journal, checkpoints, quotaBytes } = this.#options;
     this.#checkpointedBytes = journal.writtenBytes;
     const { usedBytes } = table;
-    const distance = Math.max(CHECKPOINT_BYTES, table.recordBytes * CHECKPOINT_PART);
+    const distance = checkpointDistance(table);
     const most = Math.min(GROWTH_OF_QUOTA * quotaBytes, GROWTH_OF_DISTANCE * distance);
     const allowGrowth = (part: number): void => {
       this.#usedBytesMax = usedBytes + most * (GROWTH_AT_ONCE + part * (1 - GROWTH_AT_ONCE));
@@ -435,4 +451,9 @@ export class FileStore implements Store {
     this.#waiting = undefined;
     this.#idle?.();
   }
+}
+
+/** The growth of the journal between two checkpoints. */
+function checkpointDistance(table: OrderedTable, leastBytes = CHECKPOINT_BYTES): number {
+  return Math.max(leastBytes, table.usedBytes * CHECKPOINT_PART);
 }
