@@ -7,7 +7,7 @@
  *          number (6), whether it is pending (1) · bytes of all records (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
  */
-import { closeSync, openSync } from 'node:fs';
+import { closeSync, openSync, writeFileSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
@@ -71,43 +71,35 @@ function decodeHead(head: Bytes, name: string): CheckpointHead {
   };
 }
 
-export interface CheckpointOptions {
-  readonly signal?: AbortSignal;
-  /** Called after each chunk with the part of the table that is written, from 0 to 1. */
-  readonly onProgress?: ((part: number) => void) | undefined;
-}
+/** Called before each chunk with the part of the table that is written, from 0 to 1. */
+export type Pace = (part: number) => { readonly isBehind: boolean };
 
 /** Writes a checkpoint from the beginning of the file. The table must not change meanwhile. */
 export async function writeCheckpoint(
   file: FileHandle,
   table: OrderedTable,
   start: JournalStart,
-  { signal, onProgress }: CheckpointOptions = {},
+  { signal, pace }: { readonly signal?: AbortSignal; readonly pace?: Pace | undefined } = {},
 ): Promise<void> {
   const { recordBytes } = table;
   let written = 0;
-  let unsynced = 0;
-  // `writeFile` of a file handle continues at the current position.
-  const write = async (bytes: Bytes): Promise<void> => {
-    await file.writeFile(bytes);
-    unsynced += bytes.length;
-  };
+  let synced = 0;
   const head = encodeHead({ ...start, bytes: recordBytes });
-  await write(head);
+  // `writeFile` of an open file continues at the current position.
+  await file.writeFile(head);
   let sum = getUint32(head, HEAD_SUM_AT);
   for (const chunk of chunksOf(table)) {
     signal?.throwIfAborted();
     putUint32(chunk, 0, chunk.length - CHUNK_HEAD);
     sum = continueSum(sum, chunk.subarray(CHUNK_HEAD));
     putUint32(chunk, 4, sum);
-    await write(chunk);
+    // Each wait lets another batch of commits in, so a checkpoint that is behind waits only for its syncs.
+    if (pace?.(written / recordBytes).isBehind) writeFileSync(file.fd, chunk);
+    else await file.writeFile(chunk).then(() => endOfTurn());
     written += chunk.length - CHUNK_HEAD;
-    onProgress?.(written / recordBytes);
-    if (unsynced >= SYNC_BYTES) {
-      await file.datasync();
-      unsynced = 0;
-    }
-    await endOfTurn();
+    if (written - synced < SYNC_BYTES) continue;
+    await file.datasync();
+    synced = written;
   }
   await file.sync();
 }

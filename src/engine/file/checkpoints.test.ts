@@ -77,8 +77,9 @@ test('the larger file of a former owner never replaces a finished checkpoint', a
   await checkpoints.write(new OrderedTable(), START);
   const start = { ...START, position: { ...START.position, sequence: 2 } };
   writeFileSync(join(directory, heldFile(1)), new Uint8Array(2 ** 25));
-  const endFormerOwner = (part: number): void => {
+  const endFormerOwner = (part: number): { isBehind: boolean } => {
     areFormerOwnersGone = part === 1;
+    return { isBehind: false };
   };
   const table = new OrderedTable();
   for (let i = 0; i < 3_000; i++) table.put(utf8(`a${i}`), new Uint8Array(1_000));

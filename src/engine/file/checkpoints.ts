@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { syncDirectory } from '../../base/directories.ts';
 import { SerialQueue } from '../../base/serial-queue.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import { checkpointBytes, writeCheckpoint } from './checkpoint.ts';
+import { checkpointBytes, type Pace, writeCheckpoint } from './checkpoint.ts';
 import { isNoSpace } from './errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from './files.ts';
 import type { OwnerCheck } from './owner.ts';
@@ -97,16 +97,12 @@ export class Checkpoints {
   }
 
   /** Writes a checkpoint and removes older ones. Throws after a takeover. */
-  async write(
-    table: OrderedTable,
-    start: JournalStart,
-    onProgress?: (part: number) => void,
-  ): Promise<void> {
+  async write(table: OrderedTable, start: JournalStart, pace?: Pace): Promise<void> {
     const file = await this.#resizing.next(() =>
       this.#openSpare(checkpointBytes(table.recordBytes)),
     );
     try {
-      await writeCheckpoint(file, table, start, { signal: this.#closed.signal, onProgress });
+      await writeCheckpoint(file, table, start, { signal: this.#closed.signal, pace });
     } catch (error) {
       // The fault may be in the blocks of this file only, so the next checkpoint gets a new one.
       const isFault = !isNoSpace(error) && !this.#closed.signal.aborted;

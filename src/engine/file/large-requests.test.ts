@@ -78,3 +78,31 @@ test('disk space that is reserved while a checkpoint is written does not change 
   await loadCheckpoint(path, checkpointsIn(path).at(-1)!, loaded);
   expect(loaded.recordBytes).toBe(table.recordBytes);
 });
+
+test('a checkpoint that is behind lets the event loop run only during its syncs', async () => {
+  const table = new OrderedTable();
+  for (let i = 0; i < 40; i++) table.put(utf8(`key-${i}`), new Uint8Array(200_000).fill(i));
+  const checkpoints = new Checkpoints(path, owning(1), async () => true);
+  const countWaits = async (sequence: number, isBehind: boolean): Promise<number> => {
+    let waits = 0;
+    let isWaiting = false;
+    const start = startWithoutJournal(1, { term: 1, sequence, sum: 0 });
+    await checkpoints.write(table, start, () => {
+      if (!isWaiting) {
+        waits++;
+        setImmediate(() => {
+          isWaiting = false;
+        });
+      }
+      isWaiting = true;
+      return { isBehind };
+    });
+    const loaded = new OrderedTable();
+    await loadCheckpoint(path, checkpointsIn(path).at(-1)!, loaded);
+    expect(loaded.get(utf8('key-39'))?.[0]).toBe(39);
+    return waits;
+  };
+  expect(await countWaits(1, false)).toBeGreaterThanOrEqual(40);
+  expect(await countWaits(2, true)).toBeLessThanOrEqual(2);
+  await checkpoints.close();
+});

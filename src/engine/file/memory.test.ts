@@ -14,28 +14,6 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(path, { recursive: true }));
 
-/** Overwrites each of `keys` values of 100 kB once, with eight writers, and returns the most memory in use. */
-async function overwrite(keys: number, quotaBytes: number): Promise<number> {
-  const options = { quotaBytes, retainBytes: MIB, checkpointEveryBytes: MIB };
-  const engine = await openFileEngine(path, options);
-  const value = new Uint8Array(100_000).fill(1);
-  let most = 0;
-  const write = async (first: number): Promise<void> => {
-    for (let key = first; key < keys; key += 8) {
-      await engine.txn({ success: [{ type: 'put', key: utf8(`${key}`), value }] });
-      most = Math.max(most, (await engine.status()).sizeInUseBytes);
-    }
-  };
-  for (let round = 0; round < 2; round++) await Promise.all([0, 1, 2, 3, 4, 5, 6, 7].map(write));
-  await engine.close();
-  return most;
-}
-
-test('writes during a checkpoint are limited under a large quota, too, because a restart replays them', async () => {
-  // Usually 100 MiB. With only the limit of the quota, it would be 200.
-  expect(await overwrite(600, 1_024 * MIB)).toBeLessThan((60 + 48 + 8) * MIB);
-});
-
 test('a full store that is overwritten during checkpoints takes little more than its quota', async () => {
   const engine = await openFileEngine(path, {
     quotaBytes: QUOTA_BYTES,

@@ -20,6 +20,7 @@ import {
 } from '../../mvcc/table.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { Batch, type PendingCommit } from './batch.ts';
+import type { Pace } from './checkpoint.ts';
 import type { Checkpoints } from './checkpoints.ts';
 import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';
 import { type EraRecord, raiseEraFile } from './era-file.ts';
@@ -36,14 +37,14 @@ const CHECKPOINT_BYTES = 2 ** 26;
 const CHECKPOINT_PART = 1 / 8;
 /** Before the store closes, a checkpoint is due after this part of the usual distance. */
 const CLOSING_PART = 1 / 8;
+/** A checkpoint hurries so that the journal grows only by this part meanwhile, because a restart replays it. */
+const OVERLAP_PART = 1 / 4;
 /**
- * What is written during a checkpoint stays in memory, and a restart replays it. So memory may grow only by this part
- * of the quota, and by this part of the distance between checkpoints. Faster commits wait.
+ * A checkpoint keeps removed records in memory. So the table may grow by a sixteenth of its quota at once, and by another
+ * quarter as the checkpoint progresses. Faster commits wait.
  */
-const GROWTH_OF_QUOTA = 5 / 16;
-const GROWTH_OF_DISTANCE = 3 / 4;
-/** This part of the growth is allowed at once, the rest as the checkpoint progresses. */
-const GROWTH_AT_ONCE = 1 / 5;
+const GROWTH_AT_ONCE = 1 / 16;
+const GROWTH_IN_PROPORTION = 1 / 4;
 /** For how long batches may follow each other before the event loop runs. */
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
@@ -392,15 +393,16 @@ export class FileStore implements Store {
     const { journal, checkpoints, quotaBytes } = this.#options;
     this.#checkpointedBytes = journal.writtenBytes;
     const { usedBytes } = table;
-    const distance = checkpointDistance(table);
-    const most = Math.min(GROWTH_OF_QUOTA * quotaBytes, GROWTH_OF_DISTANCE * distance);
-    const allowGrowth = (part: number): void => {
-      this.#usedBytesMax = usedBytes + most * (GROWTH_AT_ONCE + part * (1 - GROWTH_AT_ONCE));
+    const overlapBytes = OVERLAP_PART * checkpointDistance(table);
+    const pace: Pace = (part) => {
+      const growth = GROWTH_AT_ONCE + part * GROWTH_IN_PROPORTION;
+      this.#usedBytesMax = usedBytes + growth * quotaBytes;
       if (this.#waiting) this.#schedule();
+      return { isBehind: journal.writtenBytes - this.#checkpointedBytes > part * overlapBytes };
     };
-    allowGrowth(0);
+    pace(0);
     try {
-      await checkpoints.write(table, start, allowGrowth);
+      await checkpoints.write(table, start, pace);
     } finally {
       table.release();
       this.#usedBytesMax = Number.POSITIVE_INFINITY;
