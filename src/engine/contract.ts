@@ -185,7 +185,7 @@ export interface Engine extends AsyncDisposable {
  * asynchronous operation instead.
  */
 export interface SynchronousEngine {
-  /** Takes at most a fraction of a millisecond. A single key, and a count, are always answered at once. */
+  /** Takes at most a fraction of a millisecond. At the newest revision, a single key and a count always have an answer. */
   range(request: RangeRequest): RangeResult | undefined;
   /** Changes with every change of the data. While it is the same, every `range` has the same result. */
   dataVersion(): number | undefined;

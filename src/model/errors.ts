@@ -191,3 +191,7 @@ export function withOutcome<T>(error: T, outcome: Outcome): T | HoldfastError {
   const { code, message, details, cause } = error;
   return new HoldfastError(code, message, { ...details, outcome, cause });
 }
+
+export function engineClosed(): HoldfastError {
+  return new HoldfastError('closed', 'the engine has been closed');
+}

@@ -19,7 +19,7 @@ import type {
 import { detachLease } from '../engine/embedded.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
-import { abortError, HoldfastError } from '../model/errors.ts';
+import { abortError, engineClosed, HoldfastError } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
   Header,
@@ -293,7 +293,7 @@ export class MultiProcessEngine implements Engine {
   }
 
   async #membership(signal: AbortSignal | undefined): Promise<Membership> {
-    if (this.#closing) throw new HoldfastError('closed', 'the engine has been closed');
+    if (this.#closing) throw engineClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
     this.#joining ??= this.#trackMembership(this.#join());
     try {

@@ -58,7 +58,7 @@ export class CommitReads {
     if ((request.revision ?? 0) <= 0) return;
     this.#countLong();
     const past = this.#readLater(request, true);
-    this.#limit.add(STEP_BYTES + bytesOfShort(request, past));
+    this.#limit.add(STEP_BYTES + resultBytes(request, past));
     this.#past.set(request, past);
   }
 
@@ -68,7 +68,7 @@ export class CommitReads {
     this.#countLong();
     const short = finishSync(readRange(this.#table, request));
     if (!short) return this.#readLater(request, false);
-    this.#limit.add(bytesOfShort(request, short.value));
+    this.#limit.add(resultBytes(request, short.value));
     return short.value;
   }
 
@@ -78,7 +78,7 @@ export class CommitReads {
     if (steps.next().done) return result;
     this.unfinished.push(steps);
     this.#uncounted = () =>
-      isPast ? this.#bytesOfPast(request) : bytesOfLong(this.#table, request);
+      isPast ? this.#bytesOfPast(request) : estimateRangeBytes(this.#table, request);
     return result;
   }
 
@@ -111,14 +111,14 @@ function* readLater(
   }
 }
 
-function bytesOfShort(request: RangeRequest, { kvs, count }: RangeOperationResult): number {
+function resultBytes(request: RangeRequest, { kvs, count }: RangeOperationResult): number {
   let bytes = VISIT_BYTES * keysVisited(request, count) + WAITED_PAIR_BYTES * kvs.length;
   for (const pair of kvs) bytes += bytesOfPair(pair);
   return bytes;
 }
 
 /** Measures a range without reading it into memory. Stops at `enough`. */
-export function bytesOfLong(
+export function estimateRangeBytes(
   table: TableReader,
   request: RangeRequest,
   enough: number = Number.POSITIVE_INFINITY,

@@ -4,7 +4,7 @@
  */
 import { interval, isEmptyInterval, isSingle } from '../model/range.ts';
 import { keysVisited, type PlainOperation, type RangeOperation } from '../model/transaction.ts';
-import { bytesOfLong } from './commit-reads.ts';
+import { estimateRangeBytes } from './commit-reads.ts';
 import { liveEnd, liveKey } from './layout.ts';
 import { VISIT_BYTES } from './read-limit.ts';
 import type { TableReader } from './table.ts';
@@ -45,7 +45,9 @@ function bytesOf(range: RangeOperation, table: TableReader, enough: number): num
   const visited = keysVisited(range, count);
   if (visited === 0) return 0;
   // With an order or a filter, few of the visited keys are in the answer.
-  return limit > 0 && visited > limit ? VISIT_BYTES * visited : bytesOfLong(table, range, enough);
+  return limit > 0 && visited > limit
+    ? VISIT_BYTES * visited
+    : estimateRangeBytes(table, range, enough);
 }
 
 function countKeys(range: RangeOperation, table: TableReader): number {

@@ -340,7 +340,7 @@ function elapsedMs(since: ClockReading, now: ClockReading): number {
   return Math.max(0, Math.min(ranMs, now.wallMs - since.wallMs));
 }
 
-/** One of the clocks has gone back since. From this moment on, time counts again. */
+/** Whether a clock went backwards. The countdown is then stored again, from now. */
 function isAhead(since: ClockReading, now: ClockReading): boolean {
   return since.uptimeMs > now.uptimeMs || since.wallMs > now.wallMs;
 }

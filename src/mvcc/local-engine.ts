@@ -11,7 +11,7 @@ import { type Clock, waitAtMost } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions, OnGrowth, StoreHash, TxnOptions } from '../engine/contract.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
-import { abortError, HoldfastError, withOutcome } from '../model/errors.ts';
+import { abortError, engineClosed, HoldfastError, withOutcome } from '../model/errors.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
@@ -20,7 +20,7 @@ import type {
   LeaseRenewal,
 } from '../model/lease.ts';
 import { revisionByClock } from '../model/new-history.ts';
-import type { EngineMetricsSnapshot, Status } from '../model/status.ts';
+import type { AlarmName, EngineMetricsSnapshot, Status } from '../model/status.ts';
 import { ERA_MAX } from '../model/token.ts';
 import type {
   Header,
@@ -364,7 +364,7 @@ export class LocalEngine {
     const { state } = this.#hub;
     const { totalBytes, inUseBytes } = this.#store.size();
     const { bytes: leaseBytes } = this.#leaseManager.leases;
-    const alarms: Status['alarms'][number][] = [];
+    const alarms: AlarmName[] = [];
     if (state.noSpace) alarms.push('no-space');
     if (state.corrupt) alarms.push('corrupt');
     return {
@@ -392,7 +392,7 @@ export class LocalEngine {
     return this.#runner.run(this.#leaseManager.leases.ids());
   }
 
-  async setAlarm(alarm: Status['alarms'][number], on: boolean): Promise<void> {
+  async setAlarm(alarm: AlarmName, on: boolean): Promise<void> {
     this.#ensureWritable(undefined);
     if (alarm === 'no-space' && !on) {
       // The next write must find the space that a compaction frees.
@@ -445,7 +445,7 @@ export class LocalEngine {
 
   /** Reads go on after a failed commit. */
   #ensureOpen(signal: AbortSignal | undefined): void {
-    if (this.#closing) throw closedError();
+    if (this.#closing) throw engineClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
   }
 
@@ -478,12 +478,12 @@ export class LocalEngine {
 
   async #close(): Promise<void> {
     this.#cancelTick();
-    this.#committer.refuse(closedError());
+    this.#committer.refuse(engineClosed());
     await this.#leaseManager.close();
     await this.#committer.settled();
     await this.#compactor.stop();
-    this.#hub.failAll(closedError());
-    this.#runner.stop(closedError());
+    this.#hub.failAll(engineClosed());
+    this.#runner.stop(engineClosed());
     this.#past.clear();
     await this.#store.close();
   }
@@ -493,8 +493,4 @@ export class LocalEngine {
 function mayBeUnused<T>(answer: Promise<T>): Promise<T> {
   answer.catch(() => {});
   return answer;
-}
-
-function closedError(): HoldfastError {
-  return new HoldfastError('closed', 'the engine has been closed');
 }

@@ -47,7 +47,8 @@ export function readRevision(request: RangeRequest, state: State): Revision {
 }
 
 /**
- * The same in a transaction. As in etcd, a revision below 0 then counts as compacted, and not as the newest.
+ * The same in a transaction. As in etcd, a revision below 0 then counts as compacted, and not as the newest. The
+ * exception is -1 before the first compaction, because that is etcd's compact revision until then.
  */
 export function readRevisionInTxn(request: RangeRequest, state: State): Revision {
   const { revision = 0 } = request;

@@ -16,7 +16,7 @@ const LINE = { key: utf8('k/'), end: utf8('k0') };
 /** A disk that can be full or broken. */
 class DiskStore extends MemoryStore {
   isSpaceLow = false;
-  isFull = false;
+  isDiskFull = false;
   isBroken = false;
 
   override commit<T>(work: (table: Table) => T): Promise<T> {
@@ -147,7 +147,7 @@ describe('on a full disk', () => {
     await open();
     for (let i = 0; i < 5; i++) await put(`k/${i}`, MIB);
     store.isSpaceLow = true;
-    store.isFull = true;
+    store.isDiskFull = true;
     await engine.txn({ success: [{ type: 'delete', ...LINE }] });
     await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
     expect(logBytes(store.committed)).toBe(0);
@@ -161,7 +161,7 @@ describe('on a full disk', () => {
     const { id } = await engine.grantLease({ ttlMs: 60_000 });
     await put('l', 10_000, id);
     await put('k/1', 10_000);
-    store.isFull = true;
+    store.isDiskFull = true;
     await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
     await expect(engine.grantLease({ ttlMs: 1_000 })).rejects.toMatchObject({ code: 'no-space' });
     await engine.keepAlive(id);
@@ -172,10 +172,10 @@ describe('on a full disk', () => {
 
   test('the alarm ends with the first put that finds room, unless an operator armed it', async () => {
     await open();
-    store.isFull = true;
+    store.isDiskFull = true;
     await expect(put('a', 1)).rejects.toMatchObject({ code: 'no-space' });
     expect((await engine.status()).alarms).toEqual(['no-space']);
-    store.isFull = false;
+    store.isDiskFull = false;
     await put('a', 1);
     expect((await engine.status()).alarms).toEqual([]);
     await engine.setAlarm('no-space', true);

@@ -13,7 +13,7 @@ import type { Writer } from './writer.ts';
 const RESERVED_BYTES = 16 * 1024 * 1024;
 
 export interface SpaceOptions {
-  readonly store: Pick<Store, 'isFull' | 'isSpaceLow'>;
+  readonly store: Pick<Store, 'isDiskFull' | 'isSpaceLow'>;
   readonly leases: Pick<LeaseTable, 'bytes'>;
   readonly quotaBytes: number;
   readonly requestBytesMax: number;
@@ -56,7 +56,7 @@ export class Space {
     removeOldest(writer, 4 * requestBytesMax);
     const { revision, compactRevision } = writer.state;
     const isNewestLarge = revision === compactRevision && logBytes(writer.table) > requestBytesMax;
-    if (!isNewestLarge || !store.isFull) return;
+    if (!isNewestLarge || !store.isDiskFull) return;
     writer.skipRevision();
     removeOldest(writer, Infinity);
   }
@@ -64,7 +64,7 @@ export class Space {
   /** Whether there is no space for more data, even after old history has been removed. */
   #isOut(writer: Writer): boolean {
     if (this.#options.store.isSpaceLow) this.#makeRoom(writer);
-    if (this.#options.store.isFull) return true;
+    if (this.#options.store.isDiskFull) return true;
     const surplus = this.#surplus(writer);
     if (surplus <= 0) return false;
     const isHistoryEnough = logBytes(writer.table) >= surplus;
@@ -73,7 +73,7 @@ export class Space {
   }
 
   #hasReserve(writer: Writer): boolean {
-    const isStopped = writer.alarm.isNoSpaceArmed || this.#options.store.isFull;
+    const isStopped = writer.alarm.isNoSpaceArmed || this.#options.store.isDiskFull;
     return !isStopped && this.#surplus(writer) <= RESERVED_BYTES;
   }
 

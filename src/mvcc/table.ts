@@ -79,7 +79,7 @@ export interface Store {
   /** The disk is full, and the space that the store has reserved is nearly used up. */
   readonly isSpaceLow?: boolean;
   /** The disk is full, and the reserved space is only enough for deletes and compaction. */
-  readonly isFull?: boolean;
+  readonly isDiskFull?: boolean;
   close(): Promise<void>;
 }
 

@@ -118,7 +118,7 @@ export class Writer implements LeaseKeys {
   /** Keys that the comparisons of the current request have visited in ranges, and bytes of their values. */
   #comparedKeys = 0;
   #comparedBytes = 0;
-  /** Bytes that the current request may still read before it reads much. */
+  /** Bytes left before the current request counts as a large read. */
   #readRoom = 0;
 
   constructor(

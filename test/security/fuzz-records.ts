@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { type Bytes, concatBytes, getUint32, utf8 } from '../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
 import { applyChanges } from '../../src/engine/file/changes.ts';
-import { loadCheckpoint, writeCheckpoint } from '../../src/engine/file/checkpoint.ts';
+import { loadCheckpoint, writeCheckpoint } from '../../src/engine/file/checkpoint-format.ts';
 import { openFileEngine } from '../../src/engine/file/engine.ts';
 import { checkpointFile, segmentFile } from '../../src/engine/file/files.ts';
 import { BATCH_HEAD, roundToSectors, START } from '../../src/engine/file/journal-format.ts';

@@ -1,7 +1,7 @@
 /** Finds the oldest readable revision of etcd, which its error for a compacted revision does not name. */
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { engineClosed } from '../../model/errors.ts';
 import { ERA_KEY } from '../../model/own-keys.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { KVService, WatchService } from '../../wire/messages/methods.ts';
@@ -20,8 +20,7 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
     onMessage: ({ canceled, compactRevision }) => {
       if (canceled) found.resolve(compactRevision);
     },
-    onEnd: (error) =>
-      found.reject(error ?? new HoldfastError('closed', 'the engine has been closed')),
+    onEnd: (error) => found.reject(error ?? engineClosed()),
   });
   const cancel = clock.wakeAt(clock.now() + COMPACT_REVISION_MS, () => found.resolve(0));
   try {

@@ -8,7 +8,7 @@ import { abortable } from '../../base/abort.ts';
 import { compareBytes } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import { refProcess, systemClock, unrefProcess } from '../../base/system.ts';
-import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -260,7 +260,7 @@ export class EtcdEngine implements Engine {
       return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'unknown');
-      if (this.#closed) throw closedError();
+      if (this.#closed) throw engineClosed();
       throw error;
     }
   }
@@ -309,7 +309,7 @@ export class EtcdEngine implements Engine {
   }
 
   async raiseEra(era: number, { signal }: CallOptions = {}): Promise<Header> {
-    if (this.#closed) throw closedError();
+    if (this.#closed) throw engineClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
     try {
       return await abortable(this.#eras.raise(era, signal), signal);
@@ -357,7 +357,7 @@ export class EtcdEngine implements Engine {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    this.#batcher?.close(closedError());
+    this.#batcher?.close(engineClosed());
     this.#stopWatchingSpace?.();
     for (const watches of this.#watches.all) watches.close();
     this.#channel.close();
@@ -374,7 +374,7 @@ export class EtcdEngine implements Engine {
   }
 
   #refusal(signal: AbortSignal | undefined): HoldfastError | undefined {
-    if (this.#closed) return closedError();
+    if (this.#closed) return engineClosed();
     if (signal?.aborted) return abortError(signal, 'rejected');
     const { regressed } = this.#history;
     if (regressed) this.#eras.recheck();
@@ -488,8 +488,4 @@ async function isHoldfastServer(channel: Channel): Promise<boolean> {
 async function readVersion(channel: Channel): Promise<string> {
   const { version } = await channel.unary(MaintenanceService.Status, {}, { effect: 'read' });
   return version;
-}
-
-function closedError(): HoldfastError {
-  return new HoldfastError('closed', 'the engine has been closed');
 }

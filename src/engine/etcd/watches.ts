@@ -7,7 +7,7 @@
  * reader is cancelled at the server and created again later.
  */
 import type { Clock } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { engineClosed, HoldfastError } from '../../model/errors.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
 import type { Event, WatchRequest as ModelRequest } from '../../model/watch.ts';
 import type { QueueMemory } from '../../model/watch-queue.ts';
@@ -99,7 +99,7 @@ export class Watches {
     this.#closed = true;
     this.#cancelRetry();
     this.#cancelProgress?.();
-    const error = new HoldfastError('closed', 'the engine has been closed');
+    const error = engineClosed();
     for (const watch of [...this.#watches]) watch.queue.fail(error);
     this.#drop();
   }

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { syncDirectory } from '../../base/directories.ts';
 import { SerialQueue } from '../../base/serial-queue.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import { checkpointBytes, type Pace, writeCheckpoint } from './checkpoint.ts';
+import { checkpointBytes, type Pace, writeCheckpoint } from './checkpoint-format.ts';
 import { isNoSpace } from './errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from './files.ts';
 import type { OwnerCheck } from './owner.ts';
@@ -82,7 +82,7 @@ export class Checkpoints {
     const files = [spare];
     try {
       files.push(await open(this.#newestPath(), 'r+'));
-      // So a successor that finds the spare file closed knows that the checkpoint is not extended; see `#recycle`.
+      // After opening both, so a successor that sees no open spare file knows that we extend neither; see `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);

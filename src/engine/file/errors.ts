@@ -14,10 +14,6 @@ export function ownedElsewhere(): HoldfastError {
   return new HoldfastError('store-in-use', 'another process took over the store just now');
 }
 
-export function closedError(): HoldfastError {
-  return new HoldfastError('closed', 'the store has been closed');
-}
-
 export function storeTooNew(found: number, known: number): HoldfastError {
   return new HoldfastError(
     'store-too-new',

@@ -6,7 +6,7 @@ import { owning } from '../../../test/support/owning.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
-import { loadCheckpoint } from './checkpoint.ts';
+import { loadCheckpoint } from './checkpoint-format.ts';
 import { Checkpoints } from './checkpoints.ts';
 import { openFileEngine } from './engine.ts';
 import { checkpointsIn } from './files.ts';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { logBytes } from '../../mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { applyChanges } from './changes.ts';
-import { loadCheckpoint } from './checkpoint.ts';
+import { loadCheckpoint } from './checkpoint-format.ts';
 import { readEraFile } from './era-file.ts';
 import { missingFile, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn, segmentFile, segmentsIn } from './files.ts';

@@ -8,7 +8,7 @@
 import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { type HoldfastError, withOutcome } from '../../model/errors.ts';
+import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { commitFailed } from '../../mvcc/committer.ts';
 import { decodeState, STATE_KEY } from '../../mvcc/layout.ts';
 import {
@@ -20,11 +20,11 @@ import {
 } from '../../mvcc/table.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { Batch, type PendingCommit } from './batch.ts';
-import type { Pace } from './checkpoint.ts';
+import type { Pace } from './checkpoint-format.ts';
 import type { Checkpoints } from './checkpoints.ts';
 import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';
 import { type EraRecord, raiseEraFile } from './era-file.ts';
-import { closedError, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
+import { isNoSpace, journalDeleted, storageFailed } from './errors.ts';
 import type { Journal } from './journal.ts';
 import type { Position } from './journal-format.ts';
 import type { JournalStart } from './recovery.ts';
@@ -33,7 +33,7 @@ import type { OwnedDirectory } from './take-directory.ts';
 
 /** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
 const CHECKPOINT_BYTES = 2 ** 26;
-/** With more, replaying small changes would take longer than loading the table. */
+/** A longer journal of small changes would replay more slowly than the table loads. */
 const CHECKPOINT_PART = 1 / 8;
 /** Before the store closes, a checkpoint is due after this part of the usual distance. */
 const CLOSING_PART = 1 / 8;
@@ -48,7 +48,7 @@ const GROWTH_IN_PROPORTION = 1 / 4;
 /** For how long batches may follow each other before the event loop runs. */
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
-const POSITION_MS = 1_000;
+const ERA_FILE_LAG_MS = 1_000;
 /** How often at most the store checks that its journal still exists. Replacing the directory by a copy takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
@@ -121,7 +121,7 @@ export class FileStore implements Store {
   /** Throws when another process has taken over. The check is cached, so it is cheap. */
   ensureReadable(): void {
     if (this.#isEvaluating) throw new Error('a commit must read the table that it gets');
-    if (this.#closing) throw closedError();
+    if (this.#closing) throw engineClosed();
     try {
       this.#options.ownership.ensureReadable();
     } catch (error) {
@@ -143,7 +143,7 @@ export class FileStore implements Store {
     return this.#reserve.isLow;
   }
 
-  get isFull(): boolean {
+  get isDiskFull(): boolean {
     return this.#reserve.isExhausted;
   }
 
@@ -159,7 +159,7 @@ export class FileStore implements Store {
 
   commit<T>(work: (table: Table) => T): Promise<T> {
     if (this.#failure) return Promise.reject(withOutcome(this.#failure, 'rejected'));
-    if (this.#closing) return Promise.reject(closedError());
+    if (this.#closing) return Promise.reject(engineClosed());
     return new Promise<T>((resolve, reject) => {
       let result: T;
       const run = (table: Table): void => {
@@ -427,7 +427,7 @@ export class FileStore implements Store {
       this.#cancelEraFileUpdate = undefined;
       this.#recordPosition(this.#acknowledged, { sync: false });
     };
-    this.#cancelEraFileUpdate ??= clock.wakeAt(clock.now() + POSITION_MS, record, true);
+    this.#cancelEraFileUpdate ??= clock.wakeAt(clock.now() + ERA_FILE_LAG_MS, record, true);
   }
 
   /**

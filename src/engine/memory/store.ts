@@ -1,5 +1,5 @@
 /** A store in memory. Its engine passes the same conformance suite as the others. */
-import { HoldfastError } from '../../model/errors.ts';
+import { engineClosed } from '../../model/errors.ts';
 import {
   nextDataVersion,
   type Snapshot,
@@ -19,7 +19,7 @@ export class MemoryStore implements Store {
   }
 
   async commit<T>(work: (table: Table) => T): Promise<T> {
-    if (this.#closed) throw new HoldfastError('closed', 'the store has been closed');
+    if (this.#closed) throw engineClosed();
     this.#dataVersion = nextDataVersion();
     const result = work(this.#table);
     this.#table.defragment();

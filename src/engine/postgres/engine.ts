@@ -8,7 +8,7 @@
 import { abortable } from '../../base/abort.ts';
 import { type Clock, inBackground, sleep, waitAtMost } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { abortError, engineClosed, HoldfastError } from '../../model/errors.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -157,7 +157,7 @@ export class PostgresEngine implements Engine {
 
   watch(request: WatchRequest, { signal }: CallOptions = {}): Watch {
     const aborted = signal?.aborted ? abortError(signal, 'rejected') : undefined;
-    const refusal = (this.#closed && closedError()) ?? aborted ?? refusalOfWatch(request);
+    const refusal = (this.#closed && engineClosed()) ?? aborted ?? refusalOfWatch(request);
     if (refusal) return refusedWatch(refusal);
     return this.#follower.watch(request).queue.failOnAbort(signal);
   }
@@ -264,7 +264,7 @@ export class PostgresEngine implements Engine {
   }
 
   async #close(): Promise<void> {
-    const error = closedError();
+    const error = engineClosed();
     this.#closing.abort(error);
     this.#cancelTick();
     this.#sweeper.stop();
@@ -281,7 +281,7 @@ export class PostgresEngine implements Engine {
   }
 
   #enter(): void {
-    if (this.#closed) throw closedError();
+    if (this.#closed) throw engineClosed();
   }
 
   async #write(json: Json, { signal }: CallOptions = {}, bytes = 0): Promise<Reply<ItemAnswer>> {
@@ -491,8 +491,4 @@ function clamp(revision: Revision): number {
 
 function notAnEra(era: number): HoldfastError {
   return new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
-}
-
-function closedError(): HoldfastError {
-  return new HoldfastError('closed', 'the engine has been closed');
 }
