@@ -145,7 +145,8 @@ async function runOnPool(
   } catch (error) {
     // Only after an error that the server reported is the connection still good.
     const state = sqlState(error);
-    broken ||= signal.aborted || state === undefined || state === READ_ONLY;
+    broken ||=
+      signal.aborted || state === undefined || state === READ_ONLY || endsConnection(error);
     throw error;
   } finally {
     if (!broken) client.removeListener('error', onError);
@@ -207,6 +208,20 @@ export function sqlState(error: unknown): string | undefined {
   const code = (error as { readonly code?: unknown } | undefined)?.code;
   // System error codes, such as `EPIPE`, can have five letters, too, but they contain no digit.
   return typeof code === 'string' && /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
+}
+
+/** Whether the server or a pooler closes the connection after this error. */
+export function endsConnection(error: unknown): boolean {
+  return severityOf(error) === 'FATAL' || isPanic(error);
+}
+
+/** Whether the whole server stops after this error. Some languages of the server spell it with a K. */
+export function isPanic(error: unknown): boolean {
+  return severityOf(error).startsWith('PANI');
+}
+
+function severityOf(error: unknown): string {
+  return String((error as { readonly severity?: unknown } | undefined)?.severity);
 }
 
 function orAbort<T>(work: Promise<T>, signal: AbortSignal): Promise<T> {

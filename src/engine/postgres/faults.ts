@@ -1,13 +1,12 @@
 /**
  * Classifies failed messages: whether they may have been applied, and whether a retry can succeed. Only the
- * SQLSTATE counts, never the text of the error.
+ * SQLSTATE and the severity count, never the text of the error.
  *
- * If the server reports an error, it has usually rolled back the transaction. It may have committed if it was
- * shut down, if the message was cancelled, or if there was no memory for the answer. If the connection ended
- * without an answer, the outcome is unknown.
+ * A transaction counts as rolled back only after the errors that are listed here. All others can follow a commit: a
+ * shutdown, a cancelled message, a failed sync, an answer that is too large, or a pooler that has lost its server.
  */
 import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
-import { NotSentError, sqlState } from './driver.ts';
+import { endsConnection, isPanic, NotSentError, sqlState } from './driver.ts';
 
 export interface Fault {
   readonly code: ErrorCode;
@@ -45,8 +44,8 @@ export class ExchangeError extends Error {
 /** Rolled back for a temporary reason: conflict, deadlock, lock timeout, standby, too many connections. */
 const TEMPORARY = new Set(['40001', '40P01', '55P03', '25006', '53300', '53400']);
 
-/** Errors that can also occur after a commit: cancelled, out of memory, answer too large. */
-const AFTER_COMMIT = new Set(['57014', '53200', '54000']);
+/** The classes of errors that a statement causes: its data, constraints, syntax, complexity, state or procedures. */
+const OF_STATEMENT = /^(0A|2|3|42|44|54(?!000)|55|P0)/;
 
 /** Rolled back for a permanent reason, so a retry would fail, too. */
 const PERMANENT: Readonly<Record<string, readonly [ErrorCode, string]>> = {
@@ -62,7 +61,8 @@ export function faultOf(error: unknown): Fault {
   const notSent = error instanceof NotSentError;
   const cause = notSent ? error.cause : error;
   const text = cause instanceof Error ? cause.message : String(cause);
-  const state = sqlState(cause);
+  // A full disk at the sync of a commit is a panic, and the recovery may find the commit.
+  const state = isPanic(cause) ? undefined : sqlState(cause);
   const permanent = state === undefined ? undefined : PERMANENT[state];
   if (permanent) {
     const [code, message] = permanent;
@@ -76,8 +76,7 @@ export function faultOf(error: unknown): Fault {
   if (notSent || (state !== undefined && TEMPORARY.has(state))) {
     return { code: 'unavailable', message, mayBeApplied: false, canRetry: true, cause };
   }
-  const isUncertain = state === undefined || /^(08|57P)/.test(state) || AFTER_COMMIT.has(state);
-  if (isUncertain) {
+  if (state === undefined || endsConnection(cause) || !OF_STATEMENT.test(state)) {
     return { code: 'unavailable', message, mayBeApplied: true, canRetry: true, cause };
   }
   const refused = `the database refused a request: ${text} (${state})`;
