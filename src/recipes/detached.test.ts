@@ -86,6 +86,16 @@ describe('a cooldown whose connection fails', () => {
   });
 });
 
+it('`detach` keeps the lock when the answer with its lease is lost', async () => {
+  const grant = await finish(hf.lock('a').acquire());
+  let grants = 0;
+  network.inject(({ method }) =>
+    method === 'grantLease' && grants++ === 0 ? dropAnswer() : undefined,
+  );
+  await finish(grant.detach({ ttl: '1h' }));
+  expect(await finish(other.lock('a').tryAcquire())).toBeUndefined();
+});
+
 it('`detach` ends when the client closes', async () => {
   const grant = await finish(hf.lock('a').acquire());
   cutAtMove();

@@ -44,7 +44,8 @@ export async function detachClaim(
 ): Promise<string> {
   const { authority } = session;
   const claim = await readClaim(session, grant, interruption);
-  const lease = await interruption.race(grantLease(authority, ttlMs));
+  // A lease whose answer was lost has no keys, and expires.
+  const lease = await session.call(() => grantLease(authority, ttlMs), interruption);
   const { id } = lease;
   try {
     await interruption.race(Promise.resolve(authority.engine.detachLease?.(id)));
