@@ -43,6 +43,7 @@ import {
   type Change,
   changeState,
   deleteRunning,
+  isReported,
   isRunning,
   noteRefusal,
   storeRunning,
@@ -431,12 +432,11 @@ export class ScheduleRunner implements Schedule {
     }
   }
 
-  /**
-   * Records a job that has finished although its lock was lost, as in an outage. Returns false if another attempt has started.
-   */
+  /** Records a job that has finished although its lock was lost, as in an outage. False if another attempt has started. */
   async #recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
     const { atMs, attempts } = attempt.tick;
     const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+      if (await isReported(at, this.name, attempt)) return { state: present };
       if (present?.open.find((tick) => tick.atMs === atMs)?.attempts !== attempts) return {};
       await deleteRunning(at, this.name, atMs, grant);
       return finish(present, this.#settings, attempt, outcome);

@@ -4,6 +4,7 @@ import { inBackground, sleep } from '../base/clock.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
+import type { Operation } from '../model/transaction.ts';
 import type { TickEnd } from '../recipes/instrumentation.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { fillAtNextWrite } from '../testing/full-store.ts';
@@ -126,6 +127,25 @@ test('a job that ended at the beginning of a long outage is recorded afterwards'
   await world.run(world.clock.now() + 4 * TTL_MS);
   expect(log).toEqual(['ran']);
   expect(await finish(b.schedules.history('s'))).toMatchObject([{ state: 'done', attempts: 1 }]);
+});
+
+test('a tick whose record arrived just before a long outage is not reported as refused', async () => {
+  const { network } = world.processes[0]!;
+  const txn = world.engine.txn.bind(world.engine);
+  vi.spyOn(world.engine, 'txn').mockImplementation((request, call) => {
+    const isReport = (one: Operation): boolean =>
+      one.type === 'put' && text(one.key).includes('/tick/');
+    if (request.success?.some(isReport) && log.push('recorded') === 1) network.partitioned = true;
+    return txn(request, call);
+  });
+  a.schedule('s', '*/10 * * * *', { missed: 'skip' }, () => {});
+  await world.run(world.clock.now() + 700_000, () => log.length > 0);
+  await world.run(world.clock.now() + 4 * TTL_MS);
+  network.partitioned = false;
+  await world.run(world.clock.now() + 4 * TTL_MS);
+  const [report] = await finish(b.schedules.history('s'));
+  expect(report).toMatchObject({ state: 'done', attempts: 1 });
+  expect(report?.refused).toBeUndefined();
 });
 
 test('a client that closes while a tick is recorded does not go on trying', async () => {

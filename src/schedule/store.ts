@@ -20,6 +20,7 @@ import {
   stateKey,
 } from './records.ts';
 import {
+  type Attempt,
   backfill,
   type OpenTick,
   openTickNow,
@@ -141,6 +142,16 @@ export async function noteRefusal(
   }
   const report = await at.get(reportKey(name, { atMs }));
   return report ? { reports: [more(parseReport(report))] } : {};
+}
+
+/** Whether the history has the outcome of this attempt. */
+export async function isReported(
+  at: Transaction,
+  name: string,
+  { tick, token }: Attempt,
+): Promise<boolean> {
+  const report = await at.get(reportKey(name, tick));
+  return report !== undefined && parseReport(report).token === token;
 }
 
 /** Records that a tick runs, until the session of the grant ends or `deleteRunning` is called. */
