@@ -234,6 +234,19 @@ describe('the ordered table', () => {
     expect(table.usedBytes).toBeLessThan(2_000_000);
   });
 
+  test('a record of any size never gets the slot of a smaller one in another section', () => {
+    const table = new OrderedTable();
+    const small = new Uint8Array(130_000);
+    for (let section = 0; section < 32; section++) {
+      for (const name of [0, 1]) table.put(Uint8Array.of(0x60 + section, name), small);
+      table.remove(Uint8Array.of(0x60 + section, 0));
+    }
+    for (let bytes = 2 ** 17; bytes <= 2 ** 24; bytes += 2 ** 17) {
+      table.put(utf8('a-large'), new Uint8Array(bytes - 1_000).fill(1));
+      expect(table.get(utf8('a-large'))?.at(-1)).toBe(1);
+    }
+  });
+
   test('a checkpoint of its records, taken over, is the same table', () => {
     const table = new OrderedTable();
     for (let i = 0; i < 5_000; i++) table.put(utf8(`${i % 3}/${i}`), new Uint8Array(i % 300));

@@ -97,7 +97,7 @@ function unitsFor(keyBytes: number, valueBytes: number): number {
 
 /** Slots are reused for records of the same size whose keys have the same first byte. */
 function slotKind(section: number, units: number): number {
-  return section * 2 * CHUNK_UNITS + units;
+  return units * 256 + section;
 }
 
 export const ABBREVIATED_BYTES = 4;
