@@ -77,7 +77,7 @@ export class Journal {
     const { directory, ownership, segmentBytes } = options;
     const name = { term: ownership.term, number: 1 };
     const segment =
-      (await takeReservedSegment(directory, name)) ??
+      (await takeReservedSegment(options, name)) ??
       (old
         ? await recycleSegment(directory, old, name)
         : await createSegment(options, 1, segmentBytes));

@@ -62,13 +62,19 @@ export function hasReservedSegment(directory: string): boolean {
 
 /** Takes the segment that a former owner has reserved, if there is one. Removes one that is altered or unreadable. */
 export async function takeReservedSegment(
-  directory: string,
+  { directory, ownership }: SegmentOwner,
   name: SegmentName,
 ): Promise<Segment | undefined> {
   const path = join(directory, SPARE_JOURNAL);
   if (!existsSync(path)) return undefined;
   const file = await readFile(path).catch(() => EMPTY);
-  if (file.length > SECTOR_BYTES && isBlank(file)) return await publish(directory, path, name);
+  ownership.ensureOwned();
+  try {
+    if (file.length > SECTOR_BYTES && isBlank(file)) return await publish(directory, path, name);
+  } catch (error) {
+    // A former owner that was stopped just before its own rename has taken the file.
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error;
+  }
   await rm(path, { force: true });
   return undefined;
 }
