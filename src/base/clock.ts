@@ -13,6 +13,8 @@ export interface Clock {
   wall(): number;
   /** Milliseconds since the machine started, including sleep. Comparable between processes of one machine. */
   uptime(): number;
+  /** Differs after each start of the machine. Empty if the system does not tell. */
+  bootId?(): string;
   /**
    * Calls `wake` once, when `now() >= atMs`. Returns a function that cancels the call. With `background` the
    * timer does not keep the process alive.
@@ -26,6 +28,7 @@ export function inBackground(clock: Clock): Clock {
     now: () => clock.now(),
     wall: () => clock.wall(),
     uptime: () => clock.uptime(),
+    bootId: () => clock.bootId?.() ?? '',
     wakeAt: (atMs, wake) => clock.wakeAt(atMs, wake, true),
   };
 }
@@ -112,6 +115,10 @@ export class ManualClock implements Clock {
 
   uptime(): number {
     return this.#nowMs;
+  }
+
+  bootId(): string {
+    return 'manual';
   }
 
   wakeAt(atMs: number, wake: () => void): () => void {

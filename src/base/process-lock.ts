@@ -17,7 +17,6 @@
 import {
   lstatSync,
   readdirSync,
-  readFileSync,
   readlinkSync,
   renameSync,
   rmSync,
@@ -42,7 +41,7 @@ import {
   socketAddress,
 } from './local-socket.ts';
 import type { Random } from './random.ts';
-import { systemClock, systemRandom } from './system.ts';
+import { bootId, systemClock, systemRandom } from './system.ts';
 
 const HOLDER = 'lock';
 const PREFIX = 'lock-';
@@ -294,21 +293,9 @@ async function waitForRelease(
  */
 function originOf(directory: string): string {
   const identity = fileIdentity(statSync(directory, { bigint: true }));
-  bootId ??= readBootId();
-  return crc32c(utf8(`${bootId} ${identity}`))
+  return crc32c(utf8(`${bootId()} ${identity}`))
     .toString(16)
     .padStart(8, '0');
-}
-
-let bootId: string | undefined;
-
-/** Empty if the system has no boot id; then only the directory counts. */
-function readBootId(): string {
-  try {
-    return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8');
-  } catch {
-    return '';
-  }
 }
 
 function readLink(path: string): string | undefined {

@@ -3,11 +3,12 @@
  * they get a `Clock` and a `Random` as arguments.
  */
 import { getRandomValues } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import { uptime } from 'node:os';
 import { type Clock, inBackground, sleepAwareClock } from './clock.ts';
 import { fromUint32, type Random } from './random.ts';
 
-export const systemClock: Clock = sleepAwareClock({
+const machineClock = sleepAwareClock({
   monotonicMs: () => performance.now(),
   uptimeMs: () => uptime() * 1_000,
   wallMs: () => Date.now(),
@@ -17,6 +18,20 @@ export const systemClock: Clock = sleepAwareClock({
     return () => clearTimeout(timer);
   },
 });
+
+export const systemClock: Clock = { ...machineClock, bootId };
+
+let knownBootId: string | undefined;
+
+/** Empty if the system has no boot id. */
+export function bootId(): string {
+  try {
+    knownBootId ??= readFileSync('/proc/sys/kernel/random/boot_id', 'utf8');
+  } catch {
+    return '';
+  }
+  return knownBootId;
+}
 
 /** The same clock, whose timers do not keep the process running. */
 export const backgroundClock: Clock = inBackground(systemClock);

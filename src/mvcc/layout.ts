@@ -280,15 +280,18 @@ export interface StoredLease {
 export interface ClockReading {
   readonly uptimeMs: number;
   readonly wallMs: number;
+  /** A checksum of the boot id; 0 if that is unknown. */
+  readonly boot: number;
 }
 
 export function encodeLease({ ttlMs, remainingMs, since }: StoredLease): Bytes {
-  const out = allocate(since ? 24 : 12);
+  const out = allocate(since ? 28 : 12);
   putUint48(out, 0, ttlMs);
   putUint48(out, 6, remainingMs);
   if (since) {
     putUint48(out, 12, since.uptimeMs);
     putUint48(out, 18, since.wallMs);
+    putUint32(out, 24, since.boot);
   }
   return out;
 }
@@ -296,7 +299,9 @@ export function encodeLease({ ttlMs, remainingMs, since }: StoredLease): Bytes {
 export function decodeLease(record: Bytes): StoredLease {
   const lease = { ttlMs: getUint48(record, 0), remainingMs: getUint48(record, 6) };
   if (record.length === 12) return lease;
-  return { ...lease, since: { uptimeMs: getUint48(record, 12), wallMs: getUint48(record, 18) } };
+  const [uptimeMs, wallMs] = [getUint48(record, 12), getUint48(record, 18)];
+  const boot = record.length > 24 ? getUint32(record, 24) : 0;
+  return { ...lease, since: { uptimeMs, wallMs, boot } };
 }
 
 /** The state of the store. Written when it changes. */

@@ -1,5 +1,6 @@
 /** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
-import { startsWith } from '../base/bytes.ts';
+import { startsWith, utf8 } from '../base/bytes.ts';
+import { crc32c } from '../base/checksum.ts';
 import type { Clock } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions } from '../engine/contract.ts';
@@ -66,18 +67,17 @@ export class LeaseManager {
     const [now, reading] = [clock.now(), readClock(clock)];
     const ending: Lease[] = [];
     const unstored: Lease[] = [];
+    const detached = detachedLeases(table);
     table.scan(LEASES_START, LEASES_END, (stored, record) => {
+      const id = leaseOfKey(stored);
       const { ttlMs, remainingMs, since } = decodeLease(record);
-      const leftMs = since ? Math.max(0, remainingMs - elapsedMs(since, reading)) : remainingMs;
-      const lease = this.leases.add(leaseOfKey(stored), ttlMs, leftMs, now, true);
+      const passedMs = since ? elapsedMs(since, reading, detached.has(id)) : 0;
+      const leftMs = Math.max(0, remainingMs - passedMs);
+      const lease = this.leases.add(id, ttlMs, leftMs, now, true);
+      lease.isDetached = detached.has(id);
       lease.ending = leftMs === 0;
       if (lease.ending) ending.push(lease);
       else if (!since || isAhead(since, reading)) unstored.push(lease);
-      return true;
-    });
-    table.scan(liveKey(DETACHED_LEASES), liveKey(prefixEnd(DETACHED_LEASES)), (_, record) => {
-      const lease = this.leases.get(leaseOfVersion(record));
-      if (lease) lease.isDetached = true;
       return true;
     });
     for (const lease of ending) void this.#expire(lease);
@@ -327,17 +327,29 @@ function lives({ durable, ending }: Lease): boolean {
   return durable && !ending;
 }
 
+function detachedLeases(table: TableReader): Set<LeaseId> {
+  const ids = new Set<LeaseId>();
+  table.scan(liveKey(DETACHED_LEASES), liveKey(prefixEnd(DETACHED_LEASES)), (_, record) => {
+    ids.add(leaseOfVersion(record));
+    return true;
+  });
+  return ids;
+}
+
 function readClock(clock: Clock): ClockReading {
-  return { uptimeMs: Math.floor(clock.uptime()), wallMs: Math.floor(clock.wall()) };
+  const boot = crc32c(utf8(clock.bootId?.() ?? ''));
+  return { uptimeMs: Math.floor(clock.uptime()), wallMs: Math.floor(clock.wall()), boot };
 }
 
 /**
- * The shortest time that can have passed. The machine may have restarted, and its wall clock may have been
- * set.
+ * The shortest time that can have passed, because the wall clock may have been set. But only the wall clock shows how
+ * long a machine was off, and a detached lease, such as the cooldown of a daily job, must count that time.
  */
-function elapsedMs(since: ClockReading, now: ClockReading): number {
-  const ranMs = now.uptimeMs < since.uptimeMs ? now.uptimeMs : now.uptimeMs - since.uptimeMs;
-  return Math.max(0, Math.min(ranMs, now.wallMs - since.wallMs));
+function elapsedMs(since: ClockReading, now: ClockReading, isDetached: boolean): number {
+  const isSameBoot = now.boot === since.boot && now.uptimeMs >= since.uptimeMs;
+  const wallMs = Math.max(0, now.wallMs - since.wallMs);
+  if (isDetached && (!isSameBoot || now.boot === 0)) return wallMs;
+  return Math.min(wallMs, now.uptimeMs - (now.uptimeMs < since.uptimeMs ? 0 : since.uptimeMs));
 }
 
 /** Whether a clock went backwards. The countdown is then stored again, from now. */

@@ -1,7 +1,8 @@
 /** After a restart revisions go on from the clock. Their numbers have a gap, and the history has none. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
+import { inBackground, ManualClock } from '../base/clock.ts';
+import { detachLease } from '../engine/embedded.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import { revisionByClock } from '../model/new-history.ts';
@@ -96,4 +97,29 @@ test('the quota holds although the history has many gaps', async () => {
   }
   for (let i = 0; i < 30; i++) await put('x'.repeat(100_000));
   expect((await engine.status()).sizeInUseBytes).toBeLessThan(1.5 * quotaBytes);
+});
+
+const HOUR_MS = 3_600_000;
+
+test.each([
+  ['a detached lease ends while the machine is off', true, 'next', false],
+  ['a detached lease ends while a machine without boot ids is off', true, '', false],
+  ['a detached lease outlasts a jump of the wall clock', true, 'first', true],
+  ['other leases outlast a restart with any wall clock', false, 'next', true],
+])('%s', async (_, isDetached, nextBootId, remains) => {
+  const store = new MemoryStore();
+  const openAt = (wallMs: number, uptimeMs: number, bootId: string): Promise<LocalEngine> => {
+    const readings = { wall: () => wallMs, uptime: () => uptimeMs, bootId: () => bootId };
+    const options = embeddedOptions({ clock: { ...inBackground(clock), ...readings } }, 1_000);
+    return LocalEngine.open({ ...options, store, term: 1n });
+  };
+  const firstBootId = nextBootId && 'first';
+  const first = await openAt(clock.wall(), 60_000, firstBootId);
+  const { id } = await first.grantLease({ ttlMs: HOUR_MS });
+  if (isDetached) await detachLease(first, id);
+  // This start stores the countdown of every lease.
+  await openAt(clock.wall(), 60_000, firstBootId);
+  const next = await openAt(clock.wall() + 24 * HOUR_MS, 61_000, nextBootId);
+  const exists = await next.leaseInfo(id).then(Boolean, () => false);
+  expect(exists).toBe(remains);
 });
