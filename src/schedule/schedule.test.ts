@@ -132,11 +132,13 @@ test('a job that ended at the beginning of a long outage is recorded afterwards'
 test('a tick whose record arrived just before a long outage is not reported as refused', async () => {
   const { network } = world.processes[0]!;
   const txn = world.engine.txn.bind(world.engine);
-  vi.spyOn(world.engine, 'txn').mockImplementation((request, call) => {
-    const isReport = (one: Operation): boolean =>
-      one.type === 'put' && text(one.key).includes('/tick/');
-    if (request.success?.some(isReport) && log.push('recorded') === 1) network.partitioned = true;
-    return txn(request, call);
+  const isReport = (one: Operation): boolean =>
+    one.type === 'put' && text(one.key).includes('/tick/');
+  vi.spyOn(world.engine, 'txn').mockImplementation(async (request, call) => {
+    const result = await txn(request, call);
+    if (!request.success?.some(isReport) || log.push('recorded') > 1) return result;
+    network.partitioned = true;
+    throw new HoldfastError('unavailable', 'the answer is lost', { outcome: 'unknown' });
   });
   a.schedule('s', '*/10 * * * *', { missed: 'skip' }, () => {});
   await world.run(world.clock.now() + 700_000, () => log.length > 0);
