@@ -7,9 +7,19 @@ import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { eventually } from '../../testing/waiting.ts';
 import { KVService } from '../../wire/messages/methods.ts';
 import { RESOURCE_EXHAUSTED } from '../../wire/messages/status.ts';
+import { WriteMemory } from './write-memory.ts';
 
 const MIB = 2 ** 20;
 const PUT = { key: utf8('k'), value: new Uint8Array(MIB) };
+
+test('a write that is refused at once does not count', async () => {
+  const memory = new WriteMemory(2 * MIB);
+  const request = { success: [{ type: 'put', ...PUT } as const] };
+  const refuse = (): never => {
+    throw new Error('refused');
+  };
+  for (let i = 0; i < 3; i++) expect(() => memory.run('ann', request, refuse)).toThrow('refused');
+});
 
 test('writes count until the engine has carried them out, also if their client has left', async () => {
   await using engine = await openMemoryEngine();

@@ -22,10 +22,11 @@ export class WriteMemory {
   /** Runs a write, or refuses it if those of the group already take too much memory. */
   run(group: string, request: TxnRequest, write: () => Promise<TxnResult>): Promise<TxnResult> {
     const bytes = countOperations(request) * OPERATION_BYTES + countBytes(request);
-    const held = (this.#held.get(group) ?? 0) + bytes;
-    if (held > this.#bytesMax) return Promise.reject(refusal('too many requests'));
-    this.#held.set(group, held);
+    const held = (): number => (this.#held.get(group) ?? 0) + bytes;
+    if (held() > this.#bytesMax) return Promise.reject(refusal('too many requests'));
+    // First, because it may throw.
     const result = write();
+    this.#held.set(group, held());
     const release = (): void => {
       const left = this.#held.get(group)! - bytes;
       if (left > 0) this.#held.set(group, left);
