@@ -70,6 +70,11 @@ export function etcdctl(...words: readonly string[]): string {
   return ['etcdctl', `--endpoints=${location.origin}`, ...words.map(quoteForShell)].join(' ');
 }
 
+/** The words for a key in a command. Any client can name a key like a flag. */
+export function asKey(key: string): string[] {
+  return key.startsWith('-') ? ['--', key] : [key];
+}
+
 /** The search field, which `/` focuses. */
 export function Search(props: {
   readonly label: string;

@@ -10,7 +10,7 @@ import { KVService } from '../../src/wire/messages/methods.ts';
 import { watchChanges } from '../changes.ts';
 import { formatTime, visible } from '../clock.ts';
 import { linkTo, route } from '../navigation.ts';
-import { type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
+import { asKey, type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
 import { gateway } from '../session.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
 import { formatKey, formatValue } from '../value.ts';
@@ -101,7 +101,7 @@ export function ChangesPage(): JSX.Element {
         open={({ event }) => linkTo('keys', formatKey(event.kv.key))}
         empty="No key has changed yet."
       />
-      <Command text={etcdctl('watch', '--prefix', prefix.value)} />
+      <Command text={etcdctl('watch', '--prefix', ...asKey(prefix.value))} />
     </>
   );
 }

@@ -7,7 +7,7 @@ import { keyAfter, prefixRange } from '../../src/model/range.ts';
 import type { KeyValue } from '../../src/model/transaction.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { linkTo, route } from '../navigation.ts';
-import { type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
+import { asKey, type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { formatKey, formatValue, parseKey } from '../value.ts';
@@ -115,7 +115,7 @@ function KeyPage({ name }: { readonly name: string }): JSX.Element {
           <pre>{formatValue(kv.value)}</pre>
         </section>
       ))}
-      <Command text={etcdctl('get', name)} />
+      <Command text={etcdctl('get', ...asKey(name))} />
     </>
   );
 }

@@ -9,7 +9,7 @@ import { watchHistory } from '../changes.ts';
 import { visible } from '../clock.ts';
 import { connection, snapshot } from '../live-claims.ts';
 import { linkTo, route } from '../navigation.ts';
-import { Ago, Command, etcdctl, HeldFor, TtlBar } from '../parts.tsx';
+import { Ago, asKey, Command, etcdctl, HeldFor, TtlBar } from '../parts.tsx';
 import { gateway } from '../session.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
@@ -30,8 +30,8 @@ export function LinePage(): JSX.Element {
       <h2>History</h2>
       <Timeline tenures={tenures} />
       <h2>As a command</h2>
-      <Command text={etcdctl('get', '--prefix', prefix)} />
-      <Command text={etcdctl('watch', '--prefix', prefix)} />
+      <Command text={etcdctl('get', '--prefix', ...asKey(prefix))} />
+      <Command text={etcdctl('watch', '--prefix', ...asKey(prefix))} />
     </>
   );
 }
