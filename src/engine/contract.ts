@@ -168,6 +168,9 @@ export interface Engine extends AsyncDisposable {
   /** Lets the time of a lease pass also while no process uses the store. Absent if the authority always runs. */
   readonly detachLease?: (id: LeaseId) => Promise<void>;
 
+  /** Whether another process has the store for the moment, so that `synchronous` answers nothing. */
+  readonly isForwarding?: () => boolean;
+
   /** Does work that makes the next start faster, while calls go on. `close` need not wait for it. Never fails. */
   readonly prepareClose?: () => Promise<void>;
 

@@ -1,5 +1,6 @@
 /** Leases. A lease has a time to live, and its keys are deleted when it ends. */
 import type { Bytes } from '../base/bytes.ts';
+import type { Random } from '../base/random.ts';
 import type { KeyRange } from './range.ts';
 import type { Header, LeaseId } from './transaction.ts';
 
@@ -50,4 +51,9 @@ export const LEASE_TTL_MS_MAX = 9_000_000_000_000;
 /** The lease id as in the keys of locks and elections: lower-case hex without padding. */
 export function leaseHex(id: LeaseId): string {
   return id.toString(16);
+}
+
+export function randomLeaseId(random: Random): LeaseId {
+  const high = BigInt(random.integer(0, 2 ** 31));
+  return (high << 32n) + BigInt(random.integer(0, 2 ** 32)) || 1n;
 }

@@ -107,6 +107,8 @@ export class MultiProcessEngine implements Engine {
 
   prepareClose = async (): Promise<void> => await this.#member?.engine.prepareClose?.();
 
+  isForwarding = (): boolean => this.#member?.role !== 'owner';
+
   /** The current role of this process. */
   async role(): Promise<Membership['role']> {
     return (await this.#membership(undefined)).role;

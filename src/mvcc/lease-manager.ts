@@ -5,7 +5,7 @@ import type { Clock } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { LEASE_ID_MAX, LEASE_TTL_MS_MAX } from '../model/lease.ts';
+import { LEASE_ID_MAX, LEASE_TTL_MS_MAX, randomLeaseId } from '../model/lease.ts';
 import { DETACHED_LEASES } from '../model/own-keys.ts';
 import { prefixEnd } from '../model/range.ts';
 import type { LeaseId, Revision } from '../model/transaction.ts';
@@ -240,10 +240,8 @@ export class LeaseManager {
 
   #freeId(): LeaseId {
     for (;;) {
-      const { random } = this.#options;
-      const high = BigInt(random.integer(0, 2 ** 31));
-      const id = (high << 32n) + BigInt(random.integer(0, 2 ** 32));
-      if (id !== 0n && !this.leases.taken(id)) return id;
+      const id = randomLeaseId(this.#options.random);
+      if (!this.leases.taken(id)) return id;
     }
   }
 

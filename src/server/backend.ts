@@ -6,7 +6,7 @@ import type { QueueKey } from '../base/round-robin.ts';
 import { systemRandom } from '../base/system.ts';
 import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { type LeaseInfo, type LeaseKeysRequest, leaseHex } from '../model/lease.ts';
+import { type LeaseInfo, type LeaseKeysRequest, leaseHex, randomLeaseId } from '../model/lease.ts';
 import { isServerKey } from '../model/own-keys.ts';
 import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../model/range.ts';
 import { refuseServerAsEngine } from '../model/server-engine.ts';
@@ -281,8 +281,10 @@ export class Backend {
       ...this.reads.engine(call),
       txn: (request, options) => this.reads.txn(view, request, call, checked(options)),
       grantLease: async (request, options) => {
-        const grant = await view.grantLease(request, checked(options));
         const { user } = call.identity;
+        // The lease has no owner at first, and other users could guess the next id of etcd.
+        const id = request.id || (user === undefined ? 0n : randomLeaseId(systemRandom));
+        const grant = await view.grantLease({ ...request, id }, checked(options));
         if (request.id || user === undefined) this.leaseOwners.forget(grant.id);
         else await this.leaseOwners.add(grant.id, user, { ...options, authorize });
         return grant;
@@ -459,10 +461,7 @@ export class Backend {
     return [TENANTS_RANGE, ...publicGaps];
   }
 
-  /**
-   * Returns at least one key of the lease from each range in which it has any. Returns none if the
-   * lease does not exist, because the request itself fails then.
-   */
+  /** At least one key of the lease from each range in which it has any. None without a lease: the request fails then. */
   async #keysOfLease(
     id: LeaseId,
     ranges: readonly KeyRange[],

@@ -1,12 +1,18 @@
 /** One client must not delay the others on a server whose engine is an etcd. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { Stage } from '../../test/security/stage.ts';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../test/servers/etcd.ts';
 import { utf8 } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
 import type { Engine } from '../engine/contract.ts';
 import { open } from '../engine/etcd/open.ts';
+import { openMemoryEngine } from '../engine/memory/engine.ts';
+import { MultiProcessEngine } from '../multi-process/multi-process-engine.ts';
 import { eventually } from '../testing/waiting.ts';
 import {
   AuthService,
@@ -43,6 +49,36 @@ async function startGateway(engine: Engine): Promise<Gateway> {
 
 const times = <T>(length: number, call: () => Promise<T>): Promise<T[]> =>
   Promise.all(Array.from({ length }, call));
+
+test('a server that is a guest of its directory passes a limited number of reads on at a time', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-guest-'));
+  onTestFinished(() => rmSync(path, { recursive: true }));
+  const owner = await MultiProcessEngine.open(path);
+  onTestFinished(() => owner.close());
+  const guest = await MultiProcessEngine.open(path, { role: 'server' });
+  onTestFinished(() => guest.close());
+  const { client } = await startGateway(guest);
+  const range = guest.range.bind(guest);
+  let [running, most] = [0, 0];
+  guest.range = async (...given) => {
+    most = Math.max(most, ++running);
+    await pause(100);
+    return await range(...given).finally(() => running--);
+  };
+  await times(400, () => client.unary(KVService.Range, { key: utf8('k') }));
+  expect(most).toBeLessThan(REMOTE_CALLS_MAX + 5);
+});
+
+test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {
+  await using engine = await openMemoryEngine();
+  let next = 1n;
+  const grantLease: Engine['grantLease'] = (request, call) =>
+    engine.grantLease({ ...request, id: request.id || next++ }, call);
+  await using stage = await Stage.openWithAccessControl({ engine: { ...engine, grantLease } });
+  const client = await stage.as('ann');
+  const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
+  expect(ID).toBeGreaterThan(next);
+});
 
 describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   beforeAll(async () => {

@@ -26,6 +26,7 @@ import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
 import { RemoteCalls } from './remote-calls.ts';
+import type { Handler } from './service.ts';
 import { WriteMemory } from './write-memory.ts';
 
 export interface ReadsOptions {
@@ -60,8 +61,7 @@ export class Reads {
   readonly #snapshots: LongReads;
   readonly #writes: WriteMemory;
   readonly #statusReads = new SharedReads<Status>();
-  /** Absent for an embedded engine. */
-  readonly remoteCalls: RemoteCalls | undefined;
+  readonly #remoteCalls: RemoteCalls;
 
   constructor(options: ReadsOptions) {
     const { clock, budget, engine, authorizer, authorizeAgain } = options;
@@ -82,7 +82,22 @@ export class Reads {
     this.#txns = newQueue();
     this.#snapshots = newQueue();
     this.#writes = new WriteMemory(budget.connectionBytesMax);
-    this.remoteCalls = engine.synchronous ? undefined : new RemoteCalls(clock);
+    this.#remoteCalls = new RemoteCalls(clock);
+  }
+
+  /** Absent while the store is in this process. */
+  get remoteCalls(): RemoteCalls | undefined {
+    const { engine } = this.#options;
+    return !engine.synchronous || engine.isForwarding?.() ? this.#remoteCalls : undefined;
+  }
+
+  /** Applies `remoteCalls` to the calls that begin while the store is in another process. */
+  limited(handler: Handler): Handler {
+    const remote = this.#remoteCalls.limited(handler);
+    if (handler.kind !== 'unary' || remote.kind !== 'unary') return handler;
+    const run: typeof handler.run = (request, call) =>
+      (this.remoteCalls ? remote : handler).run(request, call);
+    return { ...handler, run };
   }
 
   /** Concurrent calls share one, because a remote engine needs several requests for it. */
@@ -126,7 +141,9 @@ export class Reads {
     const options = given?.client ? given : { ...given, client: call.queueKey };
     return this.#writes.run(options.client!.group, request, () => {
       if (!readsSeveralKeys(request)) return view.txn(request, options);
-      if (this.remoteCalls && countOverlaps(request) > REMOTE_OVERLAPS_MAX) throw readsTooOften();
+      // The owner of a shared directory limits the size of its answers itself.
+      const isUnlimited = !this.#options.engine.synchronous;
+      if (isUnlimited && countOverlaps(request) > REMOTE_OVERLAPS_MAX) throw readsTooOften();
       const inTurn = this.#txns.inTurn(call, options.authorize);
       // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
       return view.txn(request, Object.assign({}, options, { inTurn }));
