@@ -22,7 +22,7 @@ import {
 } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
-import { REMOTE_CALLS_MAX } from './services/remote-calls.ts';
+import { GUEST_CALLS_MAX, REMOTE_CALLS_MAX } from './services/remote-calls.ts';
 
 let etcd: Etcd;
 
@@ -65,8 +65,8 @@ test('a server that is a guest of its directory passes a limited number of reads
     await pause(100);
     return await range(...given).finally(() => running--);
   };
-  await times(400, () => client.unary(KVService.Range, { key: utf8('k') }));
-  expect(most).toBeLessThan(REMOTE_CALLS_MAX + 5);
+  await times(40, () => client.unary(KVService.Range, { key: utf8('k') }));
+  expect(most).toBeLessThan(GUEST_CALLS_MAX + 5);
 });
 
 test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {
@@ -74,7 +74,8 @@ test('the ids of the leases of users cannot be guessed, whatever ids the engine 
   let next = 1n;
   const grantLease: Engine['grantLease'] = (request, call) =>
     engine.grantLease({ ...request, id: request.id || next++ }, call);
-  await using stage = await Stage.openWithAccessControl({ engine: { ...engine, grantLease } });
+  await using stage = await Stage.open({ engine: { ...engine, grantLease } });
+  await stage.withAccessControl();
   const client = await stage.as('ann');
   const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
   expect(ID).toBeGreaterThan(next);

@@ -25,7 +25,7 @@ import { SharedReads } from '../shared-reads.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
-import { RemoteCalls } from './remote-calls.ts';
+import { GUEST_CALLS_MAX, REMOTE_CALLS_MAX, RemoteCalls } from './remote-calls.ts';
 import type { Handler } from './service.ts';
 import { WriteMemory } from './write-memory.ts';
 
@@ -82,7 +82,10 @@ export class Reads {
     this.#txns = newQueue();
     this.#snapshots = newQueue();
     this.#writes = new WriteMemory(budget.connectionBytesMax);
-    this.#remoteCalls = new RemoteCalls(clock);
+    this.#remoteCalls = new RemoteCalls(
+      clock,
+      engine.synchronous ? GUEST_CALLS_MAX : REMOTE_CALLS_MAX,
+    );
   }
 
   /** Absent while the store is in this process. */

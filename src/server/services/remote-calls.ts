@@ -12,6 +12,8 @@ import type { Call } from '../backend.ts';
 import type { Handler } from './service.ts';
 
 export const REMOTE_CALLS_MAX = 128;
+/** The owner of a directory answers without a network delay, so fewer suffice. Each answer may have megabytes. */
+export const GUEST_CALLS_MAX = 8;
 /** Calls that wait for other holders count only for this long, because they may last for hours. */
 const WAITING_CALL_MS = 50;
 const WAITING_METHODS = new Set([LockService.Lock.path, ElectionService.Campaign.path]);
@@ -20,9 +22,11 @@ const MESSAGE_BYTES = 200;
 
 export class RemoteCalls {
   readonly #clock: Clock;
+  readonly #callsMax: number;
   readonly #limits = new Map<string, ConcurrencyLimit>();
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, callsMax: number) {
+    this.#callsMax = callsMax;
     this.#clock = clock;
   }
 
@@ -33,7 +37,7 @@ export class RemoteCalls {
     task: () => Promise<T>,
   ): Promise<T> {
     const name = `${path} ${call.queueKey.group}`;
-    const limit = this.#limits.get(name) ?? new ConcurrencyLimit(REMOTE_CALLS_MAX);
+    const limit = this.#limits.get(name) ?? new ConcurrencyLimit(this.#callsMax);
     this.#limits.set(name, limit);
     try {
       return await limit.run(task, call.signal);
