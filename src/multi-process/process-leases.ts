@@ -99,11 +99,15 @@ export class ProcessLeases {
     // have ended without a lease.
     const found = new Set([...(await this.#boundNames()), ...(await readdir(this.#path))]);
     const names = [...found].filter((name) => SOCKET.test(name));
-    for (const name of names) {
-      if ((await probeSocket(this.#path, name)) !== 'refused') continue;
+    const ended: string[] = [];
+    for (const name of names)
+      if ((await probeSocket(this.#path, name)) === 'refused') ended.push(name);
+    // These processes start no more children, so one reading of each environment serves for all of them.
+    const environments: Environments = new Map();
+    for (const name of ended) {
       const bound = prefixRange(utf8(`${PREFIX}${name}/`));
       const [first] = (await this.#engine.range({ ...bound, limit: 1 })).kvs;
-      if (first && (await mayHaveChildren(text(first.value)))) continue;
+      if (first && (await mayHaveChildren(text(first.value), '/proc', environments))) continue;
       const { kvs } = await this.#engine.range(bound);
       await Promise.allSettled(kvs.map(({ lease }) => this.#engine.revokeLease(lease)));
       // Without the socket, a later sweep could not prove that the process has ended.
@@ -147,11 +151,18 @@ async function pidNamespace(proc: string): Promise<string> {
   return await readlink(`${proc}/self/ns/pid`).catch(() => '');
 }
 
+/** By process id; `undefined` if this process may not read it. */
+type Environments = Map<string, string | undefined>;
+
 /**
  * Whether a child of an ended process may be alive. `identity` has the socket, the namespace, the start time and the
  * ancestors of that process.
  */
-export async function mayHaveChildren(identity: string, proc = '/proc'): Promise<boolean> {
+export async function mayHaveChildren(
+  identity: string,
+  proc = '/proc',
+  environments: Environments = new Map(),
+): Promise<boolean> {
   const [name = '', namespace = '', startTicks = '0', ...ancestors] = identity.split(' ');
   const ended = { startTicks: Number(startTicks), ancestors: ancestors.map(Number) };
   if (namespace === '' || namespace !== (await pidNamespace(proc))) return true;
@@ -159,7 +170,8 @@ export async function mayHaveChildren(identity: string, proc = '/proc'): Promise
   // Mounted with `hidepid`, /proc does not list the processes of other users.
   if (!pids.includes('1')) return true;
   for (const pid of pids) {
-    const environment = await readIfAlive(`${proc}/${pid}/environ`);
+    if (!environments.has(pid)) environments.set(pid, await readIfAlive(`${proc}/${pid}/environ`));
+    const environment = environments.get(pid);
     if (environment?.includes(name)) return true;
     if (environment === undefined && (await mayDescend(proc, Number(pid), ended))) return true;
   }
