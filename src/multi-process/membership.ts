@@ -23,11 +23,12 @@ import {
   openFileEngine,
 } from '../engine/file/engine.ts';
 import { openingFailed, ownedElsewhere } from '../engine/file/errors.ts';
-import { isStopped, type Owner, ownerOf, processorWaitMs } from '../engine/file/owner.ts';
+import { type Owner, ownerOf } from '../engine/file/owner.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { RangeRequest } from '../model/transaction.ts';
 import { serve } from '../server/serve.ts';
 import { BUSY_FACTOR, type HeartbeatOptions, startHeartbeat } from './heartbeat.ts';
+import { isStopped, processorWaitMs } from './owner-process.ts';
 
 /** The reason why a membership has ended. */
 export interface Loss {

@@ -69,7 +69,7 @@ export function journalReader(
     }
     const batches: Bytes[] = [];
     await recover(directory, startWithoutJournal(TERM, START), (changes) => {
-      batches.push(changes);
+      batches.push(changes.slice());
     });
     return meaningOf(batches);
   };
@@ -186,7 +186,7 @@ async function makeStore(path: string): Promise<SampleStore> {
   await engine.close();
   const batches: Bytes[] = [];
   await recovery.recover(path, recovery.startWithoutJournal(TERM, START), (changes) => {
-    if (changes.length > 0) batches.push(changes);
+    if (changes.length > 0) batches.push(changes.slice());
   });
   return { table: (await loadStore(path, 0)).table, batches, backup: concatBytes(...chunks) };
 }

@@ -1,11 +1,12 @@
 /**
- * A checkpoint is the whole table in one file: a head, chunks of records in key order, and an empty chunk. The
+ * A checkpoint is the whole table in one file: a head, chunks of records in key order, an empty chunk and an end. The
  * record heap uses loaded chunks as they are. Each checksum continues the one before. The file may be longer; the
  * rest is reserved disk space.
  *
  *   head   magic and version (4) · position: term (6), sequence (6), sum (4) · next segment: term (6),
  *          number (6), whether it is pending (1) · bytes of all records (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
+ *   end    id of the directory, or 0 (4) · checksum (4). Without a valid end the id counts as 0.
  */
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
@@ -36,7 +37,7 @@ export interface CheckpointHead extends JournalStart {
 
 /** The disk space that a checkpoint needs for records of this size. */
 export function checkpointBytes(recordBytes: number): number {
-  return recordBytes + (Math.ceil(recordBytes / (CHUNK_BYTES / 2)) + 2) * CHUNK_HEAD + HEAD_BYTES;
+  return recordBytes + (Math.ceil(recordBytes / (CHUNK_BYTES / 2)) + 3) * CHUNK_HEAD + HEAD_BYTES;
 }
 
 function encodeHead({ position, segment, isSegmentPending, bytes }: CheckpointHead): Bytes {
@@ -71,7 +72,14 @@ function decodeHead(head: Bytes, name: string): CheckpointHead {
   };
 }
 
-/** Called before each chunk with the part of the table that is written, from 0 to 1. */
+export interface CheckpointOptions {
+  /** The `directoryId` of the store. */
+  readonly directoryId?: number;
+  readonly signal?: AbortSignal;
+  readonly pace?: Pace | undefined;
+}
+
+/** Called after each chunk with the part of the table that is written, from 0 to 1. */
 export type Pace = (part: number) => { readonly isBehind: boolean };
 
 /** Writes a checkpoint from the beginning of the file. The table must not change meanwhile. */
@@ -79,39 +87,39 @@ export async function writeCheckpoint(
   file: FileHandle,
   table: OrderedTable,
   start: JournalStart,
-  { signal, pace }: { readonly signal?: AbortSignal; readonly pace?: Pace | undefined } = {},
+  { directoryId = 0, signal, pace }: CheckpointOptions = {},
 ): Promise<void> {
   const { recordBytes } = table;
-  let written = 0;
-  let synced = 0;
+  let [written, synced, isBehind] = [0, 0, false];
   const head = encodeHead({ ...start, bytes: recordBytes });
   // `writeFile` of an open file continues at the current position.
   await file.writeFile(head);
   let sum = getUint32(head, HEAD_SUM_AT);
-  for (const chunk of chunksOf(table)) {
+  for (const chunk of table.chunks(CHUNK_HEAD)) {
     signal?.throwIfAborted();
     putUint32(chunk, 0, chunk.length - CHUNK_HEAD);
-    sum = continueSum(sum, chunk.subarray(CHUNK_HEAD));
+    sum = crc32(chunk.subarray(CHUNK_HEAD), sum);
     putUint32(chunk, 4, sum);
     // Each wait lets another batch of commits in, so a checkpoint that is behind waits only for its syncs.
-    if (pace?.(written / recordBytes).isBehind) writeFileSync(file.fd, chunk);
+    if (isBehind) writeFileSync(file.fd, chunk);
     else await file.writeFile(chunk).then(() => endOfTurn());
     written += chunk.length - CHUNK_HEAD;
+    isBehind = pace?.(written / recordBytes).isBehind ?? false;
     if (written - synced < SYNC_BYTES) continue;
     await file.datasync();
     synced = written;
   }
+  signal?.throwIfAborted();
+  await file.writeFile(encodeEnd(sum, directoryId));
   await file.sync();
 }
 
-/** For some empty arrays, `crc32` returns 0 instead of `sum`. */
-function continueSum(sum: number, records: Bytes): number {
-  return records.length === 0 ? sum : crc32(records, sum);
-}
-
-function* chunksOf(table: OrderedTable): Generator<Bytes> {
-  yield* table.chunks(CHUNK_HEAD);
-  yield new Uint8Array(CHUNK_HEAD);
+function encodeEnd(sum: number, directoryId: number): Bytes {
+  const end = new Uint8Array(2 * CHUNK_HEAD);
+  putUint32(end, 4, sum);
+  putUint32(end, 8, directoryId);
+  putUint32(end, 12, crc32(end.subarray(8, 12), sum));
+  return end;
 }
 
 /** Reads and verifies a checkpoint. `ensureFits` is called first, with the memory that the records need. */
@@ -120,7 +128,7 @@ export async function loadCheckpoint(
   name: CheckpointName,
   table: OrderedTable,
   ensureFits: (bytes: number) => void = () => {},
-): Promise<CheckpointHead> {
+): Promise<CheckpointHead & { readonly directoryId: number }> {
   const fd = openSync(join(directory, checkpointFile(name)), 'r');
   try {
     const bytes = readExactly(fd, HEAD_BYTES, name);
@@ -133,14 +141,16 @@ export async function loadCheckpoint(
       // A damaged length must not cause an allocation without bounds.
       if (length > head.bytes) throw damagedFile(checkpointFile(name));
       const records = readExactly(fd, length, name);
-      sum = continueSum(sum, records);
+      if (length > 0) sum = crc32(records, sum);
       if (sum !== getUint32(chunkHead, 4)) throw damagedFile(checkpointFile(name));
       if (length === 0) break;
       table.appendChunk(records);
       await endOfTurn();
     }
     if (table.recordBytes !== head.bytes) throw damagedFile(checkpointFile(name));
-    return head;
+    const end = new Uint8Array(CHUNK_HEAD);
+    const hasId = readFully(fd, end) && crc32(end.subarray(0, 4), sum) === getUint32(end, 4);
+    return { ...head, directoryId: hasId ? getUint32(end, 0) : 0 };
   } finally {
     closeSync(fd);
   }

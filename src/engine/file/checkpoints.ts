@@ -10,6 +10,7 @@ import { syncDirectory } from '../../base/directories.ts';
 import { SerialQueue } from '../../base/serial-queue.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { checkpointBytes, type Pace, writeCheckpoint } from './checkpoint-format.ts';
+import { readDirectoryId } from './era-file.ts';
 import { isNoSpace } from './errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from './files.ts';
 import type { OwnerCheck } from './owner.ts';
@@ -82,7 +83,7 @@ export class Checkpoints {
     const files = [spare];
     try {
       files.push(await open(this.#newestPath(), 'r+'));
-      // After opening both, so a successor that sees no open spare file knows that we extend neither; see `#recycle`.
+      // Checks after opening both files. A successor that finds no draft then knows that we extend neither; see `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);
@@ -98,11 +99,12 @@ export class Checkpoints {
 
   /** Writes a checkpoint and removes older ones. Throws after a takeover. */
   async write(table: OrderedTable, start: JournalStart, pace?: Pace): Promise<void> {
+    const directoryId = readDirectoryId(this.#directory);
     const file = await this.#resizing.next(() =>
       this.#openSpare(checkpointBytes(table.recordBytes)),
     );
     try {
-      await writeCheckpoint(file, table, start, { signal: this.#closed.signal, pace });
+      await writeCheckpoint(file, table, start, { directoryId, signal: this.#closed.signal, pace });
     } catch (error) {
       // The fault may be in the blocks of this file only, so the next checkpoint gets a new one.
       const isFault = !isNoSpace(error) && !this.#closed.signal.aborted;

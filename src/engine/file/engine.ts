@@ -3,6 +3,7 @@ import { totalmem } from 'node:os';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { revisionByClock } from '../../model/new-history.ts';
+import { ERA_MAX } from '../../model/token.ts';
 import type { Limits } from '../../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../../mvcc/layout.ts';
 import { detachLease, type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
@@ -10,7 +11,7 @@ import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
 import { KEY_BYTES_MAX } from '../table/record-heap.ts';
 import type { DirectoryOptions } from './directory.ts';
 import { NO_RECORD, readEraFile } from './era-file.ts';
-import { ownedElsewhere } from './errors.ts';
+import { ownedElsewhere, storageFailed } from './errors.ts';
 import { type OpenedStore, openStore, type StoreTestOptions } from './open-store.ts';
 import type { OwnershipOptions } from './take-directory.ts';
 
@@ -77,9 +78,18 @@ export async function openFileEngine(
     prepareClose: () => store.prepareClose(),
     detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
-      const header = await raiseEra(era, call);
-      store.record({ era: header.era });
-      return header;
+      if (!call?.signal?.aborted) recordEra(store, era);
+      return await raiseEra(era, call);
     },
   };
+}
+
+/** This comes before an era is used, because a restore must know every one that was. Skips invalid numbers. */
+function recordEra(store: OpenedStore['store'], era: number): void {
+  try {
+    store.ensureReadable();
+    if (Number.isInteger(era) && era <= ERA_MAX) store.record({ era });
+  } catch (error) {
+    throw storageFailed(error, 'rejected');
+  }
 }

@@ -7,17 +7,9 @@
  *
  * One more line identifies the file itself by its inode, so that a copied directory is noticed. It is written
  * last, after the data of a new, copied or restored store is durable. If it is missing or wrong, the data may be
- * stale, and the next start begins a new history.
+ * stale, and the next start begins a new history. Checkpoints have the same id, so that one from elsewhere is noticed.
  */
-import {
-  fdatasyncSync,
-  fstatSync,
-  linkSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeSync,
-} from 'node:fs';
+import { fdatasyncSync, linkSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
@@ -68,23 +60,26 @@ function readLines(directory: string): string[] | undefined {
 /** Whether this directory is not a copy. False also if the inode line was never written. */
 export function isOriginal(directory: string): boolean {
   const line = readLines(directory)?.find((one) => INODE_LINE.test(one));
-  if (!line) return false;
-  return line.trimEnd() === withFile(join(directory, ERA_FILE), 'r', inodeLine).trimEnd();
+  return line?.trimEnd() === inodeLine(directory).trimEnd();
 }
 
 /** Writes the inode line. Call this when the data of a new store or a new history is durable. */
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
   withFile(join(directory, ERA_FILE), 'r+', (fd) => {
-    writeSync(fd, inodeLine(fd), LINES * LINE_LENGTH);
+    writeSync(fd, inodeLine(directory), LINES * LINE_LENGTH);
     fdatasyncSync(fd);
   });
 }
 
-/** A copy has another inode, or at least another creation time, which no program can set. */
-function inodeLine(fd: number): string {
-  const identity = fileIdentity(fstatSync(fd, { bigint: true }));
-  return `${`file ${crc32c(utf8(identity))}`.padEnd(INODE_LINE_LENGTH - 1)}\n`;
+function inodeLine(directory: string): string {
+  return `${`file ${readDirectoryId(directory)}`.padEnd(INODE_LINE_LENGTH - 1)}\n`;
+}
+
+/** 0 without the file. That of a copy has another inode, or at least another creation time, which no program can set. */
+export function readDirectoryId(directory: string): number {
+  const stats = statSync(join(directory, ERA_FILE), { bigint: true, throwIfNoEntry: false });
+  return stats ? crc32c(utf8(fileIdentity(stats))) : 0;
 }
 
 /** When the file was last written; 0 if there is none. */

@@ -128,7 +128,7 @@ export class Journal {
     this.#end += bytes;
     this.writtenBytes += bytes;
     this.#position = position;
-    // Early, because a segment is left as soon as the largest batch would not fit, and the thread pool may be busy.
+    // Creates the next segment early: it is needed once the largest batch would not fit, and the thread pool may be busy.
     if (this.#end > this.#segment.bytes / 8) this.#prepare().catch(() => {});
     return fd;
   }

@@ -5,8 +5,8 @@ import { logBytes } from '../../mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { applyChanges } from './changes.ts';
 import { loadCheckpoint } from './checkpoint-format.ts';
-import { readEraFile } from './era-file.ts';
-import { missingFile, olderFiles, tooLarge } from './errors.ts';
+import { isOriginal, readDirectoryId, readEraFile } from './era-file.ts';
+import { missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn, segmentFile, segmentsIn } from './files.ts';
 import { type Recovered, recover } from './recovery.ts';
 
@@ -18,6 +18,8 @@ const HISTORY_BYTES_MAX = 2 ** 28;
 
 export interface Loaded extends Recovered {
   readonly table: OrderedTable;
+  /** The checkpoint was written in another directory, of which this one is a copy. */
+  readonly isForeign: boolean;
   /** Size of all journal segments. */
   readonly journalBytes: number;
 }
@@ -32,6 +34,9 @@ export async function loadStore(directory: string, quotaBytes: number): Promise<
   const newest = checkpointsIn(directory).at(-1);
   if (!newest) throw missingFile('the checkpoint');
   const start = await loadCheckpoint(directory, newest, table, ensureFits);
+  const { directoryId } = start;
+  const isForeign = directoryId !== 0 && directoryId !== readDirectoryId(directory);
+  if (isForeign && isOriginal(directory)) throw mixedFiles(directory);
   const recovered = await recover(directory, start, (changes) => {
     applyChanges(table, changes);
     ensureFits(table.usedBytes);
@@ -41,7 +46,7 @@ export async function loadStore(directory: string, quotaBytes: number): Promise<
   const isOlder =
     known && (known.term > recovered.term || known.sequence > recovered.position.sequence);
   if (isOlder) throw olderFiles(directory);
-  return { ...recovered, table, journalBytes: journalBytesIn(directory) };
+  return { ...recovered, table, isForeign, journalBytes: journalBytesIn(directory) };
 }
 
 /** A living former owner may remove superfluous segments at any moment. */

@@ -158,9 +158,10 @@ async function openJournal(
   const options = { path, directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
   const segments = segmentsIn(directory);
   const old = (await areFormerOwnersGone()) ? segments.at(-1) : undefined;
+  const isMoved = isCopy || loaded.isForeign;
   const owners = new Set(segments.map(({ term }) => term));
   try {
-    if (owners.size < OWNERS_MAX && !isCopy) return await Journal.open(options, position);
+    if (owners.size < OWNERS_MAX && !isMoved) return await Journal.open(options, position);
   } catch (error) {
     if (!isNoSpace(error) || !old) throw error;
   }

@@ -13,7 +13,6 @@ import { hostname } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { syncDirectorySync, unlessMissing } from '../../base/directories.ts';
-import { statFields } from '../../base/proc-stat.ts';
 import { recordedTerm } from './era-file.ts';
 import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
 import { checkpointsIn, ownerTermsIn, segmentsIn } from './files.ts';
@@ -37,28 +36,6 @@ export interface Owner {
 
 export function ownerText({ pid, host }: Owner): string {
   return `process ${pid} on host ${host}`;
-}
-
-/** Whether the process is stopped by a signal. False if that cannot be determined. */
-export function isStopped(owner: Owner): boolean {
-  const [state = ''] = statFields(readProcFile(owner, 'stat'));
-  return state.toUpperCase() === 'T';
-}
-
-/** How long the process has waited for a processor since it started. 0 if that cannot be determined. */
-export function processorWaitMs(owner: Owner): number {
-  const [, waitedNs = '0'] = readProcFile(owner, 'schedstat').split(' ');
-  return Number(waitedNs) / 1e6;
-}
-
-/** Returns an empty text if the process runs on another host or has ended. */
-function readProcFile({ pid, host }: Owner, name: string): string {
-  if (process.platform !== 'linux' || !hostname().startsWith(host)) return '';
-  try {
-    return readFileSync(`/proc/${pid}/${name}`, 'latin1');
-  } catch {
-    return '';
-  }
 }
 
 /** The newest owner, which may have ended; `undefined` if there was none. */

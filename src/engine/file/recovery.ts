@@ -49,6 +49,7 @@ export interface Recovered {
     | undefined;
 }
 
+/** The changes that `apply` gets are valid only during the call. */
 export function recover(
   directory: string,
   start: JournalStart,

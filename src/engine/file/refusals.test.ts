@@ -452,3 +452,47 @@ describe.skipIf(process.getuid?.() !== 0)('a directory of another user', () => {
     }
   });
 });
+
+test('a checkpoint of the former directory does not replace a store that was restored into a new one', async () => {
+  await makeStore();
+  const old = await openFileEngine(path, SIZES);
+  for (let i = 0; i < 50; i++) await put(old, `more/${i}`, 100);
+  const target = join(scratch, 'restored');
+  await restore(old.operator.backup(), target);
+  await old.close();
+  // As in a store that has had many owners, the checkpoint needs no journal.
+  await restore(await backupOf(path), path);
+  const restored = await openFileEngine(target, SIZES);
+  await put(restored, 'new');
+  await restored.close();
+  const foreign = join(target, checkpointFile(checkpointsIn(path).at(-1)!));
+  cpSync(newestCheckpoint(), foreign);
+  await expect(openFileEngine(target, SIZES)).rejects.toThrow('do not belong together');
+  rmSync(foreign);
+  await using again = await openFileEngine(target, SIZES);
+  expect((await again.range({ key: utf8('new') })).count).toBe(1);
+});
+
+async function backupOf(directory: string): Promise<Uint8Array[]> {
+  await using engine = await openFileEngine(directory, SIZES);
+  const parts: Uint8Array[] = [];
+  for await (const part of engine.operator.backup()) parts.push(part.slice());
+  return parts;
+}
+
+test('the copy of a store without writes opens again and again', async () => {
+  for (let i = 0; i < 10; i++) await (await openFileEngine(path, SIZES)).close();
+  const copy = join(scratch, 'copy');
+  cpSync(path, copy, { recursive: true, filter: (name) => !/\.sock|owner-/.test(name) });
+  for (let i = 0; i < 2; i++) await (await openFileEngine(copy, SIZES)).close();
+  await verifyStore(copy);
+});
+
+test('an era that cannot be recorded is not used', async () => {
+  await using engine = await openFileEngine(path, SIZES);
+  const record = readFileSync(join(path, 'era'));
+  writeFileSync(join(path, 'era'), 'damaged');
+  await expect(engine.raiseEra(9)).rejects.toMatchObject({ outcome: 'rejected' });
+  writeFileSync(join(path, 'era'), record);
+  expect((await engine.status()).header.era).toBe(0);
+});

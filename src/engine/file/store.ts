@@ -24,9 +24,10 @@ import type { Pace } from './checkpoint-format.ts';
 import type { Checkpoints } from './checkpoints.ts';
 import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';
 import { type EraRecord, raiseEraFile } from './era-file.ts';
-import { isNoSpace, journalDeleted, storageFailed } from './errors.ts';
+import { fencedOut, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
 import type { Journal } from './journal.ts';
 import type { Position } from './journal-format.ts';
+import { isOwned } from './owner.ts';
 import type { JournalStart } from './recovery.ts';
 import { SyncPolicy, type SyncThread } from './sync-policy.ts';
 import type { OwnedDirectory } from './take-directory.ts';
@@ -415,9 +416,11 @@ export class FileStore implements Store {
 
   /** A copy of the directory that took its place names the same owner, but has another journal. */
   #ensureJournalExists(): void {
-    const nowMs = this.#options.clock.now();
+    const { clock, journal, ownership } = this.#options;
+    const nowMs = clock.now();
     if (nowMs < this.#journalCheckAtMs) return;
-    if (this.#options.journal.isDeleted) throw journalDeleted();
+    // A successor removes segments, too.
+    if (journal.isDeleted) throw isOwned(ownership) ? journalDeleted() : fencedOut();
     this.#journalCheckAtMs = nowMs + JOURNAL_CHECK_MS;
   }
 
