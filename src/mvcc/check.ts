@@ -134,7 +134,7 @@ class TxnCheck implements TxnCounts {
     for (const operation of success) bytes += this.#operation(operation, nestedMax);
     const between = this.writes;
     for (const operation of failure) bytes += this.#operation(operation, nestedMax);
-    // The outer transaction comes last, so its value stays.
+    // Nested calls set this, too. The outermost call sets it last.
     this.writesOfBranch = Math.max(between - before, this.writes - between);
     return bytes;
   }

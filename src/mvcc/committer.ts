@@ -17,7 +17,10 @@ import { encodeState, STATE_KEY, type State } from './layout.ts';
 import type { Store, Table } from './table.ts';
 import { type LeaseRegister, type RevisionChanges, Writer } from './writer.ts';
 
-/** How long rounds may evaluate requests before the event loop runs. */
+/**
+ * How long rounds may evaluate requests before the event loop runs. Three more limits work beside this one: the file
+ * store has one for its batches and syncs, `StepRunner` for long reads, and `EventLoopYielder` for callers that loop.
+ */
 const TURN_MS = 4;
 /** The most requests of one round. */
 const ROUND_REQUESTS_MAX = 4_096;

@@ -137,7 +137,7 @@ const FIELDS: Record<keyof typeof NUMBERS, (kv: KeyValue) => number> = {
   mod: (kv) => kv.modRevision,
 };
 
-/** Whether it is enough to keep the best keys so far. A later key that is equal to the last one is not among them. */
+/** Whether the limit is so small that the scan keeps only the best keys so far. A later key that is equal to the last one is not among them. */
 function isPage({ limit = 0 }: RangeRequest): boolean {
   return limit > 0 && limit <= STEP_RECORDS;
 }

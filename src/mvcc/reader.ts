@@ -25,6 +25,7 @@ import {
   hashVersion,
   headerOf,
   keyOfAttachment,
+  keyOfLive,
   liveEnd,
   liveKey,
   STATE_KEY,
@@ -217,7 +218,7 @@ function* hashTable(table: TableReader): Steps<number> {
   let hash = HASH_OF_NOTHING;
   const start = liveKey(new Uint8Array(0));
   yield* scanInSteps(table, start, liveEnd(undefined), (stored, record) => {
-    hash = hashVersion(hash, stored.subarray(1), record);
+    hash = hashVersion(hash, keyOfLive(stored), record);
     return true;
   });
   return hash;
