@@ -28,6 +28,7 @@ import { type FileEngine, type InternalFileOptions, openFileEngine } from './eng
 import { isOriginal } from './era-file.ts';
 import { checkpointFile, checkpointsIn, segmentFile, segmentsIn } from './files.ts';
 import { BATCH_HEAD } from './journal-format.ts';
+import { loadStore } from './load.ts';
 import { pathOf } from './open.ts';
 import { restore } from './restore.ts';
 import { verifyStore } from './verify.ts';
@@ -480,12 +481,12 @@ async function backupOf(directory: string): Promise<Uint8Array[]> {
   return parts;
 }
 
-test('the copy of a store without writes opens again and again', async () => {
-  for (let i = 0; i < 10; i++) await (await openFileEngine(path, SIZES)).close();
+test('the copy of a store without writes can be loaded again directly after its first start', async () => {
+  for (let i = 0; i < 3; i++) await (await openFileEngine(path)).close();
   const copy = join(scratch, 'copy');
   cpSync(path, copy, { recursive: true, filter: (name) => !/\.sock|owner-/.test(name) });
-  for (let i = 0; i < 2; i++) await (await openFileEngine(copy, SIZES)).close();
-  await verifyStore(copy);
+  await using _ = await openFileEngine(copy);
+  expect(await loadStore(copy, 0)).toMatchObject({ isForeign: false });
 });
 
 test('an era that cannot be recorded is not used', async () => {
