@@ -19,6 +19,7 @@ import type {
 import { detachLease } from '../engine/embedded.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
+import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { abortError, engineClosed, HoldfastError } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
@@ -51,6 +52,9 @@ const TAKEOVER_MS = 5_000;
 const UNRESPONSIVE_MS = 5_000;
 /** On a busy machine, a healthy process may pause for this long. */
 const UNRESPONSIVE_MS_MIN = 100;
+/** A guest sends so many calls at a time, because its renewals and heartbeats wait behind them on one connection. */
+const GUEST_READS_MAX = 32;
+const GUEST_CALLS_MAX = 256;
 
 /** Whether a call may be repeated after an unknown outcome, or only if it was certainly not carried out. */
 type Repeat = 'always' | 'if-rejected';
@@ -73,6 +77,8 @@ export class MultiProcessEngine implements Engine {
   /** Another store is in the directory. To join again would take it from its own processes. */
   #isStoreReplaced = false;
   readonly #leases: ProcessLeases;
+  readonly #reads = new ConcurrencyLimit(GUEST_READS_MAX);
+  readonly #others = new ConcurrencyLimit(GUEST_CALLS_MAX);
   readonly #closed = new AbortController();
   #closing: Promise<void> | undefined;
 
@@ -115,12 +121,18 @@ export class MultiProcessEngine implements Engine {
   }
 
   range(request: RangeRequest, call: CallOptions = {}): Promise<RangeResult> {
-    return this.#call('always', call.signal, (engine) => engine.range(request, call));
+    return this.#call('always', call.signal, (engine) =>
+      engine.synchronous
+        ? engine.range(request, call)
+        : this.#reads.run(() => engine.range(request, call), call.signal),
+    );
   }
 
   txn(request: TxnRequest, call: CallOptions = {}): Promise<TxnResult> {
     const repeat = mayWrite(request) ? 'if-rejected' : 'always';
-    return this.#call(repeat, call.signal, (engine) => engine.txn(request, call));
+    return this.#call(repeat, call.signal, (engine) =>
+      this.#limited(engine, call, () => engine.txn(request, call)),
+    );
   }
 
   watch(request: WatchRequest, { signal }: CallOptions = {}): Watch {
@@ -145,7 +157,7 @@ export class MultiProcessEngine implements Engine {
     const { leaseTtlMsStep: step, leaseTtlMsMin: least } = this.capabilities;
     const ttlMs = Math.max(least, Math.ceil(request.ttlMs / step) * step);
     return this.#call('if-rejected', call.signal, (engine) =>
-      engine.grantLease({ ...request, ttlMs }, call),
+      this.#limited(engine, call, () => engine.grantLease({ ...request, ttlMs }, call)),
     );
   }
 
@@ -154,11 +166,15 @@ export class MultiProcessEngine implements Engine {
   }
 
   revokeLease(id: LeaseId, call: CallOptions = {}): Promise<Header> {
-    return this.#call('if-rejected', call.signal, (engine) => engine.revokeLease(id, call));
+    return this.#call('if-rejected', call.signal, (engine) =>
+      this.#limited(engine, call, () => engine.revokeLease(id, call)),
+    );
   }
 
   leaseInfo(id: LeaseId, call: CallOptions & { readonly keys?: boolean } = {}): Promise<LeaseInfo> {
-    return this.#call('always', call.signal, (engine) => engine.leaseInfo(id, call));
+    return this.#call('always', call.signal, (engine) =>
+      this.#limited(engine, call, () => engine.leaseInfo(id, call)),
+    );
   }
 
   compact(
@@ -245,6 +261,10 @@ export class MultiProcessEngine implements Engine {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  #limited<T>(engine: Engine, { signal }: CallOptions, send: () => Promise<T>): Promise<T> {
+    return engine.synchronous ? send() : this.#others.run(send, signal);
   }
 
   /** Not `async`, because every request would pay for the promise. */

@@ -313,3 +313,25 @@ describe('an owner in another process', () => {
     expect(next.token).toBeGreaterThan(grant.token);
   });
 });
+
+test('a guest keeps a burst of calls back, so that its renewals do not wait behind them', async () => {
+  await member();
+  const guest = await member();
+  const { id } = await guest.grantLease({ ttlMs: 10_000 });
+  const [ranges, txns] = [
+    vi.spyOn(EtcdEngine.prototype, 'range'),
+    vi.spyOn(EtcdEngine.prototype, 'txn'),
+  ];
+  try {
+    const burst = Array.from({ length: 1_000 }, (_, i) => [
+      put(guest, `k${i}`),
+      guest.range({ key: utf8('k') }),
+    ]);
+    expect([ranges.mock.calls.length, txns.mock.calls.length]).toEqual([32, 256]);
+    await guest.keepAlive(id);
+    expect(ranges.mock.calls.length).toBeLessThan(1_000);
+    await Promise.all(burst.flat());
+  } finally {
+    vi.restoreAllMocks();
+  }
+});
