@@ -1,7 +1,7 @@
 /** The embedded engine on files: `mvcc` on a durable store that this process owns. */
 import { totalmem } from 'node:os';
 import { systemClock } from '../../base/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { revisionByClock } from '../../model/new-history.ts';
 import { ERA_MAX } from '../../model/token.ts';
 import type { Limits } from '../../mvcc/check.ts';
@@ -78,17 +78,22 @@ export async function openFileEngine(
     prepareClose: () => store.prepareClose(),
     detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
-      if (!call?.signal?.aborted) recordEra(store, era);
-      return await raiseEra(era, call);
+      const isValid = Number.isInteger(era) && era >= 0 && era <= ERA_MAX;
+      if (!isValid || call?.signal?.aborted) return await raiseEra(era, call);
+      recordEra(store, era);
+      // After a failure, the next start raises the era.
+      return await raiseEra(era, call).catch((error) =>
+        Promise.reject(withOutcome(error, 'unknown')),
+      );
     },
   };
 }
 
-/** This comes before an era is used, because a restore must know every one that was. Skips invalid numbers. */
+/** This comes before an era is used, because a restore must know every one that was. */
 function recordEra(store: OpenedStore['store'], era: number): void {
   try {
     store.ensureReadable();
-    if (Number.isInteger(era) && era <= ERA_MAX) store.record({ era });
+    store.record({ era });
   } catch (error) {
     throw storageFailed(error, 'rejected');
   }

@@ -82,6 +82,11 @@ export function readDirectoryId(directory: string): number {
   return stats ? crc32c(utf8(fileIdentity(stats))) : 0;
 }
 
+/** An overlay file system copies a file when it is first opened for writing, which changes the id of the directory. */
+export function settleDirectoryId(directory: string): void {
+  unlessMissing(() => withFile(join(directory, ERA_FILE), 'r+', () => {}));
+}
+
 /** When the file was last written; 0 if there is none. */
 export function eraFileWrittenAtMs(directory: string): number {
   return statSync(join(directory, ERA_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;

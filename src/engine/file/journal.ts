@@ -53,8 +53,6 @@ export class Journal {
   /** Settles when the segment for the next owner exists, or cannot be created. */
   #reserving: Promise<void> | undefined;
   #end = 0;
-  /** True while `restart` renames the segment, so `isDeleted` must not report it. */
-  #isRestarting = false;
   /** Bytes of all batches since the journal was opened. */
   writtenBytes = 0;
 
@@ -92,9 +90,8 @@ export class Journal {
     return journal;
   }
 
-  /** Whether another program has deleted or replaced the current segment, or moved the directory away. */
+  /** Whether another program has deleted or replaced the current segment, or moved the directory away. Not during `restart`. */
   get isDeleted(): boolean {
-    if (this.#isRestarting) return false;
     const { ino, dev } = this.#segment;
     const path = join(this.#options.path, segmentFile(this.#segment));
     const present = statSync(path, { throwIfNoEntry: false });
@@ -185,12 +182,7 @@ export class Journal {
   async restart(): Promise<void> {
     await this.#preparing?.catch(() => {});
     const { directory } = this.#options;
-    this.#isRestarting = true;
-    try {
-      this.#begin(this.#next ?? (await recycleSegment(directory, this.#segment, this.#nextName())));
-    } finally {
-      this.#isRestarting = false;
-    }
+    this.#begin(this.#next ?? (await recycleSegment(directory, this.#segment, this.#nextName())));
   }
 
   /** Reserves the segment with which the next owner begins its journal, if there is none. Throws `ENOSPC`. */

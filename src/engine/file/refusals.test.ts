@@ -489,6 +489,14 @@ test('the copy of a store without writes can be loaded again directly after its 
   expect(await loadStore(copy, 0)).toMatchObject({ isForeign: false });
 });
 
+test('a call that has recorded an era is not reported as rejected', async () => {
+  await using engine = await openFileEngine(path, SIZES);
+  const caller = new AbortController();
+  const raising = engine.raiseEra(9, { signal: caller.signal });
+  caller.abort();
+  await expect(raising).rejects.toMatchObject({ outcome: 'unknown' });
+});
+
 test('an era that cannot be recorded is not used', async () => {
   await using engine = await openFileEngine(path, SIZES);
   const record = readFileSync(join(path, 'era'));

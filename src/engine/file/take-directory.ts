@@ -12,6 +12,7 @@ import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../../bas
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type DirectoryOptions, hasStore, prepareDirectory, refuseRoot } from './directory.ts';
+import { settleDirectoryId } from './era-file.ts';
 import { openingFailed, ownedElsewhere } from './errors.ts';
 import { nextTerm, type Owner, Ownership, ownerOf, ownerText, TAKEOVER_WAIT_MS } from './owner.ts';
 
@@ -36,7 +37,7 @@ export interface OwnedDirectory {
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
-  /** `shared` serves other processes, and is replaced if it stops answering. So is `server`, which refuses a second one. */
+  /** `shared` and `server` serve guests, and are replaced when unresponsive. A second `server` is refused. */
   readonly role?: 'exclusive' | 'shared' | 'server' | undefined;
   /** The socket of a shared owner that does not answer. The store is taken over from it. */
   readonly unresponsiveSocket?: string | undefined;
@@ -57,6 +58,7 @@ export async function takeDirectory(
       ? await checkReplaceable(directory, former, options.unresponsiveSocket)
       : !hasStore(directory);
     refuseRoot(directory);
+    settleDirectoryId(directory);
     return await takeOver(directory, { term, canProveEnd, role: options.role ?? 'exclusive' });
   } catch (error) {
     throw openingFailed(directory, error);
