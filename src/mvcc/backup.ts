@@ -193,7 +193,7 @@ class Parser {
     return entries;
   }
 
-  /** Joins pieces of similar size, so that each byte is copied only a few times. */
+  /** Joins pieces of similar size, which keeps the list short when chunks are tiny. */
   #gather(chunk: Bytes): void {
     const pieces = this.#pieces;
     let last = chunk;
