@@ -65,6 +65,17 @@ async function put(engine: FileEngine, key: Uint8Array, value: Uint8Array): Prom
   }
 }
 
+/** Returns false if the store was faster. On a full disk it removes old history by itself. */
+async function compact(engine: FileEngine, revision: number): Promise<boolean> {
+  try {
+    await engine.compact(revision);
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'compacted')) return false;
+    throw error;
+  }
+}
+
 async function fill(engine: FileEngine, from: number): Promise<Counts> {
   const lease = await engine.grantLease({ ttlMs: LEASE_TTL_MS });
   for (let i = 0; i < 100; i++) await engine.grantLease({ ttlMs: LEASE_TTL_MS });
@@ -121,8 +132,7 @@ async function work(engine: FileEngine, { from, to, forMs, goal }: Work): Promis
       if (counts.alarms % 500 !== 0) continue;
       const { header, compactRevision } = await engine.status();
       if (header.revision <= compactRevision + 1) continue;
-      await engine.compact(compactRevision + 1);
-      counts.compactions++;
+      if (await compact(engine, compactRevision + 1)) counts.compactions++;
     }
   };
   await Promise.all([deletes(), renewals(), others()]);

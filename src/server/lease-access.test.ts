@@ -65,6 +65,7 @@ function callOf(user: string): Call {
     signal: new AbortController().signal,
     connection: {},
     queueKey,
+    countUntilEnd: () => true,
   };
   return call as unknown as Call;
 }
