@@ -73,7 +73,7 @@ function decodeHead(head: Bytes, name: string): CheckpointHead {
 }
 
 export interface CheckpointOptions {
-  /** The `directoryId` of the store. */
+  /** See `readDirectoryId`. */
   readonly directoryId?: number;
   readonly signal?: AbortSignal;
   readonly pace?: Pace | undefined;
