@@ -5,6 +5,7 @@
 import { getRandomValues } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { uptime } from 'node:os';
+import { performance } from 'node:perf_hooks';
 import { type Clock, inBackground, sleepAwareClock } from './clock.ts';
 import { fromUint32, type Random } from './random.ts';
 

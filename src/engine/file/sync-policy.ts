@@ -5,7 +5,7 @@
  */
 import type { Clock } from '../../base/clock.ts';
 
-/** The main thread syncs while the average is below this, which is about the cost of a call to the pool. */
+/** The main thread syncs while the usual time is below this, which is about the cost of a call to the pool. */
 const SHORT_MS = 1;
 /** After a single sync that took longer, the pool takes over. */
 const LONG_MS = 8;
@@ -19,7 +19,8 @@ export type SyncThread = 'main' | 'pool';
 export class SyncPolicy {
   readonly #clock: Clock;
   readonly #always: SyncThread | undefined;
-  #averageMs = 0;
+  /** Falls to a shorter sync at once, and rises slowly. */
+  #usualMs = 0;
   /** Syncs that the pool does before the main thread tries one again. */
   #poolSyncsLeft = 0;
   /** The number for the next time. It doubles as long as the main thread is too slow. */
@@ -40,12 +41,12 @@ export class SyncPolicy {
     const startMs = this.#clock.now();
     sync();
     const ms = this.#clock.now() - startMs;
-    this.#averageMs += (ms - this.#averageMs) / (ms < this.#averageMs ? 2 : 16);
-    if (ms <= LONG_MS && this.#averageMs <= SHORT_MS) {
+    // Most disks have bursts of slower syncs, and are fast again before the pool would be of use.
+    this.#usualMs = ms < this.#usualMs ? ms : this.#usualMs + (ms - this.#usualMs) / 32;
+    if (ms <= LONG_MS && this.#usualMs <= SHORT_MS) {
       if (++this.#shortSyncs >= POOL_SYNCS_MIN) this.#nextPoolSyncs = POOL_SYNCS_MIN;
       return;
     }
-    this.#averageMs = 0;
     this.#shortSyncs = 0;
     this.#poolSyncsLeft = this.#nextPoolSyncs;
     this.#nextPoolSyncs = Math.min(2 * this.#nextPoolSyncs, POOL_SYNCS_MAX);
