@@ -5,6 +5,7 @@
 import type { Bytes } from '../../base/bytes.ts';
 import type { ScanOptions, Snapshot, Table } from '../../mvcc/table.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
+import type { Savepoint } from '../table/savepoint.ts';
 import { encodedBytes, writePut, writeRemove, writeRemoveRange } from './changes.ts';
 import { BATCH_HEAD } from './journal-format.ts';
 
@@ -21,7 +22,7 @@ export interface PendingCommit {
 export class Batch implements Table {
   readonly commits: PendingCommit[] = [];
   /** The table before the batch. Readers see this until the batch is durable. */
-  readonly before: OrderedTable & Snapshot;
+  readonly before: Savepoint;
   readonly #table: OrderedTable;
   #buffer: Bytes;
   #length = BATCH_HEAD;
@@ -29,7 +30,7 @@ export class Batch implements Table {
   constructor(table: OrderedTable, buffer: Bytes = new Uint8Array(BUFFER_BYTES)) {
     this.#table = table;
     this.#buffer = buffer;
-    this.before = table.snapshot();
+    this.before = table.savepoint();
   }
 
   /** Space for the head of the batch, and then the changes. */

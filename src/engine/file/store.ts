@@ -116,7 +116,7 @@ export class FileStore implements Store {
   }
 
   get #durable(): OrderedTable {
-    return (this.#inFlight ?? this.#open)?.before ?? this.#options.table;
+    return (this.#inFlight ?? this.#open)?.before.materialize() ?? this.#options.table;
   }
 
   /** Throws when another process has taken over. The check is cached, so it is cheap. */
@@ -261,6 +261,8 @@ export class FileStore implements Store {
     this.#waiting = undefined;
     this.#open ??= new Batch(table, this.#spareBuffer);
     this.#spareBuffer = undefined;
+    // Readers run while the pool syncs, and the state for them is cheapest before the first change.
+    if (this.#inFlight || !this.#syncsOnMain) this.#open.before.materialize();
     this.#open.commits.push(commit);
     this.#isEvaluating = true;
     try {
@@ -285,8 +287,12 @@ export class FileStore implements Store {
       else this.#stop(storageFailed(error));
       return;
     }
-    if (this.#syncPolicy.thread === 'main' && !this.#checkpointing) this.#syncOnMain(fd, batch);
+    if (this.#syncsOnMain) this.#syncOnMain(fd, batch);
     else this.#writing = this.#syncInPool(fd, batch);
+  }
+
+  get #syncsOnMain(): boolean {
+    return this.#syncPolicy.thread === 'main' && !this.#checkpointing;
   }
 
   #syncOnMain(fd: number, batch: Batch): void {

@@ -55,6 +55,26 @@ const change = fc.oneof(
   { weight: 1, arbitrary: fc.tuple(fc.constant('release' as const), key, fc.constant(0)) },
 );
 
+function write(
+  [table, plain]: [OrderedTable, PlainTable],
+  type: 'put' | 'remove' | 'cut',
+  at: Bytes,
+  size: number,
+): void {
+  if (type === 'put') {
+    const value = new Uint8Array(Math.abs(size) % 700).fill(size & 0xff);
+    table.put(at, value);
+    plain.values.set(binaryString(at), value);
+  } else if (type === 'remove') {
+    table.remove(at);
+    plain.values.delete(binaryString(at));
+  } else {
+    const end = Uint8Array.of(at[0]! + (Math.abs(size) % 3));
+    table.removeRange(at, end);
+    plain.removeRange(at, end);
+  }
+}
+
 describe('the ordered table', () => {
   test('is the same as a plain map, and so is each snapshot until it is released', () => {
     fc.assert(
@@ -63,18 +83,7 @@ describe('the ordered table', () => {
         const plain = new PlainTable();
         const snapshots: [ReturnType<OrderedTable['snapshot']>, PlainTable][] = [];
         for (const [type, at, size] of changes) {
-          if (type === 'put') {
-            const value = new Uint8Array(Math.abs(size) % 700).fill(size & 0xff);
-            table.put(at, value);
-            plain.values.set(binaryString(at), value);
-          } else if (type === 'remove') {
-            table.remove(at);
-            plain.values.delete(binaryString(at));
-          } else if (type === 'cut') {
-            const end = Uint8Array.of(at[0]! + (Math.abs(size) % 3));
-            table.removeRange(at, end);
-            plain.removeRange(at, end);
-          } else if (type === 'snapshot') {
+          if (type === 'snapshot') {
             const [snapshot, then] = [table.snapshot(), plain.copy()];
             snapshots.push([snapshot, then]);
             // Only the snapshot itself shows a change to it.
@@ -82,10 +91,40 @@ describe('the ordered table', () => {
             then.values.delete(binaryString(at));
             snapshot.put(Uint8Array.of(4, ...at), at);
             then.values.set(binaryString(Uint8Array.of(4, ...at)), at);
-          } else snapshots.shift()?.[0].release();
+          } else if (type === 'release') snapshots.shift()?.[0].release();
+          else write([table, plain], type, at, size);
         }
         expectSame(table, plain);
         for (const [snapshot, then] of snapshots) expectSame(snapshot, then);
+      }),
+    );
+  });
+
+  test('is shown by a savepoint as it was, whenever that is read', () => {
+    fc.assert(
+      fc.property(fc.array(change, { maxLength: 300 }), (changes) => {
+        const table = new OrderedTable();
+        const plain = new PlainTable();
+        const savepoints = [{ savepoint: table.savepoint(), earlier: plain.copy() }];
+        const snapshots: [TableReader, PlainTable][] = [];
+        for (const [type, at, size] of changes) {
+          if (type === 'snapshot') {
+            savepoints.push({ savepoint: table.savepoint(), earlier: plain.copy() });
+          } else if (type === 'release') {
+            const last = savepoints.pop();
+            // A reader's snapshot outlives the savepoint.
+            if (last && at.length > 1)
+              snapshots.push([last.savepoint.materialize().snapshot(), last.earlier]);
+            last?.savepoint.release();
+          } else write([table, plain], type, at, size);
+        }
+        expectSame(table, plain);
+        for (const { savepoint, earlier } of savepoints)
+          expectSame(savepoint.materialize(), earlier);
+        for (const [snapshot, earlier] of snapshots) expectSame(snapshot, earlier);
+        if (snapshots.length > 0) return;
+        for (const { savepoint } of savepoints) savepoint.release();
+        expect(table.usedBytes).toBe(table.recordBytes);
       }),
     );
   });

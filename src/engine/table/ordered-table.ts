@@ -5,6 +5,7 @@
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import type { ScanOptions, Snapshot, Table } from '../../mvcc/table.ts';
 import { addToList, CHUNK_BYTES, type Pin, RecordHeap, type RecordList } from './record-heap.ts';
+import { Savepoint } from './savepoint.ts';
 import { SortedIndex } from './sorted-index.ts';
 
 export class OrderedTable implements Table {
@@ -14,6 +15,7 @@ export class OrderedTable implements Table {
   readonly #pin: Pin | undefined;
   /** Only in snapshots: the records that were added to the snapshot. The others belong to the original. */
   readonly #own: RecordList = { lists: [], bytes: 0 };
+  #savepoint: Savepoint | undefined;
 
   constructor(
     records: RecordHeap = new RecordHeap(),
@@ -117,6 +119,13 @@ export class OrderedTable implements Table {
     return Object.assign(copy, { release });
   }
 
+  /** Not for snapshots. Only the newest savepoint gets the changes, so the one before is materialized. */
+  savepoint(): Savepoint {
+    if (this.#savepoint?.isRecording) this.#savepoint.materialize();
+    this.#savepoint = new Savepoint(this, this.#records);
+    return this.#savepoint;
+  }
+
   /**
    * Yields all records in key order, in the format of checkpoints. Each chunk begins with `headBytes` for the caller,
    * and is valid until the next one. The table must not change meanwhile.
@@ -159,8 +168,8 @@ export class OrderedTable implements Table {
       const key = this.#records.key(address);
       const index = this.#index(key[0]!);
       index.seek(key);
-      index.replace(this.#records.add(key, this.#records.value(address)));
-      this.#records.remove(address);
+      index.replace(this.#add(key, this.#records.value(address)));
+      this.#discard(address);
     }
     return records.length > 0;
   }
@@ -168,12 +177,15 @@ export class OrderedTable implements Table {
   #add(key: Bytes, value: Bytes): number {
     const address = this.#records.add(key, value);
     if (this.#pin) addToList(this.#own, address, this.#records.bytesAt(address));
+    this.#savepoint?.recordAdded(address);
     return address;
   }
 
   /** Does nothing in a snapshot: it frees its own records when it is released. */
   #discard(address: number): void {
-    if (!this.#pin) this.#records.remove(address);
+    if (this.#pin) return;
+    this.#savepoint?.recordRemoved(address);
+    this.#records.remove(address);
   }
 
   #isCurrentRecord(address: number): boolean {
