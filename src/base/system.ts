@@ -1,13 +1,15 @@
 /**
  * The clock and the random numbers of the machine. Folders that must be deterministic never import this file;
  * they get a `Clock` and a `Random` as arguments.
+ *
+ * `node:crypto` and `node:fs` are loaded at their first use: importing them takes a third of the time of `import 'holdfast'`.
  */
-import { getRandomValues } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { uptime } from 'node:os';
-import { performance } from 'node:perf_hooks';
 import { type Clock, inBackground, sleepAwareClock } from './clock.ts';
 import { fromUint32, type Random } from './random.ts';
+
+// The global is a getter, which costs as much as reading the clock.
+const { performance } = globalThis;
 
 const machineClock = sleepAwareClock({
   monotonicMs: () => performance.now(),
@@ -27,6 +29,7 @@ let knownBootId: string | undefined;
 /** Empty if the system has no boot id. */
 export function bootId(): string {
   try {
+    const { readFileSync } = process.getBuiltinModule('node:fs');
     knownBootId ??= readFileSync('/proc/sys/kernel/random/boot_id', 'utf8');
   } catch {
     return '';
@@ -49,4 +52,6 @@ export function unrefProcess(): void {
   if (--refs === 0) pending.unref();
 }
 
-export const systemRandom: Random = fromUint32(() => getRandomValues(new Uint32Array(1))[0]!);
+export const systemRandom: Random = fromUint32(
+  () => crypto.getRandomValues(new Uint32Array(1))[0]!,
+);
