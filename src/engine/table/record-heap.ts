@@ -190,7 +190,8 @@ export class RecordHeap {
     if (--pin.snapshots > 0) return;
     const index = this.#pins.lastIndexOf(pin);
     this.#pins.splice(index, 1);
-    const earlier = this.#pins[index - 1];
+    // Reading the index -1 takes longer than the rest of this method.
+    const earlier = index > 0 ? this.#pins[index - 1] : undefined;
     for (const block of pin.blocks) {
       if (earlier && block.createdAfter < earlier.number) earlier.blocks.push(block);
       else this.#spareBlocks.push(block.entries);
