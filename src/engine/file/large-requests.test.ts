@@ -61,6 +61,27 @@ test('writes wait for no checkpoint, also when the table outgrows its disk space
   }
 });
 
+test('a checkpoint is behind when the journal has grown by more than its share', async () => {
+  const engine = await openFileEngine(path, { checkpointEveryBytes: 2 ** 20 });
+  const ended = deferred<void>();
+  const write = vi.spyOn(Checkpoints.prototype, 'write').mockReturnValueOnce(ended.promise);
+  const value = new Uint8Array(2 ** 20);
+  const put = (): Promise<unknown> =>
+    engine.txn({ success: [{ type: 'put', key: utf8('large'), value }] });
+  try {
+    while (write.mock.calls.length === 0) await put();
+    const pace = write.mock.calls[0]![2]!;
+    expect(pace(0.1).isBehind).toBe(false);
+    await put();
+    expect(pace(0.1).isBehind).toBe(true);
+    expect(pace(0.5).isBehind).toBe(false);
+  } finally {
+    ended.reject(new Error('EIO'));
+    write.mockRestore();
+    await engine.close();
+  }
+});
+
 test('disk space that is reserved while a checkpoint is written does not change it', async () => {
   const checkpoints = new Checkpoints(path, owning(1), async () => true);
   const table = new OrderedTable();

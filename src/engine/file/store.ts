@@ -33,7 +33,7 @@ import { SyncPolicy, type SyncThread } from './sync-policy.ts';
 import type { OwnedDirectory } from './take-directory.ts';
 
 /** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
-const CHECKPOINT_BYTES = 2 ** 26;
+const CHECKPOINT_BYTES = 2 ** 25;
 /** A longer journal of small changes would replay more slowly than the table loads. */
 const CHECKPOINT_PART = 1 / 8;
 /** Before the store closes, a checkpoint is due after this part of the usual distance. */
