@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util';
 import { parseEtcdUrl } from '../engine/etcd/config.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
-import { pathOf } from '../engine/file/open.ts';
+import { pathOf } from '../engine/file/url.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { MultiProcessEngine } from '../multi-process/multi-process-engine.ts';
 import { type Command, isDirectory, printResult, serverUrl } from './command.ts';

@@ -4,7 +4,7 @@ import { parseArgs } from 'node:util';
 import { systemClock } from '../base/system.ts';
 import type { Client } from '../client.ts';
 import { VERSION } from '../engine/embedded-options.ts';
-import { pathOf } from '../engine/file/open.ts';
+import { pathOf } from '../engine/file/url.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { openToRead, URL_OPTION, URL_USAGE, urlOf } from './client-options.ts';
 import { type Command, isDirectory } from './command.ts';

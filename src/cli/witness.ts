@@ -5,7 +5,8 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { utf8 } from '../base/bytes.ts';
 import { systemClock } from '../base/system.ts';
-import { open } from '../engine/file/open.ts';
+import { openFileEngine } from '../engine/file/engine.ts';
+import { pathOf } from '../engine/file/url.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { tokenQuorum } from '../witness/certificate.ts';
 import { parseVerifierKey } from '../witness/note.ts';
@@ -74,7 +75,7 @@ a witness that forgets may sign twice.
     const tls = tlsFrom(values);
     const sealKeys = place === undefined ? undefined : await sealKeysFrom(place);
     // Only the newest state matters.
-    await using engine = await open(directory, { retainRevisions: 1_000 });
+    await using engine = await openFileEngine(pathOf(directory), { retainRevisions: 1_000 });
     const share = values.share === undefined ? undefined : `${readFile(values.share)}`;
     const witness = await Witness.open(engine, { name, sealKeys, share, clock: systemClock });
     const server = witnessServer(witness, { logs, tls });

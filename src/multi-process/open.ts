@@ -1,7 +1,8 @@
 /** Opens the engine for `file:` URLs: a directory for several processes, or with `exclusive` for one. */
 import type { Engine } from '../engine/contract.ts';
 import { EMBEDDED_OPTIONS } from '../engine/embedded-options.ts';
-import { open as openExclusive, pathOf } from '../engine/file/open.ts';
+import { openFileEngine } from '../engine/file/engine.ts';
+import { pathOf } from '../engine/file/url.ts';
 import type { OptionNames } from '../model/options.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 
@@ -20,6 +21,6 @@ export const URL_OPTIONS: OptionNames<FileUrlOptions> = {
 
 export async function open(url: string, options: FileUrlOptions = {}): Promise<Engine> {
   const { exclusive = false, ...rest } = options;
-  if (exclusive) return await openExclusive(url, rest);
+  if (exclusive) return await openFileEngine(pathOf(url), rest);
   return await MultiProcessEngine.open(pathOf(url), rest);
 }

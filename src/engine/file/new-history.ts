@@ -59,8 +59,3 @@ function forbidRenewals(table: OrderedTable): void {
     );
   }
 }
-
-/** Whether nothing was ever written, so that no token was granted. */
-export function hasNoHistory(table: OrderedTable): boolean {
-  return table.get(STATE_KEY) === undefined;
-}

@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/clock.ts';
 import type { LocalSocket } from '../../base/local-socket.ts';
 import { systemClock } from '../../base/system.ts';
+import { STATE_KEY } from '../../mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoints.ts';
 import { hasStore } from './directory.ts';
@@ -20,7 +21,7 @@ import { removeLeftovers, segmentsIn } from './files.ts';
 import { Journal } from './journal.ts';
 import { START } from './journal-format.ts';
 import { type Loaded, loadStore } from './load.ts';
-import { beginNewHistory, hasNoHistory } from './new-history.ts';
+import { beginNewHistory } from './new-history.ts';
 import { isOwned } from './owner.ts';
 import { rewriteLastBatch, startWithoutJournal } from './recovery.ts';
 import { FileStore } from './store.ts';
@@ -96,7 +97,8 @@ async function openOwned(
   rewriteLastBatch(directory, loaded);
   await takeLeftovers();
   await checkpoints.prepareSpare();
-  const isCopy = !isOriginal(directory) && !hasNoHistory(loaded.table);
+  // A store without a state has granted no token.
+  const isCopy = !isOriginal(directory) && loaded.table.get(STATE_KEY) !== undefined;
   if (isCopy) {
     const known = { ...NO_RECORD, ...readEraFile(directory), atMs: eraFileWrittenAtMs(directory) };
     const { era } = beginNewHistory(loaded.table, known, (options.clock ?? systemClock).wall());
@@ -112,16 +114,13 @@ async function openOwned(
     throw error;
   }
   return new FileStore({
+    ...options,
     ...owned,
     clock: systemClock,
     table: loaded.table,
     journal,
     checkpoints,
-    quotaBytes: options.quotaBytes,
-    requestBytesMax: options.requestBytesMax,
     olderJournalBytes: loaded.journalBytes,
-    checkpointEveryBytes: options.checkpointEveryBytes,
-    syncThread: options.syncThread,
   });
 }
 

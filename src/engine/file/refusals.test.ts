@@ -29,8 +29,8 @@ import { isOriginal } from './era-file.ts';
 import { checkpointFile, checkpointsIn, segmentFile, segmentsIn } from './files.ts';
 import { BATCH_HEAD } from './journal-format.ts';
 import { loadStore } from './load.ts';
-import { pathOf } from './open.ts';
 import { restore } from './restore.ts';
+import { pathOf } from './url.ts';
 import { verifyStore } from './verify.ts';
 
 const SIZES: InternalFileOptions = {

@@ -1,13 +1,7 @@
-/** Opens the engine by URL: `file:./path`, `file:/path`, `file:///path`, or a plain path. */
+/** The directory that a URL names: `file:./path`, `file:/path`, `file:///path`, or a plain path. */
 import { resolve } from 'node:path';
 import { toPath } from '../../base/directories.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { Engine } from '../contract.ts';
-import { type FileOptions, openFileEngine } from './engine.ts';
-
-export function open(url: string, options: FileOptions = {}): Promise<Engine> {
-  return openFileEngine(pathOf(url), options);
-}
 
 export function pathOf(url: string): string {
   if (/^[^/\\]+:\d+$/.test(url)) {
