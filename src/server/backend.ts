@@ -473,9 +473,9 @@ export class Backend {
     const wanted: LeaseKeysRequest = { keys: true, firstIn: ranges };
     try {
       // A remote engine returns all keys of the lease, so concurrent requests share the list.
-      const { keys = [] } = await (this.engine.synchronous
-        ? engine.leaseInfo(id, wanted)
-        : this.#leaseReads.get(`${id} ${tenant}`, () => engine.leaseInfo(id, { keys: true })));
+      const { keys = [] } = await (this.reads.remoteCalls
+        ? this.#leaseReads.get(`${id} ${tenant}`, () => engine.leaseInfo(id, { keys: true }))
+        : engine.leaseInfo(id, wanted));
       return keys;
     } catch (error) {
       if (HoldfastError.is(error, 'lease-not-found')) return [];

@@ -157,8 +157,9 @@ export class Reads {
   leaseKeys(id: LeaseId, call: Call, authorize: () => Promise<void>): Promise<LeaseInfo> {
     const view = this.#options.view(call);
     const inTurn = this.#present.inTurn(call, authorize);
-    const read = () => view.leaseInfo(id, { signal: call.signal, keys: true, inTurn });
-    return this.#options.engine.synchronous ? read() : inTurn(read);
+    const wanted = { signal: call.signal, keys: true };
+    if (this.remoteCalls) return inTurn(() => view.leaseInfo(id, wanted));
+    return view.leaseInfo(id, { ...wanted, inTurn });
   }
 
   /** The operations for administrators, if the engine has them. */
