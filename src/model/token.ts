@@ -11,10 +11,14 @@ export type Token = bigint;
 const REVISION_BITS = 48n;
 export const REVISION_MAX: number = 2 ** 48 - 1;
 export const ERA_MAX: number = 2 ** 15 - 1;
+
+export function isEra(era: number): boolean {
+  return Number.isInteger(era) && era >= 0 && era <= ERA_MAX;
+}
 export const TOKEN_MAX: Token = 2n ** 63n - 1n;
 
 export function makeToken(era: number, revision: number): Token {
-  if (!Number.isInteger(era) || era < 0 || era > ERA_MAX) {
+  if (!isEra(era)) {
     throw new HoldfastError('token-invalid', `era ${era} is not in 0..${ERA_MAX}`);
   }
   if (!Number.isInteger(revision) || revision < 1 || revision > REVISION_MAX) {

@@ -54,7 +54,7 @@ const UNRESPONSIVE_MS = 5_000;
 const UNRESPONSIVE_MS_MIN = 100;
 /** A guest sends so many calls at a time, because its renewals and heartbeats wait behind them on one connection. */
 const GUEST_READS_MAX = 32;
-const GUEST_CALLS_MAX = 256;
+const OTHER_CALLS_MAX = 256;
 
 /** Whether a call may be repeated after an unknown outcome, or only if it was certainly not carried out. */
 type Repeat = 'always' | 'if-rejected';
@@ -78,7 +78,7 @@ export class MultiProcessEngine implements Engine {
   #isStoreReplaced = false;
   readonly #leases: ProcessLeases;
   readonly #reads = new ConcurrencyLimit(GUEST_READS_MAX);
-  readonly #others = new ConcurrencyLimit(GUEST_CALLS_MAX);
+  readonly #others = new ConcurrencyLimit(OTHER_CALLS_MAX);
   readonly #closed = new AbortController();
   #closing: Promise<void> | undefined;
 

@@ -37,16 +37,12 @@ const PADDED_TO = 512;
 const DIGEST_BYTES = 32;
 const CHUNK_BYTES = 32 * 1024;
 /**
- * Larger records are damaged. The end of a lease can delete many keys in one record, so the limit is high.
- * The parser collects the bytes that arrive and never allocates what a length announces.
+ * Larger records are damaged. The parser collects the bytes that arrive and never allocates what a length announces.
  */
 const RECORD_BYTES_MAX = 2 ** 31;
-/**
- * The keys in `layout.ts`, without the log: after a restore, all of it counts as compacted. An engine may keep
- * keys of its own outside of these ranges.
- */
+/** The keys in `layout.ts`. The log is left out: after a restore, all of it counts as compacted. */
 const FIRST_KEY = Uint8Array.of(0x61);
-const LAST_KEY = Uint8Array.of(0x7b);
+const END_KEY = Uint8Array.of(0x7b);
 const OMITTED = PRIVATE_KEYS.map(liveKey);
 
 /** By how much a restore raises the revision if the clock is behind. */
@@ -92,7 +88,7 @@ export function* dump(table: TableReader): Generator<Bytes> {
 function readPage(table: TableReader, from: Bytes): BackupEntry[] {
   const page: BackupEntry[] = [];
   let bytes = 0;
-  const end = compareBytes(from, LOG_START) < 0 ? LOG_START : LAST_KEY;
+  const end = compareBytes(from, LOG_START) < 0 ? LOG_START : END_KEY;
   table.scan(from, end, (key, value) => {
     page.push({ key, value });
     bytes += key.length + value.length;

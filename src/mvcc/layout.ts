@@ -300,8 +300,7 @@ export function decodeLease(record: Bytes): StoredLease {
   const lease = { ttlMs: getUint48(record, 0), remainingMs: getUint48(record, 6) };
   if (record.length === 12) return lease;
   const [uptimeMs, wallMs] = [getUint48(record, 12), getUint48(record, 18)];
-  const boot = record.length > 24 ? getUint32(record, 24) : 0;
-  return { ...lease, since: { uptimeMs, wallMs, boot } };
+  return { ...lease, since: { uptimeMs, wallMs, boot: getUint32(record, 24) } };
 }
 
 /** The state of the store. Written when it changes. */

@@ -21,7 +21,7 @@ import type {
 } from '../model/lease.ts';
 import { revisionByClock } from '../model/new-history.ts';
 import type { AlarmName, EngineMetricsSnapshot, Status } from '../model/status.ts';
-import { ERA_MAX } from '../model/token.ts';
+import { ERA_MAX, isEra } from '../model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -334,7 +334,7 @@ export class LocalEngine {
 
   async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
     this.#ensureWritable(call.signal);
-    if (!Number.isInteger(era) || era < 0 || era > ERA_MAX) {
+    if (!isEra(era)) {
       throw new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
     }
     await this.#committer.submit((writer) => {

@@ -137,8 +137,8 @@ const FIELDS: Record<keyof typeof NUMBERS, (kv: KeyValue) => number> = {
   mod: (kv) => kv.modRevision,
 };
 
-/** Whether the limit is so small that the scan keeps only the best keys so far. A later key that is equal to the last one is not among them. */
-function isPage({ limit = 0 }: RangeRequest): boolean {
+/** Whether the limit is so small that the scan keeps only the best keys so far. On a tie the earlier key wins. */
+function keepsOnlyBest({ limit = 0 }: RangeRequest): boolean {
   return limit > 0 && limit <= STEP_RECORDS;
 }
 
@@ -149,7 +149,7 @@ function* readByNumber(table: TableReader, request: RangeRequest, range: Interva
   const [field, storedField] = [FIELDS[target], NUMBERS[target]];
   const sign = sortOrder === 'descend' ? -1 : 1;
   const order = (a: KeyValue, b: KeyValue) => sign * (field(a) - field(b));
-  const cuts = isPage(request);
+  const cuts = keepsOnlyBest(request);
   let last = Number.POSITIVE_INFINITY;
   const all: KeyValue[] = [];
   let passing = 0;
@@ -201,7 +201,7 @@ function* readByValue(table: TableReader, request: RangeRequest, range: Interval
     return true;
   };
   const steps = visitPassing(table, request, range, add);
-  if (!isPage(request)) yield* countGrowth(all, bytesOfPair, steps);
+  if (!keepsOnlyBest(request)) yield* countGrowth(all, bytesOfPair, steps);
   else {
     let heldBytes = 0;
     for (const _ of steps) {

@@ -6,7 +6,7 @@
  *   head   magic and version (4) · position: term (6), sequence (6), sum (4) · next segment: term (6),
  *          number (6), whether it is pending (1) · bytes of all records (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
- *   end    id of the directory, or 0 (4) · checksum (4). Without a valid end the id counts as 0.
+ *   end    id of the directory, or 0 in a new store (4) · checksum (4)
  */
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
@@ -148,9 +148,10 @@ export async function loadCheckpoint(
       await endOfTurn();
     }
     if (table.recordBytes !== head.bytes) throw damagedFile(checkpointFile(name));
-    const end = new Uint8Array(CHUNK_HEAD);
-    const hasId = readFully(fd, end) && crc32(end.subarray(0, 4), sum) === getUint32(end, 4);
-    return { ...head, directoryId: hasId ? getUint32(end, 0) : 0 };
+    const end = readExactly(fd, CHUNK_HEAD, name);
+    if (crc32(end.subarray(0, 4), sum) !== getUint32(end, 4))
+      throw damagedFile(checkpointFile(name));
+    return { ...head, directoryId: getUint32(end, 0) };
   } finally {
     closeSync(fd);
   }

@@ -3,7 +3,7 @@ import { totalmem } from 'node:os';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { revisionByClock } from '../../model/new-history.ts';
-import { ERA_MAX } from '../../model/token.ts';
+import { isEra } from '../../model/token.ts';
 import type { Limits } from '../../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../../mvcc/layout.ts';
 import { detachLease, type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
@@ -78,8 +78,7 @@ export async function openFileEngine(
     prepareClose: () => store.prepareClose(),
     detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
-      const isValid = Number.isInteger(era) && era >= 0 && era <= ERA_MAX;
-      if (!isValid || call?.signal?.aborted) return await raiseEra(era, call);
+      if (!isEra(era) || call?.signal?.aborted) return await raiseEra(era, call);
       recordEra(store, era);
       // After a failure, the next start raises the era.
       return await raiseEra(era, call).catch((error) =>

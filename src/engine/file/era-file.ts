@@ -44,7 +44,7 @@ export interface EraRecord {
 
 export const NO_RECORD: EraRecord = { era: 0, term: 0, sequence: 0, revision: 0 };
 
-const LINE = /^(era (\d{1,5}) owner (\d{1,15}) batch (\d{1,15})(?: revision (\d{1,15}))?) (\d+) *$/;
+const LINE = /^(era (\d{1,5}) owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
 
 export function readEraFile(directory: string): EraRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
@@ -93,11 +93,16 @@ export function eraFileWrittenAtMs(directory: string): number {
 }
 
 function parseLine(line: string): EraRecord {
-  const [, text = '', era, term, sequence, revision = 0, sum] = LINE.exec(line) ?? [];
+  const [, text = '', era, term, sequence, revision, sum] = LINE.exec(line) ?? [];
   if (text === '' || Number(era) > ERA_MAX || crc32c(utf8(text)) !== Number(sum)) {
     throw damagedFile(ERA_FILE);
   }
-  return { era: Number(era), term: Number(term), sequence: Number(sequence), revision: +revision };
+  return {
+    era: Number(era),
+    term: Number(term),
+    sequence: Number(sequence),
+    revision: Number(revision),
+  };
 }
 
 function highest(a: EraRecord, b: Partial<EraRecord>): EraRecord {

@@ -65,14 +65,13 @@ test('a checkpoint is behind when the journal has grown by more than its share',
   const engine = await openFileEngine(path, { checkpointEveryBytes: 2 ** 20 });
   const ended = deferred<void>();
   const write = vi.spyOn(Checkpoints.prototype, 'write').mockReturnValueOnce(ended.promise);
-  const value = new Uint8Array(2 ** 20);
-  const put = (): Promise<unknown> =>
-    engine.txn({ success: [{ type: 'put', key: utf8('large'), value }] });
+  const put = (bytes: number): Promise<unknown> =>
+    engine.txn({ success: [{ type: 'put', key: utf8('large'), value: new Uint8Array(bytes) }] });
   try {
-    while (write.mock.calls.length === 0) await put();
+    while (write.mock.calls.length === 0) await put(2 ** 20);
     const pace = write.mock.calls[0]![2]!;
     expect(pace(0.1).isBehind).toBe(false);
-    await put();
+    await put(100_000);
     expect(pace(0.1).isBehind).toBe(true);
     expect(pace(0.5).isBehind).toBe(false);
   } finally {
@@ -80,6 +79,18 @@ test('a checkpoint is behind when the journal has grown by more than its share',
     write.mockRestore();
     await engine.close();
   }
+});
+
+test('an owner that writes little leaves the checkpoint as it is', async () => {
+  const write = async (key: string, bytes: number): Promise<void> => {
+    const engine = await openFileEngine(path);
+    await engine.txn({ success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] });
+    await engine.close();
+  };
+  await write('large', 100_000);
+  const before = checkpointsIn(path);
+  for (let i = 0; i < 3; i++) await write('small', 1);
+  expect(checkpointsIn(path)).toEqual(before);
 });
 
 test('disk space that is reserved while a checkpoint is written does not change it', async () => {

@@ -1,13 +1,11 @@
 /** Loads a store from its newest checkpoint and the journal. Changes no file. */
-import { statSync } from 'node:fs';
-import { join } from 'node:path';
 import { logBytes } from '../../mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { applyChanges } from './changes.ts';
 import { loadCheckpoint } from './checkpoint-format.ts';
 import { isOriginal, readDirectoryId, readEraFile } from './era-file.ts';
 import { missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
-import { checkpointsIn, segmentFile, segmentsIn } from './files.ts';
+import { checkpointsIn } from './files.ts';
 import { type Recovered, recover } from './recovery.ts';
 
 /** Data without history may exceed the quota by this much when a store is opened: one at its quota must open again. */
@@ -20,8 +18,6 @@ export interface Loaded extends Recovered {
   readonly table: OrderedTable;
   /** The checkpoint was written in another directory, of which this one is a copy. */
   readonly isForeign: boolean;
-  /** Size of all journal segments. */
-  readonly journalBytes: number;
 }
 
 /** With a `quotaBytes` of 0 there is no limit. */
@@ -46,14 +42,5 @@ export async function loadStore(directory: string, quotaBytes: number): Promise<
   const isOlder =
     known && (known.term > recovered.term || known.sequence > recovered.position.sequence);
   if (isOlder) throw olderFiles(directory);
-  return { ...recovered, table, isForeign, journalBytes: journalBytesIn(directory) };
-}
-
-/** A living former owner may remove superfluous segments at any moment. */
-function journalBytesIn(directory: string): number {
-  const sizes = segmentsIn(directory).map((name) => {
-    const path = join(directory, segmentFile(name));
-    return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
-  });
-  return sizes.reduce((sum, size) => sum + size, 0);
+  return { ...recovered, table, isForeign };
 }

@@ -120,7 +120,7 @@ async function openOwned(
     table: loaded.table,
     journal,
     checkpoints,
-    olderJournalBytes: loaded.journalBytes,
+    olderJournalBytes: loaded.bytes,
   });
 }
 

@@ -41,6 +41,8 @@ export function startWithoutJournal(term: number, position: Position): JournalSt
 export interface Recovered {
   readonly position: Position;
   readonly batches: number;
+  /** The space that these batches take in the journal. */
+  readonly bytes: number;
   /** The term of the newest owner that has written a batch. */
   readonly term: number;
   /** The last batch and its place; `undefined` if there is none after the checkpoint. */
@@ -85,6 +87,7 @@ class Recovery {
   readonly #segments: readonly SegmentName[];
   #position: Position;
   #batches = 0;
+  #bytes = 0;
   #buffer = new Uint8Array(0);
   #last: Recovered['last'];
   /** The salt of the owner whose batches are being read; `undefined` before its first batch. */
@@ -102,7 +105,8 @@ class Recovery {
     const ranges = this.#findRanges();
     for (const range of ranges) await this.#replay(range);
     const term = ranges.at(-1)?.term ?? this.#start.segment.term;
-    return { position: this.#position, batches: this.#batches, term, last: this.#last };
+    const replayed = { batches: this.#batches, bytes: this.#bytes };
+    return { ...replayed, position: this.#position, term, last: this.#last };
   }
 
   /** Traces the history from the newest owner back to the checkpoint. The oldest range comes first. */
@@ -208,6 +212,7 @@ class Recovery {
     if (!isSame(batch.previous, this.#position)) throw damagedFile(segmentFile(segment));
     this.#apply(batch.changes);
     this.#batches++;
+    this.#bytes += roundToSectors(bytes.length);
     this.#position = { term: batch.term, sequence: batch.sequence, sum: batch.sum };
     this.#last = { segment, at, bytes };
   }

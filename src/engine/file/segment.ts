@@ -88,7 +88,7 @@ async function writeDraft(
   const draft = join(directory, `draft-${segmentFile(name)}`);
   const file = await open(draft, constants.O_WRONLY | constants.O_CREAT, 0o600);
   try {
-    // Without `pinDirectory`, the name may belong to another store that has taken the place of this one.
+    // Outside Linux the directory is not pinned, so this path may now lead to another store.
     ownership.ensureOwned();
     setPermissions(file.fd, directory);
     await writeZeros(file, 0, bytes, { synced: true, pieceBytes: SEGMENT_PIECE_BYTES });

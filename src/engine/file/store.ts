@@ -60,7 +60,7 @@ export interface FileStoreOptions extends OwnedDirectory {
   readonly checkpoints: Checkpoints;
   readonly quotaBytes: number;
   readonly requestBytesMax: number;
-  /** Bytes in the journal segments of former owners. */
+  /** Bytes that former owners have written to the journal since the last checkpoint. */
   readonly olderJournalBytes: number;
   readonly checkpointEveryBytes?: number | undefined;
   readonly syncThread?: SyncThread | undefined;
@@ -372,21 +372,24 @@ export class FileStore implements Store {
 
   /** No batch may be in flight, because the position of the journal must be that of the durable table. */
   #checkpointIfDue(): void {
-    const { journal, table, checkpointEveryBytes } = this.#options;
+    const { journal } = this.#options;
     // A checkpoint would wait until the spare file is filled, and keep removed records in memory for that time.
     const mustWait = this.#options.checkpoints.isFilling && !this.#closing;
     if (this.#checkpointing || mustWait) return;
     const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
-    const dueBytes = this.#isClosingSoon
-      ? CLOSING_PART * checkpointDistance(table)
-      : checkpointDistance(table, checkpointEveryBytes);
-    if (grownBytes < dueBytes) return;
+    if (grownBytes < (this.#isClosingSoon ? CLOSING_PART : 1) * this.#checkpointDistance) return;
     const { position, segment } = journal;
     this.#checkpointing = this.#writeCheckpoint(this.#durable.snapshot(), { position, segment })
       .catch((error) => this.#warnOfCheckpoint(error))
       .finally(() => {
         this.#checkpointing = undefined;
       });
+  }
+
+  /** The growth of the journal between two checkpoints. */
+  get #checkpointDistance(): number {
+    const { table, checkpointEveryBytes = CHECKPOINT_BYTES } = this.#options;
+    return Math.max(checkpointEveryBytes, table.usedBytes * CHECKPOINT_PART);
   }
 
   /** The journal has all changes. The next attempt comes when it has grown again. */
@@ -400,7 +403,7 @@ export class FileStore implements Store {
     const { journal, checkpoints, quotaBytes } = this.#options;
     this.#checkpointedBytes = journal.writtenBytes;
     const { usedBytes } = table;
-    const overlapBytes = OVERLAP_PART * checkpointDistance(table);
+    const overlapBytes = OVERLAP_PART * this.#checkpointDistance;
     const pace: Pace = (part) => {
       const growth = GROWTH_AT_ONCE + part * GROWTH_IN_PROPORTION;
       this.#usedBytesMax = usedBytes + growth * quotaBytes;
@@ -462,9 +465,4 @@ export class FileStore implements Store {
     this.#waiting = undefined;
     this.#idle?.();
   }
-}
-
-/** The growth of the journal between two checkpoints. */
-function checkpointDistance(table: OrderedTable, leastBytes = CHECKPOINT_BYTES): number {
-  return Math.max(leastBytes, table.usedBytes * CHECKPOINT_PART);
 }

@@ -19,7 +19,7 @@ import {
 } from '../../model/lease.ts';
 import { keyAfter } from '../../model/range.ts';
 import { ALARM_NAMES } from '../../model/status.ts';
-import { ERA_MAX } from '../../model/token.ts';
+import { ERA_MAX, isEra } from '../../model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -217,7 +217,7 @@ export class PostgresEngine implements Engine {
 
   async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
     this.#enter();
-    if (!Number.isInteger(era) || era < 0 || era > ERA_MAX) throw notAnEra(era);
+    if (!isEra(era)) throw notAnEra(era);
     try {
       return headerOf((await this.#write({ o: 'era', v: era }, call)).head);
     } catch (error) {
