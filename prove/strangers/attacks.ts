@@ -30,6 +30,8 @@ const LONG_CHUNK = Buffer.from(`10000\r\n${' '.repeat(65_536)}\r\n`);
 const LONG_HEADERS = Buffer.from(
   `POST / HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n{}GET / HTTP/1.1\r\n${'a: b\r\n'.repeat(1_200)}\r\n`,
 );
+/** Short enough for a caller without a login, and slow to decode. */
+const MANY_VALUES = Buffer.from(JSON.stringify({ compare: new Array(5_400).fill({}) }));
 const PART_OF_OBJECT = Buffer.from(`{"key":"${'a'.repeat(1.5 * MIB)}`);
 
 /** Requests for pages with a path of 4,000 bytes, on many streams of HTTP/2. */
@@ -142,6 +144,10 @@ export class Attacker {
     'unfinished JSON': () => {
       for (let i = 0; i < 150; i++) this.#overHttp1('/v3/watch', PART_OF_OBJECT, 3_000_000);
       for (let i = 0; i < 150; i++) this.#overHttp1('/v3/kv/put', PART_OF_OBJECT, 3_000_000);
+    },
+    'JSON requests whose connection closes': () => {
+      const options = { headers: { 'content-type': 'application/json' }, isComplete: true };
+      this.#overHttp2(500, '/v3/kv/txn', MANY_VALUES, options);
     },
     'endless bodies in tiny chunks': () => {
       for (let i = 0; i < 10; i++) this.#floodHttp1('/nothing', TINY_CHUNKS);

@@ -7,6 +7,7 @@
 import { STATUS_CODES } from 'node:http';
 import { abortable, linkAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
 import type { QueueKey } from '../base/round-robin.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { parseTimeout } from '../wire/grpc/timeout.ts';
@@ -29,7 +30,7 @@ import { groupOf } from '../wire/net/client-group.ts';
 import type { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../wire/net/grpc-server-call.ts';
 import { STREAM_FIELDS_MAX } from '../wire/net/grpc-server-stream.ts';
-import { REQUESTS_PER_TURN, TimeSlicer } from '../wire/net/time-slicer.ts';
+import { TimeSlicer } from '../wire/net/time-slicer.ts';
 import { refusal } from './access/refusal.ts';
 import type { Call } from './backend.ts';
 import { type Callers, certificateName } from './callers.ts';
@@ -155,8 +156,23 @@ export class Gateway {
    */
   async #request(method: Method, exchange: Exchange, call: Call): Promise<object | undefined> {
     const body = await this.#body(exchange, call);
-    await abortable(new Promise<void>((begin) => exchange.whenRoom(begin)), call.signal);
+    await this.#turnWithRoom(exchange, call.signal);
     return exchange.isOver ? undefined : this.#decode(method, body);
+  }
+
+  /** A few bytes of input can complete thousands of requests, so each begins in its own turn of the event loop. */
+  async #turnWithRoom(exchange: Exchange, signal: AbortSignal): Promise<void> {
+    for (let hasRoom = false; !hasRoom; ) {
+      await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+      const room = deferred<void>();
+      let hasBegun = false;
+      exchange.whenRoom(() => {
+        hasBegun = true;
+        room.resolve();
+      });
+      hasRoom = hasBegun;
+      await abortable(room.promise, signal);
+    }
   }
 
   async #body(exchange: Exchange, call: Call): Promise<string> {
@@ -228,7 +244,6 @@ export class Gateway {
     let held = 0;
     // The handler refers to its last request until the next one comes, and this loop to its text.
     let takenBytes = 0;
-    let count = 0;
     try {
       for await (const part of exchange.body) {
         for (const text of objects.feed(part)) {
@@ -236,9 +251,8 @@ export class Gateway {
           isArriving = false;
           if (text.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
           takenBytes = text.length > SHORT_REQUEST_BYTES ? 2 * text.length : 0;
-          if (++count % REQUESTS_PER_TURN === 0) {
-            await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
-          }
+          await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+          if (exchange.isOver) return;
           yield this.#decode(method, text);
         }
         const { pending } = objects;
