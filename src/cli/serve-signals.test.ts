@@ -87,6 +87,18 @@ describe('signals', () => {
     session.destroy();
   });
 
+  test('a client that never ends its request delays the stop by less than half of the default TTL', async () => {
+    const run = await started();
+    const socket = connectTcp(run.port, '127.0.0.1').on('error', () => {});
+    const head = 'host: localhost\r\nexpect: 100-continue\r\ncontent-length: 9';
+    socket.write(`POST /v3/kv/put HTTP/1.1\r\n${head}\r\n\r\n`);
+    await once(socket, 'data');
+    run.child.kill('SIGTERM');
+    await saying(run, /"draining"/);
+    await within(once(socket, 'close'), 'the end of the connection', 5_000);
+    expect(await run.ended).toBe(0);
+  });
+
   test('a repeated signal within a moment, as from Ctrl-C through a parent, counts once', async () => {
     const run = await started();
     await clientOf(run.port).unary(KVService.Put, { key: utf8('a') });

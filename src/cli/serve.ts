@@ -29,7 +29,7 @@ const USAGE = `holdfast serve: etcd v3 gRPC, its JSON gateway, health, metrics a
   --advertise URLS       the URLs that member lists show to clients, as http://HOST:PORT
   --name NAME            the name of this member                      (default)
   --drain-delay SECONDS  after SIGTERM: report "not ready", but serve (0)
-  --grace SECONDS        then wait for running calls                  (10)
+  --grace SECONDS        then wait for running calls                  (2)
 
 TLS and access
   --cert FILE --key FILE TLS; read again when the files change
@@ -103,7 +103,8 @@ type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'
 
 /** Covers the sync of a good disk, and a round trip to a client on the same machine. */
 const BUSY_POLL_MICROSECONDS = 300;
-const GRACE_SECONDS = 10;
+/** No lease is renewed meanwhile, and one paused client uses all of this time. So it is well below half of the default TTL. */
+const GRACE_SECONDS = 2;
 /** How long the server goes on while its store writes a last checkpoint. */
 const PREPARE_CLOSE_MS = 5_000;
 /** How long the process waits at its end for the reader of the log. */
@@ -151,7 +152,7 @@ export const command: Command = {
       console.error(welcome(server.url, server.backend.authorizer.isOpen));
     }
     await terminated();
-    await waitAtMost(systemClock, Math.min(graceMs, PREPARE_CLOSE_MS), engine.prepareClose?.());
+    if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, engine.prepareClose?.());
     await server.drain(graceMs, delayMs);
     stopFollowing();
     await engine.close();
