@@ -37,6 +37,21 @@ it('after another cluster has answered, the known one is accepted only if it has
   expect(() => confirm(30)).toThrow('restored from older data');
 });
 
+it('the era of a restored server is the one that it needs, also if a renewal shows it first', () => {
+  const history = new History(true);
+  const inEra = (era: number, revision: number) => ({
+    ...headerAt(revision),
+    raftTerm: era * 2 ** 32,
+  });
+  history.confirm(inEra(1, 100), history.begin());
+  history.header(inEra(2, 50));
+  expect(() => history.confirm(inEra(2, 50), history.begin())).toThrow('above 1');
+  history.header(inEra(2, 200));
+  expect(history.eraWanted).toBe(2);
+  history.accept(inEra(2, 200));
+  expect(history.era).toBe(2);
+});
+
 it('a server that lacks the present era is refused only while it answers', () => {
   const history = new History(true);
   const confirm = (era: number, revision: number) =>

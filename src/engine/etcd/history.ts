@@ -104,11 +104,15 @@ export class History {
   /** Converts the header of a watch, a renewal or a serializable read. It may be old, so it is not checked. */
   header(header: ResponseHeader | undefined): Header {
     const own = headerToModel(header);
-    if (this.keepsEra) {
-      if (own.era > this.#era) this.#era = own.era;
-      return own;
-    }
-    return { revision: own.revision, era: this.#era };
+    if (!this.keepsEra) return { revision: own.revision, era: this.#era };
+    // The era of a history that replaces the known one is taken by `accept`. Before that, it would raise `eraWanted`.
+    if (own.era > this.#era && this.#continuesWith(header)) this.#era = own.era;
+    return own;
+  }
+
+  #continuesWith(header: ResponseHeader | undefined): boolean {
+    const isSameCluster = this.#clusterId === undefined || header?.clusterId === this.#clusterId;
+    return isSameCluster && !this.regressed && headerToModel(header).revision >= this.#seen;
   }
 
   /** Sets the era from the current value of its key. */
@@ -131,6 +135,7 @@ export class History {
     this.#accepted++;
     this.#clusterId = header?.clusterId;
     this.#seen = headerToModel(header).revision;
+    this.header(header);
   }
 
   #regressedError(what: string): HoldfastError {

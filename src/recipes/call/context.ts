@@ -174,7 +174,9 @@ export async function withSession<T>(
       const lost = HoldfastError.is(error, 'session-lost');
       isInDoubt ||= lost && error.outcome === 'unknown';
       if (interruption && isInDoubt) interruption.hasUnknownWrite = true;
-      const isOver = interruption?.interrupted || !(lost || isTransient(error));
+      // After a restore, the era may have been raised already, or an operator is about to do it.
+      const mayPass = lost || isTransient(error) || HoldfastError.is(error, 'era-regressed');
+      const isOver = interruption?.interrupted || !mayPass;
       if (isOver || (lost && mayRetry?.(error) === false)) {
         // The session may have been lost long before the limit has ended the call.
         const reason = lost && interruption?.interrupted ? interruption.error : error;

@@ -206,7 +206,8 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   'store-too-new': UNAVAILABLE,
   'filesystem-unsuitable': UNAVAILABLE,
   'storage-failed': UNAVAILABLE,
-  'era-regressed': FAILED_PRECONDITION,
+  // The request may have been applied, and the gateway continues when the era is raised.
+  'era-regressed': UNAVAILABLE,
   'not-acquired': ABORTED,
   'session-lost': FAILED_PRECONDITION,
   'grant-lost': FAILED_PRECONDITION,
