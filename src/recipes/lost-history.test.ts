@@ -50,14 +50,12 @@ it('a waiter whose claim was lost joins the line again', async () => {
   expect(losses).toHaveLength(1);
 });
 
-it('a detached lock that was not lost can be renewed and resumed, with a higher token', async () => {
+it('a text of an earlier era is not resumed, because it may have been used; its lock becomes free', async () => {
   const grant = await connect('a').lock('x').acquire();
   const detached = await grant.detach({ ttl: '1h' });
   await engine.raiseEra(1);
   const hf = connect('b');
   expect(await hf.renewDetached(detached)).toBe(3_600_000);
-  const resumed = await hf.resume(detached);
-  expect(tokenEra(resumed.token)).toBe(1);
-  await resumed.release();
-  await hf.lock('x').run(() => {}, { wait: 0 });
+  await expect(hf.resume(detached)).rejects.toMatchObject({ code: 'grant-lost' });
+  expect(await hf.lock('x').run(({ token }) => tokenEra(token), { wait: 0 })).toBe(1);
 });

@@ -1,7 +1,7 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
 import { utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { makeToken } from '../model/token.ts';
+import { tokenEra } from '../model/token.ts';
 import type { KeyValue, LeaseId, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { type ClientContext, withLimits, withSession } from './call/context.ts';
@@ -106,6 +106,12 @@ async function resumeOn(
   const end = (): Promise<TxnResult> =>
     authority.engine.txn({ compare, success: [{ type: 'delete', key }] });
   const deleteClaim = (): Promise<TxnResult> => session.sendEnd(end);
+  // The text may have been used in a lost history of the same era, and both holders would have the same token and order.
+  const token = BigInt(detached.token);
+  if (tokenEra(token) !== session.era) {
+    await interruption.race(deleteClaim());
+    throw endedError(detached);
+  }
   const value = utf8(JSON.stringify({ ...parseRecord(claim.value), ...identity }));
   // The text is void then, so no process could release the lock.
   const onAppliedLate = (): void => void deleteClaim().catch(() => {});
@@ -124,7 +130,7 @@ async function resumeOn(
     order,
     ...(mode && { mode }),
     lockPrefixes: [],
-    token: makeToken(session.era, createRevision),
+    token,
     deleteClaim,
     closeAttempt: () => Promise.resolve(),
   };

@@ -190,13 +190,28 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 
-  it('a detached lock can be resumed directly after the era has risen', async () => {
+  it('a detached lock is released by a client that has not noticed the new era yet', async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
     await second.session();
     const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
     await first.engine.raiseEra(1);
-    expect((await second.resume(text)).held).toBe(true);
+    await expect(second.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
+    expect((await second.lock('a').inspect()).holder).toBeUndefined();
+  });
+
+  it('a call that waits outlives a restore', async () => {
+    const [one, restored] = [await server(), await server()];
+    const proxy = await startProxy(one.port);
+    onTestFinished(() => proxy.close());
+    const client = await clientAt(proxy.port, { log: () => {} });
+    await (await engineAt(restored.port)).raiseEra(1);
+    proxy.target = restored.port;
+    proxy.cut();
+    await expect
+      .poll(() => client.engine.leaseInfo(1n).catch(({ code }) => code))
+      .toBe('lease-not-found');
+    expect(tokenEra((await client.lock('a').acquire({ wait: '20s' })).token)).toBe(1);
   });
 
   it('an era that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {

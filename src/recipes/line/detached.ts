@@ -82,7 +82,7 @@ async function readClaim(
   const { header, results } = await session.call(() => engine.txn(request), interruption);
   session.ensureAlive(header);
   const [claim] = results.flatMap((result) => (result.type === 'range' ? result.kvs : []));
-  // The era rises at a failover of the store, and the claim may still be there.
+  // The era rises at a failover of the store, and the claim may still be there. `resume` then releases it.
   const createRevision = tokenRevision(BigInt(grant.token));
   if (claim?.createRevision === createRevision) return claim;
   throw endedError(grant);
