@@ -119,6 +119,13 @@ it('a lock is free after a failed `detach`, also if the outage was longer than t
   expect(await finish(other.lock('a').tryAcquire())).toBeDefined();
 });
 
+it('`detach` with an aborted signal keeps the grant', async () => {
+  const grant = await finish(hf.lock('a').acquire());
+  const detaching = finish(grant.detach({ signal: AbortSignal.abort() }));
+  await expect(detaching).rejects.toMatchObject({ outcome: 'rejected' });
+  expect(grant.held).toBe(true);
+});
+
 it('a cooldown of a lock that cannot be detached is refused, and does not take it', async () => {
   for (const options of [{ lockDelay: '10s' }, { reentrant: true }] as const) {
     const cooldown = hf.lock('a', options).cooldown('1h');

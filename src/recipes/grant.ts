@@ -9,7 +9,7 @@
  */
 import { abortable, onAbort } from '../base/abort.ts';
 import { type Bytes, text } from '../base/bytes.ts';
-import { HoldfastError, type LossReason } from '../model/errors.ts';
+import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
 import { formatGrant } from '../model/grant.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
@@ -272,6 +272,8 @@ export class Grant implements AsyncDisposable {
     }
     const grant = { ...this.toJSON(), key: text(this.key) };
     const call = new Interruption().limit(session.authority.clock, options);
+    if (call.interrupted) call.dispose();
+    call.throwIfInterrupted();
     // The claim ends with the session, and the client may have been closed.
     call.on((fail) => session.onLoss(fail));
     // Without its grant, the client could close the session as unused.
@@ -286,7 +288,7 @@ export class Grant implements AsyncDisposable {
       return detached;
     } catch (error) {
       void this.#deleteClaim().catch(() => {});
-      throw error;
+      throw withOutcome(error, 'unknown');
     } finally {
       session.activeCalls--;
       call.dispose();

@@ -233,6 +233,8 @@ describe('a share that is taken back', () => {
       throw new Error('the database is away');
     };
     await expect(seats.reclaim(lost.id, fail)).rejects.toThrow('the database is away');
+    const refusal = { code: 'invalid-argument', outcome: 'unknown' };
+    await expect(seats.reclaim(lost.id, () => -7)).rejects.toMatchObject(refusal);
     // Its size may not change any more.
     await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'grant-lost' });
     await seats.release(lost);

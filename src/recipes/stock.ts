@@ -136,7 +136,9 @@ export class Stock {
         const text = `another process takes back the share ${id}, or has done so`;
         throw new HoldfastError('grant-lost', text);
       };
-      return await transactWithin(this.#context, end, interruption);
+      return await transactWithin(this.#context, end, interruption).catch((error) => {
+        throw withOutcome(error, 'unknown');
+      });
     });
   }
 
@@ -293,9 +295,9 @@ function parseFree(kv: KeyValue | undefined): number {
 }
 
 function checkUsed(used: number, size: number): void {
-  if (Number.isSafeInteger(used) && used <= size) return;
+  if (Number.isSafeInteger(used) && used >= 0 && used <= size) return;
   const text = `expected the number of units that were recorded under this share of ${size}, got ${used}. If the authority was restored from a backup, return ${size}, and remove the others with \`add(-n)\``;
-  throw new HoldfastError('invalid-argument', text);
+  throw new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
 }
 
 function parseShare(kv: KeyValue | undefined): ShareRecord | undefined {
