@@ -130,8 +130,14 @@ function parseDate(text: string): Date {
   throw refusal(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
 }
 
-function scheduleRow({ name, cron, timeZone, next, state }: ScheduleStatus): string[] {
-  return [name, state, next ? next.toISOString() : 'never', `${cron} (${timeZone})`];
+function scheduleRow({ name, cron, timeZone, next, state, open }: ScheduleStatus): string[] {
+  const waiting = open.length - (state === 'running' ? 1 : 0);
+  return [
+    name,
+    waiting > 0 ? `${state}, ${open.length} open` : state,
+    next ? next.toISOString() : 'never',
+    `${cron} (${timeZone})`,
+  ];
 }
 
 function reportRow(report: TickReport): string[] {

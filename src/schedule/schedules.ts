@@ -48,7 +48,7 @@ export class Schedules {
     return await new Group(SCHEDULERS, this.#context).members(options);
   }
 
-  /** Skips all ticks until `resume`. A tick that runs goes on. */
+  /** Skips new ticks until `resume`, and holds back those that wait, also from an earlier `run` or `backfill`. A tick that runs goes on. */
   async pause(name: string, options?: WaitOptions): Promise<void> {
     await this.#change(name, pause, options);
   }

@@ -59,6 +59,13 @@ test.each(['skip', 'one-more', 'cancel'] as const)(
   },
 );
 
+test('a pause holds back ticks that were asked for before it', () => {
+  const asked = openTickNow(hourly(), at(0.5));
+  const paused = pause(asked.state);
+  expect(start(paused, RULES, at(0.5), any).started).toBeUndefined();
+  expect(start(resume(paused), RULES, at(0.5), any).started?.atMs).toBe(asked.atMs);
+});
+
 /** Starts an attempt and returns it with the state. */
 function started(state: ScheduleState, nowMs: number): { state: ScheduleState; tick: OpenTick } {
   const step = start(state, RULES, nowMs, any);

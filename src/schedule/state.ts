@@ -27,7 +27,7 @@ export interface OpenTick {
   readonly notBeforeMs?: number | undefined;
   /** It waits for the ticks that are due by themselves, and does not count as the previous one of any. */
   readonly isBackfill?: boolean | undefined;
-  /** A caller has asked for this tick with `run`. */
+  /** A caller has asked for this tick since the last `pause`, so it starts also while the schedule is paused. */
   readonly isRequested?: boolean | undefined;
   readonly refused?: number | undefined;
   /** How many attempts their processes have left to others, as at a shutdown. */
@@ -120,9 +120,10 @@ const LOST_MAX = 5;
 export const OPEN_MAX = 100;
 const BACK_OFF_MS_MAX = 3_600_000;
 
-/** Skips all ticks until `resume`. A tick that runs goes on. */
+/** Skips new ticks until `resume`, and holds back those that wait. A tick that runs goes on. */
 export function pause(state: ScheduleState): ScheduleState {
-  return { ...state, paused: true };
+  const open = state.open.map(({ isRequested: _, ...tick }) => tick);
+  return { ...state, open, paused: true };
 }
 
 export function resume({ paused: _, ...state }: ScheduleState): ScheduleState {
@@ -176,9 +177,9 @@ export function define(
   return { version: 0, open: [], forgottenMs, ...present, ...defined, isRemoved: undefined };
 }
 
-/** While a schedule is paused, only ticks start that were asked for. */
+/** While a schedule is paused, only ticks start that were asked for since then. */
 export function mayStart({ paused }: ScheduleState, tick: OpenTick): boolean {
-  return !paused || tick.isRequested === true || tick.isBackfill === true;
+  return !paused || tick.isRequested === true;
 }
 
 /**
@@ -303,7 +304,13 @@ export function backfill(
   const added = moments.filter((atMs) => !known.has(atMs));
   if (added.length === 0) return { state: present, added };
   ensureSpace(open.length, added.length);
-  const ticks = added.map((atMs) => ({ atMs, attempts: 0, failures: 0, isBackfill: true }));
+  const ticks = added.map((atMs) => ({
+    atMs,
+    attempts: 0,
+    failures: 0,
+    isBackfill: true,
+    isRequested: true,
+  }));
   return { state: { ...present, open: [...open, ...ticks] }, added };
 }
 
