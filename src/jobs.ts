@@ -21,20 +21,22 @@ import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
 /**
  * Runs a command, without a shell. It fails with another exit code than 0. At the signal of the tick it gets SIGTERM,
  * and SIGKILL after 7 s. It is dead before another attempt starts, also if this process is stopped or killed. Errors:
- * `invalid-argument` if there is no such program.
+ * `invalid-argument` if there is no such program; `unsupported` in a bundle without the package beside it.
  */
 export function command(program: string, ...args: readonly string[]): Job {
   if ([program, ...args].some((one) => typeof one !== 'string')) {
     throw refusal('command: expected a program and its arguments, each as a string');
   }
   checkCommand(program);
-  return (tick) => runTickCommand(tick, [program, ...args], findHoldfast());
+  const holdfast = findHoldfast();
+  return (tick) => runTickCommand(tick, [program, ...args], holdfast);
 }
 
 /** The program of this package, which supervises commands. */
 function findHoldfast(): string {
   try {
-    const url = import.meta.url;
+    // A module in a bundle for CommonJS has no URL.
+    const url = import.meta.url ?? __filename;
     const root = dirname(createRequire(url).resolve('holdfast/package.json'));
     return join(root, url.endsWith('.ts') ? 'src/cli/main.ts' : 'dist/cli/main.js');
   } catch (cause) {

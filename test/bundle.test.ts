@@ -2,6 +2,7 @@
  * Programs that are bundled into one file must run, also as CommonJS, where modules have no URL.
  */
 import { spawnSync } from 'node:child_process';
+import { mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { expect, test } from 'vitest';
@@ -14,22 +15,38 @@ const PROGRAM = `
     await hf.close();
   });`;
 
-test.each(['esm', 'cjs'] as const)(
-  'a bundle of format %s takes a lock in a directory',
-  (format) => {
-    const directory = freshDirectory('bundle');
-    const bundle = join(directory, format === 'esm' ? 'program.mjs' : 'program.cjs');
-    buildSync({
-      bundle: true,
-      format,
-      outfile: bundle,
-      platform: 'node',
-      target: 'node20',
-      logLevel: 'error',
-      stdin: { contents: PROGRAM, resolveDir: directory, loader: 'ts' },
-    });
-    const run = spawnSync(process.execPath, [bundle], { cwd: directory, encoding: 'utf8' });
-    expect(run.stderr).toBe('');
-    expect(run.stdout).toMatch(/^held \d+\n$/);
-  },
-);
+const JOB = `
+  import { command } from ${JSON.stringify(new URL('../src/jobs.ts', import.meta.url).pathname)};
+  command('true');`;
+
+const FORMATS = ['esm', 'cjs'] as const;
+
+/** Bundles a program into the directory. Returns a function that runs it. */
+function bundled(directory: string, format: (typeof FORMATS)[number], contents: string) {
+  const outfile = join(directory, format === 'esm' ? 'program.mjs' : 'program.cjs');
+  buildSync({
+    bundle: true,
+    format,
+    outfile,
+    platform: 'node',
+    target: 'node20',
+    logLevel: 'error',
+    stdin: { contents, resolveDir: directory, loader: 'ts' },
+  });
+  return () => spawnSync(process.execPath, [outfile], { cwd: directory, encoding: 'utf8' });
+}
+
+test.each(FORMATS)('a bundle of format %s takes a lock in a directory', (format) => {
+  const run = bundled(freshDirectory('bundle'), format, PROGRAM)();
+  expect(run.stderr).toBe('');
+  expect(run.stdout).toMatch(/^held \d+\n$/);
+});
+
+test.each(FORMATS)('a command in a bundle of format %s needs the package beside it', (format) => {
+  const directory = freshDirectory('bundle');
+  const run = bundled(directory, format, JOB);
+  expect(run().stderr).toContain('install it beside your bundle');
+  mkdirSync(join(directory, 'node_modules'));
+  symlinkSync(join(import.meta.dirname, '..'), join(directory, 'node_modules/holdfast'));
+  expect(run()).toMatchObject({ status: 0, stderr: '' });
+});
