@@ -1,7 +1,15 @@
-import { chownSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  chownSync,
+  mkdtempSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { FencedDirectory } from './index.ts';
 
 /** The mode, the owner and the group with which each file was last synced, by its inode. */
@@ -35,4 +43,13 @@ test('the permissions of a replaced file are durable before the content is', asy
   expect(synced.get(statSync(path).ino)).toEqual([0o600, uid, gid]);
   await directory.close();
   rmSync(root, { recursive: true });
+});
+
+test('a link in the place of the private folder is refused, and its target keeps its mode', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-link-'));
+  onTestFinished(() => rmSync(root, { recursive: true }));
+  chmodSync(root, 0o755);
+  symlinkSync(root, join(root, '.holdfast'));
+  await expect(FencedDirectory.open(root, { lock: 'r' })).rejects.toThrow('is a symbolic link');
+  expect(statSync(root).mode & 0o777).toBe(0o755);
 });

@@ -9,6 +9,7 @@ import {
   chmodSync,
   existsSync,
   linkSync,
+  lstatSync,
   readdirSync,
   realpathSync,
   renameSync,
@@ -52,11 +53,17 @@ export class StagingFolder {
       makeDirectory(directory);
       const root = realpathSync(directory);
       const path = join(root, PRIVATE, 'stage');
+      const folders = [join(root, PRIVATE), path];
+      // The modes of another directory would be changed.
+      const link = folders.find((own) =>
+        lstatSync(own, { throwIfNoEntry: false })?.isSymbolicLink(),
+      );
+      if (link) throw new Error(`${link} is a symbolic link`);
       makeDirectory(path);
       // Others must not replace the marks, nor read new contents of private files.
       // With the bit setgid, new files get the group of the directory.
       const mode = 0o700 | (statSync(root).mode & 0o2000);
-      for (const own of [join(root, PRIVATE), path]) chmodSync(own, mode);
+      for (const own of folders) chmodSync(own, mode);
       folder = new StagingFolder(root, path, await listenIn(path, toHex(random.bytes(12))));
       await folder.#probe();
       return folder;

@@ -233,8 +233,8 @@ function describeRefusal(error: HoldfastError): Problem {
   const code = error instanceof TokenMissing ? 'token-missing' : error.code;
   const [status, title] = PROBLEMS[code] ?? [503, 'The guard cannot decide now'];
   const { message, details, outcome } = error;
-  // These messages have paths of this machine.
-  const detail = code === 'storage-failed' || code === 'corrupt' ? undefined : message;
+  // Messages about failures of the guard may have paths of this machine.
+  const detail = PROBLEMS[code] ? message : undefined;
   const numbers = { token: details.token?.toString(), mark: details.mark?.toString() };
   return {
     status,
