@@ -203,6 +203,48 @@ describe('the ordered table', () => {
     expectSame(table, plain);
   });
 
+  test('reads few records to insert keys into the full blocks of a checkpoint', () => {
+    const keyOf = (i: number): Bytes => utf8(`k${String(i).padStart(7, '0')}`);
+    const table = new OrderedTable();
+    const blocks = 400;
+    for (let i = 0; i < blocks * 256; i++) table.put(keyOf(2 * i), FIRST);
+    const read = vi.spyOn(RecordHeap.prototype, 'abbreviatedKeyAt');
+    for (let block = 0; block < blocks; block++) table.put(keyOf(512 * block + 1), FIRST);
+    const reads = read.mock.calls.length;
+    read.mockRestore();
+    // A split reads the records of its own block.
+    expect(reads).toBeLessThan(blocks * 260);
+  });
+
+  test('finds every key while blocks are split and removed, also in its snapshots', () => {
+    for (let seed = 0; seed < 6; seed++) {
+      const random = seededRandom(seed);
+      const table = new OrderedTable();
+      const plain = new PlainTable();
+      const snapshots: [TableReader, PlainTable][] = [];
+      const prefixes = ['kmmmm', 'kmmmm', 'kmmmn', 'kmmz', 'kma', 'kz'];
+      for (let round = 0; round < 18; round++) {
+        const prefix = prefixes[random.integer(0, Math.min(1 + round / 3, 6) | 0)];
+        const keyOf = (number: number): Bytes => utf8(prefix + String(number).padStart(5, '0'));
+        const from = random.integer(0, 50_000);
+        for (let i = 0; i < 700; i++)
+          write([table, plain], 'put', keyOf(seed % 2 ? from + i : random.integer(0, 50_000)), 1);
+        const [start, end] = [
+          keyOf(random.integer(0, 30_000) * (round % 2)),
+          keyOf(random.integer(0, 60_000)),
+        ];
+        table.removeRange(start, end);
+        plain.removeRange(start, end);
+        snapshots.push([table.snapshot(), plain.copy()]);
+      }
+      for (const [snapshot, earlier] of snapshots) {
+        expectSame(snapshot, earlier);
+        const names = [...earlier.values.keys()];
+        expect(names.filter((name) => !snapshot.get(fromBinaryString(name)))).toEqual([]);
+      }
+    }
+  });
+
   test('deletes keys behind many others at the same cost', () => {
     const table = new OrderedTable();
     for (let i = 20_000; i < 90_000; i++) table.put(utf8(`k/${i}`), FIRST);

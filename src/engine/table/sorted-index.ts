@@ -48,8 +48,8 @@ export class SortedIndex {
   #isCopy = false;
   #owner: object = {};
   /**
-   * The abbreviated first keys of all blocks. Computed when a search needs them, and kept while the blocks are the same:
-   * a former first key still separates its block from the one before.
+   * The abbreviated first keys of all blocks. Computed when a search needs them, which reads a record of each block.
+   * They are kept after changes: a former first key still separates its block from the one before.
    */
   #starts: AbbreviatedKeys | undefined;
   /** The result of the last search, because a key that was read is often written next. */
@@ -165,7 +165,7 @@ export class SortedIndex {
     const blocks = this.#ownBlocks();
     if (blocks.length === 0) this.#push(this.#newBlock());
     let block = this.#ownBlock(this.#block);
-    if (block.count === BLOCK_ENTRIES) block = this.#split(block);
+    if (block.count === BLOCK_ENTRIES) block = this.#split(block, address);
     this.#place(block, this.#at, address);
   }
 
@@ -237,8 +237,7 @@ export class SortedIndex {
       return;
     }
     if (to.at > 0) this.#drop(to.block, 0, to.at);
-    this.#ownBlocks().splice(from.block + 1, to.block - from.block - 1);
-    this.#starts = undefined;
+    this.#removeBlocks(from.block + 1, to.block - from.block - 1);
     this.#drop(from.block, from.at, this.#blocks[from.block]!.count);
   }
 
@@ -299,7 +298,7 @@ export class SortedIndex {
   }
 
   /** Splits a full block, and moves to the half into which the new record belongs. */
-  #split(block: Block): Block {
+  #split(block: Block, address: number): Block {
     const next = this.#newBlock();
     // The halves have longer prefixes.
     this.#hasPrefix = false;
@@ -310,8 +309,7 @@ export class SortedIndex {
     next.count = BLOCK_ENTRIES - kept;
     block.count = kept;
     if (next.count > 0) for (const half of [block, next]) this.#updatePrefixLength(half);
-    this.#blocks.splice(this.#block + 1, 0, next);
-    this.#starts = undefined;
+    this.#insertBlock(this.#block + 1, next, isAtEnd ? address : next.entries[0]!);
     if (this.#at <= kept && !isAtEnd) return block;
     this.#block++;
     this.#at -= kept;
@@ -324,9 +322,32 @@ export class SortedIndex {
     block.entries.copyWithin(from, to, block.count);
     block.entries.copyWithin(KEYS + from, KEYS + to, KEYS + block.count);
     block.count -= to - from;
-    if (block.count > 0) return;
-    this.#blocks.splice(index, 1);
+    if (block.count === 0) this.#removeBlocks(index, 1);
+  }
+
+  /** `first` is the record with which the block begins. */
+  #insertBlock(index: number, block: Block, first: number): void {
+    this.#blocks.splice(index, 0, block);
+    if (!this.#starts) return;
+    const { prefixLength, abbreviated: former } = this.#starts;
     this.#starts = undefined;
+    // Keys of the last block may lack the common prefix.
+    if (this.#records.prefixLength(this.#blocks[0]!.entries[0]!, first) < prefixLength) return;
+    const abbreviated = new Uint32Array(former.length + 1);
+    abbreviated.set(former.subarray(0, index));
+    abbreviated[index] = this.#records.abbreviatedKeyAt(first, prefixLength);
+    abbreviated.set(former.subarray(index), index + 1);
+    this.#starts = { prefixLength, abbreviated };
+  }
+
+  #removeBlocks(index: number, count: number): void {
+    this.#ownBlocks().splice(index, count);
+    if (this.#blocks.length < 2) this.#starts = undefined;
+    if (!this.#starts) return;
+    const { prefixLength, abbreviated: former } = this.#starts;
+    // Snapshots share the former array.
+    const abbreviated = former.slice().copyWithin(index, index + count);
+    this.#starts = { prefixLength, abbreviated: abbreviated.subarray(0, this.#blocks.length) };
   }
 
   #ownBlocks(): Block[] {
