@@ -341,18 +341,20 @@ function readClock(clock: Clock): ClockReading {
 
 /**
  * The shortest time that can have passed, because the wall clock may have been set. But only the wall clock shows how
- * long a machine was off, and a detached lease, such as the cooldown of a daily job, must count that time.
+ * long a machine was off, and a detached lease, such as the cooldown of a daily job, must count that time. After
+ * another boot the store may be on another machine, whose clocks say nothing about an ordinary lease.
  */
 function elapsedMs(since: ClockReading, now: ClockReading, isDetached: boolean): number {
   const isSameBoot = now.boot === since.boot && now.uptimeMs >= since.uptimeMs;
   const wallMs = Math.max(0, now.wallMs - since.wallMs);
   if (isDetached && (!isSameBoot || now.boot === 0)) return wallMs;
+  if (now.boot !== since.boot) return 0;
   return Math.min(wallMs, now.uptimeMs - (now.uptimeMs < since.uptimeMs ? 0 : since.uptimeMs));
 }
 
-/** Whether a clock went backwards. The countdown is then stored again, from now. */
+/** Whether a clock went backwards, or is that of another boot. The countdown is then stored again, from now. */
 function isAhead(since: ClockReading, now: ClockReading): boolean {
-  return since.uptimeMs > now.uptimeMs || since.wallMs > now.wallMs;
+  return since.boot !== now.boot || since.uptimeMs > now.uptimeMs || since.wallMs > now.wallMs;
 }
 
 function checkId(id: LeaseId): void {

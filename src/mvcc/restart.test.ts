@@ -119,7 +119,9 @@ test.each([
   if (isDetached) await detachLease(first, id);
   // This start stores the countdown of every lease.
   await openAt(clock.wall(), 60_000, firstBootId);
-  const next = await openAt(clock.wall() + 24 * HOUR_MS, 61_000, nextBootId);
+  // Another boot may be that of another machine, which has run for longer.
+  const uptimeMs = nextBootId === 'next' && !isDetached ? 48 * HOUR_MS : 61_000;
+  const next = await openAt(clock.wall() + 24 * HOUR_MS, uptimeMs, nextBootId);
   const exists = await next.leaseInfo(id).then(Boolean, () => false);
   expect(exists).toBe(remains);
 });
