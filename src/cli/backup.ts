@@ -1,8 +1,8 @@
 /** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
 import { parseArgs } from 'node:util';
+import { pathOf } from '../engine/directory-url.ts';
 import { parseEtcdUrl } from '../engine/etcd/config.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
-import { pathOf } from '../engine/file/url.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { MultiProcessEngine } from '../multi-process/multi-process-engine.ts';
 import { type Command, isDirectory, printResult, serverUrl } from './command.ts';

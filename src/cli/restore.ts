@@ -1,8 +1,8 @@
 /** `holdfast restore`: replaces or creates a store by a backup, in a new era. */
 import { open } from 'node:fs/promises';
 import { parseArgs } from 'node:util';
+import { pathOf } from '../engine/directory-url.ts';
 import { restore } from '../engine/file/restore.ts';
-import { pathOf } from '../engine/file/url.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type Command, eraOption, printResult } from './command.ts';
 

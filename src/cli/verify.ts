@@ -1,7 +1,7 @@
 /** `holdfast verify`: checks every record of a store, or a proof file. */
 import { statSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { pathOf } from '../engine/file/url.ts';
+import { pathOf } from '../engine/directory-url.ts';
 import { verifyStore } from '../engine/file/verify.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { verifyProof } from '../witness/verify.ts';

@@ -1,8 +1,8 @@
 /** Opens the engine for `file:` URLs: a directory for several processes, or with `exclusive` for one. */
 import type { Engine } from '../engine/contract.ts';
+import { pathOf } from '../engine/directory-url.ts';
 import { EMBEDDED_OPTIONS } from '../engine/embedded-options.ts';
 import { openFileEngine } from '../engine/file/engine.ts';
-import { pathOf } from '../engine/file/url.ts';
 import type { OptionNames } from '../model/options.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 

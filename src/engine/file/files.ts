@@ -2,6 +2,7 @@
  * The names of the files in a store's directory.
  *
  *   owner-<term>                   names the owner of the directory; see `owner.ts`
+ *   former-<term>                  the link of a former owner, until it is proven that this one has ended
  *   checkpoint-<term>-<sequence>   the whole table after the batch with this sequence number
  *   journal-<term>-<number>        the batches since then, in segments
  *   spare-<term>                   reserved disk space for the next checkpoint
@@ -48,28 +49,27 @@ export function heldFile(term: number): string {
 }
 
 export const SPARE_JOURNAL = 'spare-journal';
+const SEGMENT = /^journal-(\d+)-(\d+)$/;
+const CHECKPOINT = /^checkpoint-(\d+)-(\d+)$/;
 
 /** The journal segments in the order in which they were written. */
 export function segmentsIn(directory: string): SegmentName[] {
-  return namesIn(directory, 'journal').map(([term, number]) => ({ term, number }));
+  return numbersIn(directory, SEGMENT).map(([term, number]) => ({ term, number }));
 }
 
 /** The checkpoints, oldest first. */
 export function checkpointsIn(directory: string): CheckpointName[] {
-  return namesIn(directory, 'checkpoint').map(([term, sequence]) => ({ term, sequence }));
+  return numbersIn(directory, CHECKPOINT).map(([term, sequence]) => ({ term, sequence }));
 }
 
-/** The terms of all owners that a link names, oldest first. */
-export function ownerTermsIn(directory: string): number[] {
-  return readdirSync(directory)
-    .map((name) => Number(/^owner-([0-9]+)$/.exec(name)?.[1] ?? 0))
-    .filter((term) => term > 0)
-    .sort((a, b) => a - b);
+/** The terms of all owners that a link of this kind names, oldest first. */
+export function ownerTermsIn(directory: string, kind: 'owner' | 'former' = 'owner'): number[] {
+  return numbersIn(directory, new RegExp(`^${kind}-([0-9]+)$`)).map(([term]) => term);
 }
 
 /** Files that an empty directory may contain: of an interrupted start, a mount point, or an editor. */
 export const HARMLESS: RegExp =
-  /^(\..*|lost\+found|era|owner-[0-9]+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
+  /^(\..*|lost\+found|era|(owner|former)-\d+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
 
 /** Removes segments that a checkpoint has made superfluous. */
 export async function removeSegmentsBefore(directory: string, first: SegmentName): Promise<void> {
@@ -82,12 +82,11 @@ export function isBefore(a: SegmentName, b: SegmentName): boolean {
   return a.term < b.term || (a.term === b.term && a.number < b.number);
 }
 
-function namesIn(directory: string, kind: string): [number, number][] {
-  const pattern = new RegExp(`^${kind}-([0-9]+)-([0-9]+)$`);
+function numbersIn(directory: string, pattern: RegExp): [number, number][] {
   return readdirSync(directory)
     .map((name) => pattern.exec(name))
     .filter((match) => match !== null)
-    .map((match): [number, number] => [Number(match[1]), Number(match[2])])
+    .map((match): [number, number] => [Number(match[1]), Number(match[2] ?? 0)])
     .sort((a, b) => a[0] - b[0] || a[1] - b[1]);
 }
 

@@ -1,7 +1,10 @@
 /** If a former owner continues while its successor loads the store, files can look damaged or be missing once. */
 import {
+  closeSync,
+  lstatSync,
   mkdirSync,
   mkdtempSync,
+  openSync,
   readdirSync,
   readFileSync,
   readlinkSync,
@@ -20,7 +23,14 @@ import * as sockets from '../../base/local-socket.ts';
 import type { TxnRequest } from '../../model/transaction.ts';
 import { openFileEngine } from './engine.ts';
 import { damagedFile, missingFile } from './errors.ts';
-import { SPARE_JOURNAL, segmentFile, spareFile } from './files.ts';
+import {
+  draftCheckpointFile,
+  heldFile,
+  SPARE_JOURNAL,
+  segmentFile,
+  segmentsIn,
+  spareFile,
+} from './files.ts';
 import { Journal } from './journal.ts';
 import * as load from './load.ts';
 import { FileStore } from './store.ts';
@@ -136,6 +146,45 @@ test('a former owner whose link was put back from a copy acknowledges nothing', 
   await former.close();
   await successor.close();
 });
+
+test.each([
+  { deleted: /\.sock$/, when: 'before' },
+  { deleted: /\.sock$|^owner-/, when: 'before' },
+  { deleted: /^shared-/, when: 'after' },
+])(
+  'no later owner reuses the open file of one whose $deleted was deleted $when the takeover',
+  async ({ deleted, when }) => {
+    const former = await openFileEngine(directory, { role: 'shared' });
+    // It is stopped while it writes a checkpoint.
+    const draft = join(directory, draftCheckpointFile(1));
+    renameSync(join(directory, spareFile(1)), draft);
+    const { ino } = statSync(draft);
+    const fd = openSync(draft, 'r+');
+    const names = (): string[] => readdirSync(directory);
+    const remove = (): void => {
+      for (const name of names()) if (deleted.test(name)) rmSync(join(directory, name));
+    };
+    const holderOfFile = (): string | undefined =>
+      names().find((name) => lstatSync(join(directory, name)).ino === ino);
+    const options = { unresponsiveSocket: former.socket.name, checkpointEveryBytes: 1 };
+    if (when === 'before') remove();
+    await (
+      await openFileEngine(directory, { ...options, checkpointEveryBytes: undefined })
+    ).close();
+    if (when === 'after') remove();
+    for (let i = 0; i < 2; i++) {
+      const next = await openFileEngine(directory, options);
+      do await next.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+      while (segmentsIn(directory)[0]!.term < 3 + i);
+      await next.close();
+      expect([heldFile(1), undefined]).toContain(holderOfFile());
+    }
+    // It is forgotten when the last of its files has been replaced.
+    expect(names().filter((name) => /^(former|held)-/.test(name))).toEqual([]);
+    closeSync(fd);
+    await former.close();
+  },
+);
 
 test('a former owner starts no watch at its own last revision', async () => {
   const former = await openFileEngine(directory, { role: 'shared' });

@@ -8,7 +8,7 @@ import { systemClock } from '../../base/system.ts';
 import { segmentFile } from './files.ts';
 import { nextTerm, Ownership, ownerOf } from './owner.ts';
 
-const real = { readdirSync: fs.readdirSync, rmSync: fs.rmSync };
+const real = { readdirSync: fs.readdirSync, renameSync: fs.renameSync };
 let directory: string;
 
 beforeEach(() => {
@@ -65,13 +65,13 @@ test('a late takeover whose listing misses all links of its successors does not 
 test('an owner that is stopped while it removes links has removed the oldest first', () => {
   for (const name of ['owner-1', 'owner-2', 'owner-10']) symlinkSync('x', join(directory, name));
   replaceInFs({
-    rmSync: (path: string) => {
-      real.rmSync(path);
+    renameSync: (from: string, to: string) => {
+      real.renameSync(from, to);
       throw new Error('stopped');
     },
   });
   expect(() => take(nextTerm(directory))).toThrow('stopped');
-  expect(readdirSync(directory).sort()).toEqual(['owner-10', 'owner-11', 'owner-2']);
+  expect(readdirSync(directory).sort()).toEqual(['former-1', 'owner-10', 'owner-11', 'owner-2']);
 });
 
 test('a copy without links continues after the terms of its files', () => {

@@ -3,19 +3,27 @@
  * The symbolic link `owner-<term>` with the highest term names the owner: its socket, process id and host.
  * Creating a link is atomic, fails if it exists, and needs no disk space.
  *
- * A process that takes over removes the link of the former owner, and reads the journal after that. An owner
+ * A process that takes over renames the link of the former owner, and reads the journal after that. An owner
  * checks its link after each sync, and acknowledges the batch only if the link is still there. So every
  * acknowledged batch is read by the successor, which never has to wait for a stopped owner. With the lock of
  * `base/process-lock.ts` it would have to.
  */
-import { readFileSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { hostname } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { syncDirectorySync, unlessMissing } from '../../base/directories.ts';
+import { probeSocket, removeSocket } from '../../base/local-socket.ts';
 import { recordedTerm } from './era-file.ts';
 import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
-import { checkpointsIn, ownerTermsIn, segmentsIn } from './files.ts';
+import { checkpointsIn, heldFile, ownerTermsIn, segmentsIn } from './files.ts';
 
 /** ext4 stores the target of a link of up to 59 bytes in the inode, so the link needs no disk block. */
 const LINK_BYTES_MAX = 59;
@@ -25,6 +33,7 @@ const OWNERSHIP_CACHE_MS = 1;
 export const TAKEOVER_WAIT_MS = 5;
 /** After so long without a check, an owner also looks for the link of a successor. */
 const PAUSE_MS = 20;
+const NO_SOCKET = 'unknown.sock';
 
 export interface Owner {
   readonly term: number;
@@ -46,6 +55,27 @@ export function ownerOf(directory: string): Owner | undefined {
   if (text === undefined) throw ownedElsewhere();
   const [socket = '', pid = '', host = ''] = text.split(' ');
   return { term, socket, pid: Number(pid), host };
+}
+
+/**
+ * Forgets the former owners that have ended, and returns whether all have. A socket that was deleted proves nothing. Its
+ * owner is forgotten when the store has no file any more that this owner could have open.
+ */
+export async function forgetEndedOwners(directory: string): Promise<boolean> {
+  for (const term of ownerTermsIn(directory, 'former')) {
+    const link = recordPath(directory, term, 'former');
+    const [socket = NO_SOCKET] = readRecord(link)?.split(' ') ?? [];
+    const liveness = await probeSocket(directory, socket);
+    if (liveness === 'alive') continue;
+    if (liveness === 'missing') {
+      const files = [...segmentsIn(directory), ...checkpointsIn(directory)];
+      if (files.some((file) => file.term <= term)) continue;
+      rmSync(join(directory, heldFile(term)), { force: true });
+    }
+    rmSync(link, { force: true });
+    removeSocket(directory, socket);
+  }
+  return ownerTermsIn(directory, 'former').length === 0;
 }
 
 /** What the files of a store need of an `Ownership`. */
@@ -73,7 +103,7 @@ export class Ownership {
   ): Ownership {
     const record = `${socket} ${process.pid} ${hostname()}`.slice(0, LINK_BYTES_MAX);
     const ownership = new Ownership(recordPath(directory, term), term, record, clock);
-    ownership.#publish();
+    writeRecord(ownership.#path, record);
     const others = ownerTermsIn(directory).filter((one) => one !== term);
     if (Math.max(...others, newestTermOfData(directory)) >= term) {
       // This process was stopped before it created the link, and others have owned the directory since.
@@ -82,7 +112,13 @@ export class Ownership {
     }
     // A listing may miss links that are created and removed meanwhile. So a late process may miss its successors.
     // Because the oldest link is removed first, that process has lost its own link by then.
-    for (const older of others) rmSync(recordPath(directory, older), { force: true });
+    for (const older of others) {
+      const former = recordPath(directory, older, 'former');
+      unlessMissing(() => renameSync(recordPath(directory, older), former));
+    }
+    // The link of the former owner was deleted.
+    const lost = recordPath(directory, term - 1, 'former');
+    if (others.length === 0 && term > 1 && !readRecord(lost)) writeRecord(lost, NO_SOCKET);
     syncDirectorySync(directory);
     return ownership;
   }
@@ -109,16 +145,6 @@ export class Ownership {
   ensureReadable(): void {
     if (this.#clock.now() >= this.#trustedUntilMs) this.ensureOwned();
   }
-
-  #publish(): void {
-    try {
-      if (process.platform === 'win32') writeFileSync(this.#path, this.#record, { flag: 'wx' });
-      else symlinkSync(this.#record, this.#path);
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EEXIST') throw ownedElsewhere();
-      throw error;
-    }
-  }
 }
 
 export function isOwned(ownership: OwnerCheck): boolean {
@@ -130,8 +156,17 @@ export function isOwned(ownership: OwnerCheck): boolean {
   }
 }
 
-function recordPath(directory: string, term: number): string {
-  return join(directory, `owner-${term}`);
+function recordPath(directory: string, term: number, kind = 'owner'): string {
+  return join(directory, `${kind}-${term}`);
+}
+
+function writeRecord(path: string, record: string): void {
+  try {
+    if (process.platform === 'win32') writeFileSync(path, record, { flag: 'wx' });
+    else symlinkSync(record, path);
+  } catch (error) {
+    throw (error as NodeJS.ErrnoException).code === 'EEXIST' ? ownedElsewhere() : error;
+  }
 }
 
 function readRecord(path: string): string | undefined {

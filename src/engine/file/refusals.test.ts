@@ -24,13 +24,13 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
 import { putUint32, utf8 } from '../../base/bytes.ts';
 import { makeToken } from '../../model/token.ts';
+import { pathOf } from '../directory-url.ts';
 import { type FileEngine, type InternalFileOptions, openFileEngine } from './engine.ts';
 import { isOriginal } from './era-file.ts';
 import { checkpointFile, checkpointsIn, segmentFile, segmentsIn } from './files.ts';
 import { BATCH_HEAD } from './journal-format.ts';
 import { loadStore } from './load.ts';
 import { restore } from './restore.ts';
-import { pathOf } from './url.ts';
 import { verifyStore } from './verify.ts';
 
 const SIZES: InternalFileOptions = {

@@ -8,13 +8,26 @@ import { join } from 'node:path';
 import { sleep } from '../../base/clock.ts';
 import { type PinnedDirectory, pinDirectory, setPermissions } from '../../base/directories.ts';
 import { diskAdvice } from '../../base/disk-advice.ts';
-import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../../base/local-socket.ts';
+import {
+  type LocalSocket,
+  listenIn,
+  probeSocket,
+  removeDeadSocket,
+} from '../../base/local-socket.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type DirectoryOptions, hasStore, prepareDirectory, refuseRoot } from './directory.ts';
+import { type DirectoryOptions, prepareDirectory, refuseRoot } from './directory.ts';
 import { settleDirectoryId } from './era-file.ts';
 import { openingFailed, ownedElsewhere } from './errors.ts';
-import { nextTerm, type Owner, Ownership, ownerOf, ownerText, TAKEOVER_WAIT_MS } from './owner.ts';
+import {
+  forgetEndedOwners,
+  nextTerm,
+  type Owner,
+  Ownership,
+  ownerOf,
+  ownerText,
+  TAKEOVER_WAIT_MS,
+} from './owner.ts';
 
 /**
  * Whether it is proven that all former owners have ended, so that their files can be reused. One that is only stopped
@@ -43,7 +56,7 @@ export interface OwnershipOptions extends DirectoryOptions {
   readonly unresponsiveSocket?: string | undefined;
 }
 
-const SOCKET = /^(server|shared|exclusive)-[0-9a-f]+\.sock$/;
+const SOCKET = /^(server|shared|exclusive)-[0-9a-f]+\.sock~?$/;
 
 /** Errors: `store-in-use` when another process owns the directory, and those of a bad directory. */
 export async function takeDirectory(
@@ -54,12 +67,10 @@ export async function takeDirectory(
     prepareDirectory(directory, options);
     const term = nextTerm(directory);
     const former = ownerOf(directory);
-    const canProveEnd = former
-      ? await checkReplaceable(directory, former, options.unresponsiveSocket)
-      : !hasStore(directory);
+    if (former) await ensureReplaceable(directory, former, options.unresponsiveSocket);
     refuseRoot(directory);
     settleDirectoryId(directory);
-    return await takeOver(directory, { term, canProveEnd, role: options.role ?? 'exclusive' });
+    return await takeOver(directory, term, options.role ?? 'exclusive');
   } catch (error) {
     throw openingFailed(directory, error);
   }
@@ -79,48 +90,40 @@ export function isServer({ socket }: Owner): boolean {
   return socket.startsWith('server-');
 }
 
-/**
- * Throws `store-in-use` if the owner lives. It is replaceable if its socket refuses connections, does not answer, or
- * was deleted. Returns false in the last case: then its end can never be proven.
- */
-async function checkReplaceable(
+/** Throws `store-in-use`, unless the socket of the owner refuses connections, does not answer, or was deleted. */
+async function ensureReplaceable(
   directory: string,
   owner: Owner,
   unresponsiveSocket: string | undefined,
-): Promise<boolean> {
-  const liveness = await probeSocket(directory, owner.socket);
-  if (liveness !== 'alive') return liveness === 'refused';
-  if (owner.socket === unresponsiveSocket && !owner.socket.startsWith('exclusive-')) return true;
+): Promise<void> {
+  if ((await probeSocket(directory, owner.socket)) !== 'alive') return;
+  if (owner.socket === unresponsiveSocket && !owner.socket.startsWith('exclusive-')) return;
   try {
     // Without permission, or on a read-only disk, a socket gives no answer, whether or not its process lives.
     accessSync(join(directory, owner.socket), constants.W_OK);
   } catch (cause) {
     // The owner has ended in this moment.
     if ((cause as NodeJS.ErrnoException).code === 'ENOENT')
-      return await checkReplaceable(directory, owner, unresponsiveSocket);
+      return await ensureReplaceable(directory, owner, unresponsiveSocket);
     const text = `cannot ask whether ${ownerText(owner)} still uses ${directory}: ${diskAdvice(cause)}`;
     throw new HoldfastError('storage-failed', text, { cause });
   }
   throw storeInUse(directory, owner);
 }
 
-async function takeOver(
-  directory: string,
-  { term, canProveEnd, role }: { term: number; canProveEnd: boolean; role: string },
-): Promise<OwnedDirectory> {
+async function takeOver(directory: string, term: number, role: string): Promise<OwnedDirectory> {
   const name = `${role}-${randomBytes(8).toString('hex')}.sock`;
   const socket = await listenIn(directory, name, { isGroupShared: true });
   let pinned: PinnedDirectory | undefined;
   try {
-    let living = readdirSync(directory).filter((one) => SOCKET.test(one) && one !== name);
+    const sockets = readdirSync(directory).filter((one) => SOCKET.test(one) && one !== name);
     const ownership = Ownership.take(directory, term, { socket: name, clock: systemClock });
     // Until then the former owner may answer reads from memory.
     await sleep(systemClock, TAKEOVER_WAIT_MS);
-    living = await removeDeadSockets(directory, living);
-    const areFormerOwnersGone = async (): Promise<boolean> => {
-      if (living.length > 0) living = await removeDeadSockets(directory, living);
-      return canProveEnd && living.length === 0;
-    };
+    const areFormerOwnersGone = (): Promise<boolean> => forgetEndedOwners(directory);
+    // Other sockets are those of processes that ended while they tried to take over.
+    if (await areFormerOwnersGone())
+      for (const one of sockets) await removeDeadSocket(join(directory, one));
     pinned = pinDirectory(directory);
     ownership.ensureOwned();
     const { path, release } = pinned;
@@ -146,13 +149,4 @@ async function closeOwnerSocket(directory: string, socket: LocalSocket): Promise
   } catch {
     // Without the file, the next owner does not reuse the data files of this one, and needs more disk space.
   }
-}
-
-/** Returns the sockets whose processes live. */
-async function removeDeadSockets(directory: string, names: readonly string[]): Promise<string[]> {
-  const states = await Promise.all(names.map((name) => probeSocket(directory, name)));
-  for (const [i, name] of names.entries()) {
-    if (states[i] !== 'alive') removeSocket(directory, name);
-  }
-  return names.filter((_, i) => states[i] === 'alive');
 }

@@ -1,7 +1,7 @@
 /** The directory that a URL names: `file:./path`, `file:/path`, `file:///path`, or a plain path. */
 import { resolve } from 'node:path';
-import { toPath } from '../../base/directories.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { toPath } from '../base/directories.ts';
+import { HoldfastError } from '../model/errors.ts';
 
 export function pathOf(url: string): string {
   if (/^[^/\\]+:\d+$/.test(url)) {
