@@ -77,7 +77,7 @@ export class LeaseManager {
       lease.isDetached = detached.has(id);
       lease.ending = leftMs === 0;
       if (lease.ending) ending.push(lease);
-      else if (!since || isAhead(since, reading)) unstored.push(lease);
+      else if (!since || needsNewCountdown(since, reading)) unstored.push(lease);
       return true;
     });
     for (const lease of ending) void this.#expire(lease);
@@ -353,7 +353,7 @@ function elapsedMs(since: ClockReading, now: ClockReading, isDetached: boolean):
 }
 
 /** Whether a clock went backwards, or is that of another boot. The countdown is then stored again, from now. */
-function isAhead(since: ClockReading, now: ClockReading): boolean {
+function needsNewCountdown(since: ClockReading, now: ClockReading): boolean {
   return since.boot !== now.boot || since.uptimeMs > now.uptimeMs || since.wallMs > now.wallMs;
 }
 

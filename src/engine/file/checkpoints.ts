@@ -83,7 +83,7 @@ export class Checkpoints {
     const files = [spare];
     try {
       files.push(await open(this.#newestPath(), 'r+'));
-      // Checks after opening both files. A successor that finds no draft then knows that we extend neither; see `#recycle`.
+      // With both files open, our draft exists. It tells a successor not to reuse the checkpoint; see `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);

@@ -195,6 +195,15 @@ test('a former owner starts no watch at its own last revision', async () => {
   await successor.close();
 });
 
+test('an owner whose socket is not in the directory, as on Windows, is found alive', async () => {
+  const { socket, close } = await openShared();
+  rmSync(join(directory, socket));
+  const probe = vi.mocked(sockets.probeSocket).mockClear();
+  for (let i = 0; i < 2; i++) probe.mockResolvedValueOnce('alive');
+  await expect(openShared()).rejects.toMatchObject({ code: 'store-in-use' });
+  await close();
+});
+
 test('an owner that ends just after it was found alive is replaced', async () => {
   const { socket, close } = await openShared();
   await close();

@@ -110,13 +110,13 @@ export class Ownership {
       rmSync(ownership.#path, { force: true });
       throw ownedElsewhere();
     }
-    // A listing may miss links that are created and removed meanwhile. So a late process may miss its successors.
-    // Because the oldest link is removed first, that process has lost its own link by then.
+    // A listing is not atomic, so a late process may miss the link of a successor. Successors rename the oldest link
+    // first, so its own is gone by then, and `ensureOwned` fails.
     for (const older of others) {
       const former = recordPath(directory, older, 'former');
       unlessMissing(() => renameSync(recordPath(directory, older), former));
     }
-    // The link of the former owner was deleted.
+    // Without an earlier link, the socket of the former owner is unknown. It may still live.
     const lost = recordPath(directory, term - 1, 'former');
     if (others.length === 0 && term > 1 && !readRecord(lost)) writeRecord(lost, NO_SOCKET);
     syncDirectorySync(directory);

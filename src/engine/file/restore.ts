@@ -62,7 +62,6 @@ export async function restore(
     raiseEraFile(directory, term, { era: next.era });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
     const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
-    await checkpoints.adoptSpare();
     await checkpoints.write(table, start);
     await checkpoints.close();
     recordInode(directory);

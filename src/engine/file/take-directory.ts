@@ -32,6 +32,7 @@ import {
 /**
  * Whether it is proven that all former owners have ended, so that their files can be reused. One that is only stopped
  * may continue, and write to any file that it has open, also to those of the owners before it.
+ * Asking also removes the links and sockets of those that have ended.
  */
 export type AreFormerOwnersGone = () => Promise<boolean>;
 
@@ -102,11 +103,12 @@ async function ensureReplaceable(
     // Without permission, or on a read-only disk, a socket gives no answer, whether or not its process lives.
     accessSync(join(directory, owner.socket), constants.W_OK);
   } catch (cause) {
-    // The owner has ended in this moment.
-    if ((cause as NodeJS.ErrnoException).code === 'ENOENT')
-      return await ensureReplaceable(directory, owner, unresponsiveSocket);
-    const text = `cannot ask whether ${ownerText(owner)} still uses ${directory}: ${diskAdvice(cause)}`;
-    throw new HoldfastError('storage-failed', text, { cause });
+    if ((cause as NodeJS.ErrnoException).code !== 'ENOENT') {
+      const text = `cannot ask whether ${ownerText(owner)} still uses ${directory}: ${diskAdvice(cause)}`;
+      throw new HoldfastError('storage-failed', text, { cause });
+    }
+    // The owner has ended in this moment, or the system keeps sockets elsewhere; see `socketAddress`.
+    if ((await probeSocket(directory, owner.socket)) !== 'alive') return;
   }
   throw storeInUse(directory, owner);
 }
