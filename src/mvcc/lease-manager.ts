@@ -339,22 +339,24 @@ function readClock(clock: Clock): ClockReading {
   return { uptimeMs: Math.floor(clock.uptime()), wallMs: Math.floor(clock.wall()), boot };
 }
 
+/** After another boot the store may be on another machine, whose wall clock may be ahead by this much. */
+const SKEW_MS_MAX = 300_000;
+
 /**
  * The shortest time that can have passed, because the wall clock may have been set. But only the wall clock shows how
- * long a machine was off, and a detached lease, such as the cooldown of a daily job, must count that time. After
- * another boot the store may be on another machine, whose clocks say nothing about an ordinary lease.
+ * long a machine was off, and a detached lease, such as the cooldown of a daily job, must count that time.
  */
 function elapsedMs(since: ClockReading, now: ClockReading, isDetached: boolean): number {
   const isSameBoot = now.boot === since.boot && now.uptimeMs >= since.uptimeMs;
   const wallMs = Math.max(0, now.wallMs - since.wallMs);
   if (isDetached && (!isSameBoot || now.boot === 0)) return wallMs;
-  if (now.boot !== since.boot) return 0;
+  if (now.boot !== since.boot) return Math.min(Math.max(0, wallMs - SKEW_MS_MAX), now.uptimeMs);
   return Math.min(wallMs, now.uptimeMs - (now.uptimeMs < since.uptimeMs ? 0 : since.uptimeMs));
 }
 
-/** Whether a clock went backwards, or is that of another boot. The countdown is then stored again, from now. */
+/** Whether a clock went backwards. The countdown is then stored again, from now. */
 function needsNewCountdown(since: ClockReading, now: ClockReading): boolean {
-  return since.boot !== now.boot || since.uptimeMs > now.uptimeMs || since.wallMs > now.wallMs;
+  return since.uptimeMs > now.uptimeMs || since.wallMs > now.wallMs;
 }
 
 function checkId(id: LeaseId): void {

@@ -119,9 +119,28 @@ test.each([
   if (isDetached) await detachLease(first, id);
   // This start stores the countdown of every lease.
   await openAt(clock.wall(), 60_000, firstBootId);
-  // Another boot may be that of another machine, which has run for longer.
-  const uptimeMs = nextBootId === 'next' && !isDetached ? 48 * HOUR_MS : 61_000;
-  const next = await openAt(clock.wall() + 24 * HOUR_MS, uptimeMs, nextBootId);
+  const next = await openAt(clock.wall() + 24 * HOUR_MS, 61_000, nextBootId);
   const exists = await next.leaseInfo(id).then(Boolean, () => false);
   expect(exists).toBe(remains);
+});
+
+test('on other machines a lease outlasts a clock that is a little ahead, and ends after short runs', async () => {
+  const store = new MemoryStore();
+  const startMs = clock.wall();
+  const openAfter = (ms: number, machine: number): Promise<LocalEngine> => {
+    const readings = {
+      wall: () => startMs + ms,
+      uptime: () => machine * HOUR_MS,
+      bootId: () => `${machine}`,
+    };
+    const options = embeddedOptions({ clock: { ...inBackground(clock), ...readings } }, 1_000);
+    return LocalEngine.open({ ...options, store, term: 1n });
+  };
+  const { id } = await (await openAfter(0, 1)).grantLease({ ttlMs: 60_000 });
+  const exists = async (ms: number, machine: number): Promise<boolean> =>
+    (await openAfter(ms, machine)).leaseInfo(id).then(Boolean, () => false);
+  expect(await exists(0, 1)).toBe(true);
+  expect(await exists(90_000, 2)).toBe(true);
+  expect(await exists(200_000, 3)).toBe(true);
+  expect(await exists(400_000, 4)).toBe(false);
 });
