@@ -2,7 +2,7 @@
  * The names of the files in a store's directory.
  *
  *   owner-<term>                   names the owner of the directory; see `owner.ts`
- *   former-<term>                  the link of a former owner, until it is proven that this one has ended
+ *   former-<term>-<random>         the link of a former owner, until it is proven that this one has ended
  *   checkpoint-<term>-<sequence>   the whole table after the batch with this sequence number
  *   journal-<term>-<number>        the batches since then, in segments
  *   spare-<term>                   reserved disk space for the next checkpoint
@@ -62,14 +62,18 @@ export function checkpointsIn(directory: string): CheckpointName[] {
   return numbersIn(directory, CHECKPOINT).map(([term, sequence]) => ({ term, sequence }));
 }
 
-/** The terms of all owners that a link of this kind names, oldest first. */
-export function ownerTermsIn(directory: string, kind: 'owner' | 'former' = 'owner'): number[] {
-  return numbersIn(directory, new RegExp(`^${kind}-([0-9]+)$`)).map(([term]) => term);
+/** The terms of all owners that a link names, oldest first. */
+export function ownerTermsIn(directory: string): number[] {
+  return numbersIn(directory, /^owner-(\d+)$/).map(([term]) => term);
+}
+
+export function formerOwnersIn(directory: string): [term: number, random: number][] {
+  return numbersIn(directory, /^former-(\d+)-(\d+)$/);
 }
 
 /** Files that an empty directory may contain: of an interrupted start, a mount point, or an editor. */
 export const HARMLESS: RegExp =
-  /^(\..*|lost\+found|era|(owner|former)-\d+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
+  /^(\..*|lost\+found|era|(owner|former)-[\d-]+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
 
 /** Removes segments that a checkpoint has made superfluous. */
 export async function removeSegmentsBefore(directory: string, first: SegmentName): Promise<void> {

@@ -203,7 +203,7 @@ export class Journal {
     const { directory, ownership, isShared, areFormerOwnersGone } = this.#options;
     const old = segmentsIn(directory).findLast((name) => isBefore(name, first));
     if (!old) return;
-    const isClosed = old.term === ownership.term || (await areFormerOwnersGone());
+    const isClosed = old.term === ownership.term || (await areFormerOwnersGone(old.term));
     const isNeeded = isShared && !hasReservedSegment(directory);
     if (isNeeded && isClosed) await reserveOldSegment(directory, old);
     await removeSegmentsBefore(directory, isNeeded ? old : first);

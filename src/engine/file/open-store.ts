@@ -156,7 +156,8 @@ async function openJournal(
   const isShared = role !== 'exclusive';
   const options = { path, directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
   const segments = segmentsIn(directory);
-  const old = (await areFormerOwnersGone()) ? segments.at(-1) : undefined;
+  const newest = segments.at(-1);
+  const old = (await areFormerOwnersGone(newest?.term)) ? newest : undefined;
   const isMoved = isCopy || loaded.isForeign;
   const owners = new Set(segments.map(({ term }) => term));
   try {

@@ -3,10 +3,11 @@ import fs, { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from
 import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { listenIn } from '../../base/local-socket.ts';
 import { systemClock } from '../../base/system.ts';
 import { segmentFile } from './files.ts';
-import { nextTerm, Ownership, ownerOf } from './owner.ts';
+import { forgetEndedOwners, nextTerm, Ownership, ownerOf } from './owner.ts';
 
 const real = { readdirSync: fs.readdirSync, renameSync: fs.renameSync };
 let directory: string;
@@ -71,7 +72,21 @@ test('an owner that is stopped while it removes links has removed the oldest fir
     },
   });
   expect(() => take(nextTerm(directory))).toThrow('stopped');
-  expect(readdirSync(directory).sort()).toEqual(['former-1', 'owner-10', 'owner-11', 'owner-2']);
+  const names = readdirSync(directory).sort();
+  expect(names).toEqual([expect.stringMatching(/^former-1-/), 'owner-10', 'owner-11', 'owner-2']);
+});
+
+test('the link of a late process that was killed does not replace that of a stopped owner', async () => {
+  const stopped = await listenIn(directory, 'stopped.sock');
+  onTestFinished(() => stopped.stop());
+  take(1, 'stopped.sock');
+  take(2);
+  symlinkSync('late.sock', join(directory, 'owner-1'));
+  // Files that are no sockets refuse connections, like the sockets of killed processes.
+  for (const name of ['late.sock', '2.sock']) writeFileSync(join(directory, name), '');
+  take(3);
+  expect(await forgetEndedOwners(directory)).toBe(false);
+  expect(await forgetEndedOwners(directory, 2)).toBe(true);
 });
 
 test('a copy without links continues after the terms of its files', () => {

@@ -8,6 +8,8 @@
  * acknowledged batch is read by the successor, which never has to wait for a stopped owner. With the lock of
  * `base/process-lock.ts` it would have to.
  */
+
+import { randomInt } from 'node:crypto';
 import {
   readFileSync,
   readlinkSync,
@@ -23,7 +25,7 @@ import { syncDirectorySync, unlessMissing } from '../../base/directories.ts';
 import { probeSocket, removeSocket } from '../../base/local-socket.ts';
 import { recordedTerm } from './era-file.ts';
 import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
-import { checkpointsIn, heldFile, ownerTermsIn, segmentsIn } from './files.ts';
+import { checkpointsIn, formerOwnersIn, heldFile, ownerTermsIn, segmentsIn } from './files.ts';
 
 /** ext4 stores the target of a link of up to 59 bytes in the inode, so the link needs no disk block. */
 const LINK_BYTES_MAX = 59;
@@ -58,12 +60,12 @@ export function ownerOf(directory: string): Owner | undefined {
 }
 
 /**
- * Forgets the former owners that have ended, and returns whether all have. A socket that was deleted proves nothing. Its
+ * Forgets the former owners that have ended, and returns whether all since `sinceTerm` have. A socket that was deleted proves nothing. Its
  * owner is forgotten when the store has no file any more that this owner could have open.
  */
-export async function forgetEndedOwners(directory: string): Promise<boolean> {
-  for (const term of ownerTermsIn(directory, 'former')) {
-    const link = recordPath(directory, term, 'former');
+export async function forgetEndedOwners(directory: string, sinceTerm = 0): Promise<boolean> {
+  for (const [term, random] of formerOwnersIn(directory)) {
+    const link = formerPath(directory, term, random);
     const [socket = NO_SOCKET] = readRecord(link)?.split(' ') ?? [];
     const liveness = await probeSocket(directory, socket);
     if (liveness === 'alive') continue;
@@ -75,7 +77,7 @@ export async function forgetEndedOwners(directory: string): Promise<boolean> {
     rmSync(link, { force: true });
     removeSocket(directory, socket);
   }
-  return ownerTermsIn(directory, 'former').length === 0;
+  return formerOwnersIn(directory).every(([term]) => term < sinceTerm);
 }
 
 /** What the files of a store need of an `Ownership`. */
@@ -112,13 +114,10 @@ export class Ownership {
     }
     // A listing is not atomic, so a late process may miss the link of a successor. Successors rename the oldest link
     // first, so its own is gone by then, and `ensureOwned` fails.
-    for (const older of others) {
-      const former = recordPath(directory, older, 'former');
-      unlessMissing(() => renameSync(recordPath(directory, older), former));
-    }
+    for (const older of others)
+      unlessMissing(() => renameSync(recordPath(directory, older), formerPath(directory, older)));
     // Without an earlier link, the socket of the former owner is unknown. It may still live.
-    const lost = recordPath(directory, term - 1, 'former');
-    if (others.length === 0 && term > 1 && !readRecord(lost)) writeRecord(lost, NO_SOCKET);
+    if (others.length === 0 && term > 1) writeRecord(formerPath(directory, term - 1), NO_SOCKET);
     syncDirectorySync(directory);
     return ownership;
   }
@@ -156,8 +155,13 @@ export function isOwned(ownership: OwnerCheck): boolean {
   }
 }
 
-function recordPath(directory: string, term: number, kind = 'owner'): string {
-  return join(directory, `${kind}-${term}`);
+function recordPath(directory: string, term: number): string {
+  return join(directory, `owner-${term}`);
+}
+
+/** A late process may leave a second link with the same term, which must not replace the first. */
+function formerPath(directory: string, term: number, random = randomInt(2 ** 47)): string {
+  return join(directory, `former-${term}-${random}`);
 }
 
 function writeRecord(path: string, record: string): void {

@@ -30,11 +30,11 @@ import {
 } from './owner.ts';
 
 /**
- * Whether it is proven that all former owners have ended, so that their files can be reused. One that is only stopped
+ * Whether it is proven that all former owners since a term have ended, so that their files can be reused. One that is only stopped
  * may continue, and write to any file that it has open, also to those of the owners before it.
  * Asking also removes the links and sockets of those that have ended.
  */
-export type AreFormerOwnersGone = () => Promise<boolean>;
+export type AreFormerOwnersGone = (sinceTerm?: number) => Promise<boolean>;
 
 /** A directory that this process owns. */
 export interface OwnedDirectory {
@@ -117,12 +117,13 @@ async function takeOver(directory: string, term: number, role: string): Promise<
   const name = `${role}-${randomBytes(8).toString('hex')}.sock`;
   const socket = await listenIn(directory, name, { isGroupShared: true });
   let pinned: PinnedDirectory | undefined;
+  let ownership: Ownership | undefined;
   try {
     const sockets = readdirSync(directory).filter((one) => SOCKET.test(one) && one !== name);
-    const ownership = Ownership.take(directory, term, { socket: name, clock: systemClock });
+    ownership = Ownership.take(directory, term, { socket: name, clock: systemClock });
     // Until then the former owner may answer reads from memory.
     await sleep(systemClock, TAKEOVER_WAIT_MS);
-    const areFormerOwnersGone = (): Promise<boolean> => forgetEndedOwners(directory);
+    const areFormerOwnersGone: AreFormerOwnersGone = (since) => forgetEndedOwners(directory, since);
     // Other sockets are those of processes that ended while they tried to take over.
     if (await areFormerOwnersGone())
       for (const one of sockets) await removeDeadSocket(join(directory, one));
@@ -133,7 +134,7 @@ async function takeOver(directory: string, term: number, role: string): Promise<
     return { path: directory, directory: path, ownership, socket, areFormerOwnersGone, close };
   } catch (error) {
     pinned?.release();
-    await socket.close();
+    await (ownership ? closeOwnerSocket(directory, socket) : socket.close());
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
 }
