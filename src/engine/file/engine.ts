@@ -59,7 +59,8 @@ export async function openFileEngine(
     engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
     const known = readEraFile(path) ?? NO_RECORD;
     const revision = revisionByClock((options.clock ?? systemClock).wall());
-    // An interrupted restore has recorded an era that the data lacks. If the clock is behind, too, the next one is needed.
+    // A restore may have ended after it recorded its era, and before it replaced the data. Use that era, or the next one
+    // if the clock is behind the recorded revision.
     const nextEra = known.era + (revision <= known.revision ? 1 : 0);
     const { header } = await engine.status();
     const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;

@@ -60,8 +60,8 @@ export function ownerOf(directory: string): Owner | undefined {
 }
 
 /**
- * Forgets the former owners that have ended, and returns whether all since `sinceTerm` have. A socket that was deleted proves nothing. Its
- * owner is forgotten when the store has no file any more that this owner could have open.
+ * Removes the links of former owners that have ended. Returns true if none with a term from `sinceTerm` on remains. If the
+ * socket of an owner is missing, its link stays until no file of that term or an earlier one is left.
  */
 export async function forgetEndedOwners(directory: string, sinceTerm = 0): Promise<boolean> {
   for (const [term, random] of formerOwnersIn(directory)) {
