@@ -251,6 +251,9 @@ export class Gateway {
           isArriving = false;
           if (text.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
           takenBytes = text.length > SHORT_REQUEST_BYTES ? 2 * text.length : 0;
+          // Before the wait, because the budget is updated when the input has been processed.
+          exchange.countRequestBytes(takenBytes - held);
+          held = takenBytes;
           await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
           if (exchange.isOver) return;
           yield this.#decode(method, text);
