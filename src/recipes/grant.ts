@@ -258,7 +258,7 @@ export class Grant implements AsyncDisposable {
   /**
    * Ends this grant, but keeps the lock. Returns a text with which a later process continues: `client.resume(text)`. Await all
    * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks that are reentrant or
-   * have a lock-delay; `grant-lost`. After an error the lock is released.
+   * have a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other errors change nothing.
    */
   async detach(options: DetachOptions = {}): Promise<string> {
     const { session, name } = this;

@@ -1,5 +1,6 @@
 /** Transactions whose response is lost, followed by the loss of the session. */
 import { expect, it, onTestFinished } from 'vitest';
+import { text } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/system.ts';
 import type { Client } from '../../client.ts';
@@ -17,9 +18,13 @@ class RefusingEngine extends EngineWrapper {
   grantsLeases = true;
   refusesNext = false;
   delaysNext = false;
+  /** The next request is applied. Then it and this many further ones fail, as after a failover to an older history. */
+  regressions: number | undefined;
+  #hasRegressed = false;
   /** Delivers the delayed request. */
   deliver: (() => Promise<unknown>) | undefined;
   override txn: Engine['txn'] = (...given) => {
+    if (this.regressions !== undefined) return this.#regress(() => this.inner.txn(...given));
     if (this.delaysNext) {
       this.delaysNext = false;
       this.deliver = () => this.inner.txn(...given);
@@ -29,6 +34,13 @@ class RefusingEngine extends EngineWrapper {
     this.refusesNext = false;
     return Promise.reject(new HoldfastError('no-space', 'full now'));
   };
+  async #regress(send: () => Promise<unknown>): Promise<never> {
+    const outcome = this.#hasRegressed ? 'rejected' : 'unknown';
+    this.#hasRegressed = true;
+    this.regressions = this.regressions ? this.regressions - 1 : undefined;
+    if (outcome === 'unknown') await send();
+    throw new HoldfastError('era-regressed', 'restored', { outcome });
+  }
   override grantLease: Engine['grantLease'] = (...given) =>
     this.grantsLeases
       ? this.inner.grantLease(...given)
@@ -122,6 +134,20 @@ it.each(Object.entries(CALLS))(
     expect(calling.error).toMatchObject({ code: 'cancelled', outcome: 'unknown' });
   },
 );
+
+it('a transaction is not applied twice if the authority refuses its history for a while', async () => {
+  const { authority, world, client, other } = await setUp();
+  const adding = observed(
+    client.transact(async (transaction) => {
+      const before = text((await transaction.get('config'))!.value);
+      transaction.put('config', `${before}+`);
+      if (before === 'old') authority.regressions = 3;
+    }),
+  );
+  await world.until(() => adding.settled, 'the transaction to end');
+  expect(adding.error).toMatchObject({ code: 'era-regressed', outcome: 'unknown' });
+  expect(text((await other.cell('config').get())!.value)).toBe('old+');
+});
 
 it('a unique claim whose session was lost after it was applied belongs to its claimant', async () => {
   const { world, client, connection, other } = await setUp();

@@ -74,10 +74,10 @@ export async function applyOnceWithin(
   request: ApplyRequest,
   interruption: Interruption,
 ): Promise<ApplyResult> {
-  let unknownLoss: unknown;
+  let inDoubt: unknown;
   const mayRetry = (error: HoldfastError): boolean => {
-    if (error.outcome === 'unknown') unknownLoss = error;
-    return !unknownLoss || request.idempotent === true || canApplyOnlyOnce(request);
+    if (error.outcome === 'unknown') inDoubt = error;
+    return !inDoubt || request.idempotent === true || canApplyOnlyOnce(request);
   };
   try {
     const result = await withSession(
@@ -87,10 +87,10 @@ export async function applyOnceWithin(
       (session) => applyOnceOnSession(session, request, interruption),
     );
     // The comparison may have failed because the lost request was applied.
-    if (unknownLoss && !result.applied && !request.idempotent) throw unknownLoss;
+    if (inDoubt && !result.applied && !request.idempotent) throw inDoubt;
     return result;
   } catch (error) {
-    throw unknownLoss ? withOutcome(error, 'unknown') : error;
+    throw inDoubt ? withOutcome(error, 'unknown') : error;
   }
 }
 

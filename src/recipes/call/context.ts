@@ -133,15 +133,15 @@ export interface SessionRetry {
   readonly ttl?: Duration | undefined;
   /** Called when the session was lost before the work ended, and the work is about to start again. */
   readonly onLost?: ((error: HoldfastError) => void) | undefined;
-  /** Whether the work may start again after this loss. Default: yes. */
+  /** Whether the work may start again after it has failed with this error. Default: yes. */
   readonly mayRetry?: (error: HoldfastError) => boolean;
   /** Otherwise the work waits while the process is unhealthy, so that it does not take back what it has just lost. */
   readonly takesNoGrant?: boolean;
 }
 
 /**
- * Runs `work` on the shared session. If the session is lost or cannot be opened, starts again with a new
- * one. Only for work that may start again, such as waiting in a line.
+ * Runs `work` on the shared session. If the session is lost or the authority is unavailable, starts again.
+ * Only for work that may start again, such as waiting in a line.
  */
 export async function withSession<T>(
   { authority, session: find, log }: ClientContext,
@@ -149,7 +149,7 @@ export async function withSession<T>(
   interruption: Interruption | undefined,
   work: (session: Session) => Promise<T>,
 ): Promise<T> {
-  /** A session was lost with a request in flight, whose claim may exist until the lease ends. */
+  /** The work has failed with a request in flight, whose claim may exist until the lease ends. */
   let isInDoubt = false;
   let logRetry: ReturnType<typeof retryLogger> | undefined;
   for (let attempt = 0; ; attempt++) {
@@ -172,12 +172,12 @@ export async function withSession<T>(
       // The caller may end the process with this error, so the locks of the session must be free by then.
       if (session?.lossReason === 'closed') await session.close();
       const lost = HoldfastError.is(error, 'session-lost');
-      isInDoubt ||= lost && error.outcome === 'unknown';
+      // Whatever has interrupted the work, it may have had an effect.
+      const ofWork = session && mayPass(error) ? error : undefined;
+      isInDoubt ||= ofWork?.outcome === 'unknown';
       if (interruption && isInDoubt) interruption.hasUnknownWrite = true;
-      // After a restore, the era may have been raised already, or an operator is about to do it.
-      const mayPass = lost || isTransient(error) || HoldfastError.is(error, 'era-regressed');
-      const isOver = interruption?.interrupted || !mayPass;
-      if (isOver || (lost && mayRetry?.(error) === false)) {
+      const isOver = interruption?.interrupted || !mayPass(error);
+      if (isOver || (ofWork && mayRetry?.(ofWork) === false)) {
         // The session may have been lost long before the limit has ended the call.
         const reason = lost && interruption?.interrupted ? interruption.error : error;
         throw isInDoubt ? withOutcome(reason, 'unknown') : reason;
@@ -190,6 +190,15 @@ export async function withSession<T>(
       if (session) session.activeCalls--;
     }
   }
+}
+
+/** Whether a later attempt may succeed. After a restore, an operator may be about to raise the era. */
+function mayPass(error: unknown): error is HoldfastError {
+  return (
+    isTransient(error) ||
+    HoldfastError.is(error, 'session-lost') ||
+    HoldfastError.is(error, 'era-regressed')
+  );
 }
 
 /** Logs the first failure of a call, each loss of its session, and once that it has failed for long. */
