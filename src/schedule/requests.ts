@@ -1,5 +1,5 @@
 /** The ticks that a process has asked for with `run`, until their end. It starts them also while it stops. */
-import type { OpenTick, ScheduleState } from './state.ts';
+import { mayStart, type OpenTick, type ScheduleState } from './state.ts';
 
 interface Request {
   /** The moment of the tick. Undefined until it was added. */
@@ -26,9 +26,9 @@ export class Requests {
     return tick.attempts === 0 && [...this.#requests].some(({ atMs }) => atMs === tick.atMs);
   }
 
-  /** Whether all ticks have started. */
+  /** Whether all ticks have started that can. A pause holds back those that wait. */
   areStarted(state: ScheduleState | undefined): boolean {
     const isAdding = [...this.#requests].some(({ atMs }) => atMs === undefined);
-    return !isAdding && state?.open.some((tick) => this.includes(tick)) !== true;
+    return !isAdding && !state?.open.some((tick) => this.includes(tick) && mayStart(state, tick));
   }
 }

@@ -3,7 +3,7 @@ import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { reportsOfPeriod } from './records.ts';
-import type { ScheduleState, TickReport } from './state.ts';
+import { mayStart, type ScheduleState, type TickReport } from './state.ts';
 import { addTick, parseReport, readSchedules } from './store.ts';
 import { tickId } from './tick.ts';
 
@@ -73,8 +73,11 @@ async function warnUnlessStarted(
   atMs: number,
 ): Promise<void> {
   const schedule = (await readSchedules(context)).find((one) => one.name === name);
-  if (schedule?.state.open.find((tick) => tick.atMs === atMs)?.attempts !== 0) return;
-  const why = schedule.runningMs.length > 0 ? 'another tick' : 'a process with this schedule';
+  const tick = schedule?.state.open.find((one) => one.atMs === atMs);
+  if (!schedule || tick?.attempts !== 0) return;
+  const busyOrAbsent =
+    schedule.runningMs.length > 0 ? 'another tick' : 'a process with this schedule';
+  const why = mayStart(schedule.state, tick) ? busyOrAbsent : 'the end of the pause';
   const text = `${tickId(name, atMs)} has not started, and waits for ${why}`;
   context.log('warn', text, { schedule: name, waitedMs: START_MS });
 }

@@ -223,7 +223,7 @@ export class ScheduleRunner implements Schedule {
   /** Takes over a change. Those that this process has made are known before the authority reports them. */
   update(state: ScheduleState | undefined): void {
     if (state && this.#state && state.version < this.#state.version) return;
-    if (state && state.version !== this.#state?.version) this.#checkClocks(state);
+    if (state && state.decidedMs !== this.#state?.decidedMs) this.#checkClocks(state);
     this.#state = state;
     if (state?.isRemoved) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
     this.setTimer();

@@ -94,6 +94,16 @@ test('stop leaves retries to another process, and starts only the ticks that thi
   expect(log.map((line) => line.split(' ')[0])).toEqual(['run', 'run', 'stopped']);
 });
 
+test('stop does not wait for a requested tick that a pause holds back', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(3));
+  void Promise.allSettled([schedule.run(), schedule.run()]);
+  await until(-8);
+  await finish(b.schedules.pause('s'));
+  void schedule.stop().then(() => log.push('stopped'));
+  await until(15);
+  expect(log.slice(2)).toEqual(['stopped']);
+});
+
 test('a job can stop its own schedule', async () => {
   const schedule = a.schedule('s', CRON, async () => {
     write('begins');
@@ -684,6 +694,22 @@ test('processes with different rules for overlaps do not run a tick at the same 
   await finish(leader.close());
   await until(9);
   expect(log).toEqual(['0 begins 1', '0 ends 6']);
+});
+
+test('an older expression does not return while the process that started last lives', async () => {
+  const { network, clock } = world.processes[0]!;
+  const first = new Client(network, { clock, ttl: TTL_MS, holder: 'first' });
+  for (const [client, cron] of [
+    [a, '0 2 * * *'],
+    [first, '0 5 * * *'],
+    [b, '0 5 * * *'],
+  ] as const) {
+    client.schedule('s', cron, () => {});
+    await finish(client.schedules.list());
+  }
+  await finish(first.close());
+  await until(130);
+  expect(await finish(b.schedules.list())).toMatchObject([{ cron: '0 5 * * *' }]);
 });
 
 test('the expression of a process that has ended gives way to that of the others', async () => {

@@ -49,7 +49,7 @@ export interface ScheduleState extends Expression {
   readonly delayMs?: number | undefined;
   /** It does not run until a process defines it again. The record stays for as long as the history. */
   readonly isRemoved?: boolean | undefined;
-  /** The process that stored the expression. */
+  /** The process that defined the schedule last. */
   readonly definedBy: string;
   /** When a tick last succeeded. */
   readonly doneMs?: number | undefined;
@@ -166,7 +166,7 @@ export function define(
 ): ScheduleState {
   const { nowMs, by } = about;
   if (present?.cron === cron && present.timeZone === timeZone && !present.isRemoved) {
-    return present;
+    return present.definedBy === by ? present : { ...present, definedBy: by };
   }
   const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
   // With the time of the definition, other processes notice that the clock was ahead.
