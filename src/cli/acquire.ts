@@ -7,6 +7,7 @@ import { prefixRange } from '../model/range.ts';
 import type { Grant } from '../recipes/grant.ts';
 import type { AcquireOptions } from '../recipes/line/lock-claim.ts';
 import { readLine } from './locks.ts';
+import { enclosingGrants } from './run/environment.ts';
 
 export const LOCK_OPTIONS = {
   try: { type: 'boolean' },
@@ -58,13 +59,14 @@ export async function refuseOwnLock(
   name: string,
   { try: isTry, shared, permits }: LockValues = {},
 ): Promise<void> {
-  const outer = process.env.HOLDFAST_GRANT;
-  if (!outer || isTry || Number(permits) > 1) return;
-  const { lock, mode, holder } = parseGrant(outer);
-  if (lock !== name || (shared && mode === 'read')) return;
-  // The variable may have outlived the lock, or be of another authority.
+  if (isTry || Number(permits) > 1) return;
+  const own = enclosingGrants()
+    .map((text) => parseGrant(text))
+    .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'));
+  if (own.length === 0) return;
+  // The variables may have outlived the lock, or be of another authority.
   const holders = (await readLine(engine, name)).flatMap((line) => line.holders);
-  if (!holders.some(({ record }) => record.holder === holder)) return;
+  if (!holders.some(({ record }) => own.some(({ holder }) => holder === record.holder))) return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
   throw new HoldfastError('deadlock', text, { cycle: [name] });
 }

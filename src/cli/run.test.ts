@@ -106,6 +106,12 @@ describe('holdfast run', () => {
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
   });
 
+  test('refuses to wait for a lock that a command two levels further out holds', async () => {
+    const run = [process.execPath, MAIN, 'run', '--wait', '10s'];
+    const { code } = await holdfast('run', 'a', '--', ...run, 'b', '--', ...run, 'a', '--', 'true');
+    expect(code).toBe(EXIT.deadlock);
+  });
+
   test('passes a signal on to a command that has a process group of its own', async () => {
     const { child, ran } = start(
       'run',

@@ -5,8 +5,8 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/system.ts';
-import { formatToken } from '../../model/token.ts';
 import type { Grant } from '../../recipes/grant.ts';
+import { environmentOf } from './environment.ts';
 import { signalSession } from './process-groups.ts';
 import type { Order, Result } from './supervisor.ts';
 
@@ -52,7 +52,7 @@ export function superviseCommand(
     order({ type: 'extend', atNs: String(atNs), graceMs: ownGraceMs });
   };
   extend();
-  order({ type: 'start', command, env: { ...environmentOf(grant), ...env } });
+  order({ type: 'start', command, env: { ...environmentOf(grant, clock.wall()), ...env } });
   const stopExtending = session.onRenewal(extend);
   const end = (graceMs: number): void => order({ type: 'end', graceMs });
   grant.onEnd(() => {
@@ -119,15 +119,4 @@ async function killGroup(leader: number | undefined): Promise<void> {
 function tryKill(leader: number | undefined): boolean {
   if (leader === undefined || process.platform === 'win32') return false;
   return signalSession(leader, 'SIGKILL');
-}
-
-function environmentOf(grant: Grant): NodeJS.ProcessEnv {
-  const deadlineMs = clock.wall() + grant.session.remainingMs;
-  return {
-    ...process.env,
-    HOLDFAST_LOCK: String(grant.lock),
-    HOLDFAST_TOKEN: formatToken(grant.token),
-    HOLDFAST_GRANT: String(grant),
-    HOLDFAST_DEADLINE: String(Math.floor(deadlineMs / 1_000)),
-  };
 }
