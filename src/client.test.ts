@@ -104,6 +104,14 @@ it('asks for the unit of a time', async () => {
   await expect(hf.lock('a').acquire({ wait: '5' })).rejects.toThrow('with its unit');
 });
 
+it('takes a time in days', async () => {
+  await using hf = await connect('memory:');
+  await hf.lock('a').cooldown('2d');
+  const leases = await hf.engine.operator!.leases();
+  const infos = await Promise.all(leases.map((id) => hf.engine.leaseInfo(id)));
+  expect(infos.map(({ grantedTtlMs }) => grantedTtlMs)).toContain(48 * 3_600_000);
+});
+
 it('a grant that is used after its release says that its work must be awaited', async () => {
   await using hf = await connect('memory:');
   const grant = await hf.lock('a').acquire();

@@ -17,6 +17,9 @@ export function pathOf(url: string): string {
       'the URL of the authority begins with a quote, a space or other text before its scheme: remove it',
     );
   }
+  if (url === ':memory:') {
+    throw new HoldfastError('invalid-argument', 'for a store in memory, write memory:');
+  }
   if (url.startsWith('~')) {
     throw new HoldfastError(
       'invalid-argument',

@@ -20,7 +20,7 @@ export interface EmbeddedOptions {
   readonly retainRevisions?: number | undefined;
   /** The bytes of history to keep. 0 means no limit. @default an eighth of the quota, from 16 to 64 MiB */
   readonly retainBytes?: number | undefined;
-  /** How often a quiet watch that asked for progress gets a notification. @default 10 minutes */
+  /** How often a quiet watch that asked for progress gets a notification. 0 means the default. @default 10 minutes */
   readonly progressIntervalMs?: number | undefined;
   /** The largest request, counted in bytes of keys and values, up to 16 MiB. @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
@@ -78,7 +78,7 @@ export function embeddedOptions(
     quotaBytes,
     retainRevisions: options.retainRevisions ?? 100_000,
     retainBytes: options.retainBytes ?? defaultRetainBytes(quotaBytes),
-    progressIntervalMs: options.progressIntervalMs ?? 600_000,
+    progressIntervalMs: options.progressIntervalMs || 600_000,
     leaseTtlMsMin: 100,
     limits: {
       keyBytesMax,

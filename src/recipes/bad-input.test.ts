@@ -112,6 +112,10 @@ it.each([
   },
 );
 
+it('refuses the name that SQLite has for memory, instead of creating a directory', async () => {
+  await expect(connect(':memory:')).rejects.toThrow('write memory:');
+});
+
 it('shows a claimant that is a number without quotation marks', async () => {
   await expect(hf.once('x').claim(17 as never)).rejects.toThrow('as text, got 17');
 });

@@ -190,7 +190,7 @@ async function openOn(
     callTimeoutMs,
     pollMs: options.pollMs ?? 50,
     retainRevisions: options.retainRevisions ?? 100_000,
-    progressIntervalMs: options.progressIntervalMs ?? 600_000,
+    progressIntervalMs: options.progressIntervalMs || 600_000,
     capabilities: {
       name: 'postgres',
       leaseTtlMsMin: options.leaseTtlMsMin ?? 100,

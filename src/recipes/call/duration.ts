@@ -1,10 +1,16 @@
 /** Parses durations. */
 import { HoldfastError } from '../../model/errors.ts';
 
-/** Milliseconds, or text such as `'250ms'`, `'15s'`, `'2m'`, `'1h'`. */
+/** Milliseconds, or text such as `'250ms'`, `'15s'`, `'2m'`, `'1h'`, `'7d'`. */
 export type Duration = number | string;
 
-const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
+const UNITS_MS: Readonly<Record<string, number>> = {
+  ms: 1,
+  s: 1_000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+};
 
 /** For times that may be short, such as `wait`, which may be the rest of another one. */
 export function milliseconds(duration: Duration, what: string): number {
@@ -27,6 +33,6 @@ export function longMilliseconds(duration: Duration, what: string, numberMin = 1
 }
 
 function parse(duration: string): number | undefined {
-  const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h)$/.exec(duration);
+  const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)$/.exec(duration);
   return match ? Number(match[1]) * UNITS_MS[match[2]!]! : undefined;
 }
