@@ -342,7 +342,8 @@ async function servedVersion(
   const url = new URL(encodeURI(path), cache.url);
   const check = { [CHECK_HEADER]: '1' };
   const { headers, body } = await fetch(url, { signal, redirect: 'manual', headers: check });
-  for await (const _ of body ?? []);
+  // The headers decide. A page whose body is damaged or very long must be purged, too.
+  await body?.pipeTo(new WritableStream()).catch(() => {});
   const version = versionOf(headers.get(TOKEN_HEADER));
   if (version !== undefined) return { served: version, purge: headers.get(PURGE_HEADER) };
   return { served: headers.get('cache-control')?.includes('no-store') ? undefined : 0n };

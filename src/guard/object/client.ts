@@ -97,9 +97,8 @@ export class ObjectStore {
   #request(method: string, key: string, { headers, body }: Content): Request {
     const { url } = this.#options;
     const segments = key.split('/');
-    // A URL resolves these segments in any spelling, and the request would leave the bucket.
-    if (segments.some((segment) => segment === '.' || segment === '..') || key === '') {
-      const text = `${JSON.stringify(key)} is not the name of an object: a segment is "." or ".."`;
+    if (!segments.every(isPlainSegment)) {
+      const text = `${JSON.stringify(key)} is not the name of an object: a segment is empty, "." or "..", or has a backslash or a control character`;
       throw new HoldfastError('invalid-argument', text);
     }
     const path = segments.map(encodeURIComponent).join('/');
@@ -116,11 +115,21 @@ export class ObjectStore {
     try {
       // A gateway may redirect to a page of its own, whose status would look like a confirmation.
       const sent = new Request(signed, { signal, redirect: 'manual' });
+      // A gateway that compresses weakens or drops the ETag. It may also change this header, so it is not signed.
+      sent.headers.set('accept-encoding', 'identity');
       return await abortable((this.#options.fetch ?? fetch)(sent), signal);
     } catch (cause) {
       throw failed(`the object store did not answer (${cause})`, 'unknown', cause);
     }
   }
+}
+
+/**
+ * A URL resolves `.` and `..` in any spelling, so the request would leave the bucket. Stores that keep objects in folders
+ * ignore empty segments and take a backslash for a slash. They confirm a write to `a/`, and discard its body.
+ */
+function isPlainSegment(segment: string): boolean {
+  return !/^\.{0,2}$|[\\\p{Cc}]/u.test(segment);
 }
 
 async function readAnswer(response: Response, signal: AbortSignal): Promise<Answer> {

@@ -71,10 +71,23 @@ describe('the object store guard', () => {
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 
-  it('refuses names that lead out of the bucket, or to its own objects', async () => {
+  it('refuses names that lead out of the bucket or to its own objects, and those that stores take for others', async () => {
     const guard = await open();
     const before = [...server.objects.keys()];
-    for (const name of ['../other/f', 'a/../../f', '..', './f', 'a/.', '.holdfast/lock', '']) {
+    for (const name of [
+      '../other/f',
+      'a/../../f',
+      '..',
+      './f',
+      'a/.',
+      '.holdfast/lock',
+      '',
+      'a/',
+      '/a',
+      'a//b',
+      'a\\',
+      'a\0',
+    ]) {
       const invalid = { code: 'invalid-argument' };
       await expect(guard.write(held(1n), name, 'x'), name).rejects.toMatchObject(invalid);
       await expect(guard.delete(held(1n), name), name).rejects.toMatchObject(invalid);
@@ -105,6 +118,37 @@ describe('the object store guard', () => {
       .filter(({ key, body }) => key === 'f' && body)
       .map(({ body }) => BigInt(JSON.parse(String(body)).token));
     for (let i = 1; i < moved.length; i++) expect(moved[i]! >= moved[i - 1]!).toBe(true);
+  });
+
+  /** A gateway that changes the ETag of the answers that it compresses. */
+  const behindGateway = (
+    etag: string,
+    compresses: (request: Request) => boolean,
+  ): Promise<ObjectGuard> => {
+    const send = async (request: Request): Promise<Response> => {
+      const answer = await fetch(request);
+      if (request.method !== 'GET' || !compresses(request)) return answer;
+      return new Response(answer.body, { status: answer.status, headers: etag ? { etag } : {} });
+    };
+    return ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+  };
+
+  it('asks gateways not to compress', async () => {
+    const guard = await behindGateway(
+      '',
+      ({ headers }) => headers.get('accept-encoding') !== 'identity',
+    );
+    for (const token of [1n, 2n]) await guard.write(held(token), 'f', String(token));
+    expect(await text(guard, 'f')).toBe('2');
+  });
+
+  it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
+    const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
+    await guard.write(held(1n), 'f', 'one');
+    const unsuitable = { code: 'resource-unsuitable', outcome: 'rejected' };
+    await expect(guard.write(held(2n), 'f', 'two')).rejects.toMatchObject(unsuitable);
+    expect(await text(guard, 'f')).toBe('one');
+    await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
   });
 
   it('has more time for a larger content', async () => {

@@ -48,6 +48,9 @@ const READS_MAX = 50;
  * Its version 4.18 takes seconds when more than two writes compete for one object.
  */
 const RACES = 16;
+/** More than a pointer has, because gateways treat short answers differently. */
+const PROBE_BYTES = 4_096;
+const ABSENT: PutCondition = { ifNoneMatch: '*' };
 /** More writes than others make while one waits for an answer. The pointer then has about 2 kB. */
 const EARLIER_MAX = 64;
 /** In place of a content key: change the mark, and keep the content. */
@@ -201,8 +204,9 @@ export class ObjectGuard {
         if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
         // Readers come together, and would otherwise compete for a pointer that need not change.
         if (content === KEEP && !verdict.raised) return this.#verifier.reportAdmitted(grant);
+        const condition = present ? unchanged(present) : ABSENT;
         open = { replaced: present };
-        const outcome = await this.#putPointer(grant.resource, present?.etag, {
+        const outcome = await this.#putPointer(grant.resource, condition, {
           mark: verdict.mark,
           content: content === KEEP ? present?.content : content,
           nonce,
@@ -241,7 +245,7 @@ export class ObjectGuard {
   async #putContent(key: string, body: Uint8Array): Promise<void> {
     let cause: HoldfastError | undefined;
     for await (const _ of this.#attempts()) {
-      const outcome = await this.#attempt(key, body, { ifNoneMatch: '*' });
+      const outcome = await this.#attempt(key, body, ABSENT);
       // No other writer uses this key, so `refused` means that an attempt without an answer has succeeded.
       if (outcome === 'done' || outcome === 'refused') return;
       cause = HoldfastError.is(outcome) ? outcome : undefined;
@@ -253,13 +257,12 @@ export class ObjectGuard {
 
   async #putPointer(
     name: string,
-    etag: string | undefined,
+    condition: PutCondition,
     pointer: Pointer,
   ): Promise<PutOutcome | HoldfastError> {
     const { mark, ...more } = pointer;
     const stored = { format: FORMAT, ...encodeMark(mark), ...more };
     const body = Buffer.from(JSON.stringify(stored));
-    const condition = etag === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: etag };
     return await this.#attempt(name, body, condition);
   }
 
@@ -313,9 +316,7 @@ export class ObjectGuard {
         ensureSameLock(JSON.parse(found.body.toString()), this.#lock, 'this bucket');
         return;
       }
-      outcome = await this.#attempt(key, Buffer.from(JSON.stringify(this.#lock)), {
-        ifNoneMatch: '*',
-      });
+      outcome = await this.#attempt(key, Buffer.from(JSON.stringify(this.#lock)), ABSENT);
     }
     throw HoldfastError.is(outcome) ? outcome : contended(key);
   }
@@ -323,26 +324,22 @@ export class ObjectGuard {
   async #probe(): Promise<void> {
     const key = `${this.#prefix}probe-${this.#nonce()}`;
     const put = (body: string, condition: PutCondition): Promise<PutOutcome> =>
-      this.#store.put(key, Buffer.from(body), condition);
+      this.#store.put(key, Buffer.from(body.repeat(PROBE_BYTES)), condition);
     try {
       if ((await put('0', { ifMatch: '"0"' })) === 'done') {
         throw unsuitable('it accepted If-Match for an object that does not exist');
       }
-      if ((await put('1', { ifNoneMatch: '*' })) !== 'done')
-        throw unsuitable('it refused a new object');
-      if ((await put('2', { ifNoneMatch: '*' })) === 'done') {
+      if ((await put('1', ABSENT)) !== 'done') throw unsuitable('it refused a new object');
+      if ((await put('2', ABSENT)) === 'done') {
         throw unsuitable('it ignores If-None-Match: a second create-only write passed');
       }
-      const etag = (await this.#store.get(key))?.etag;
-      if (!etag) throw unsuitable('it gives no ETag');
+      const isFirst = unchanged(await this.#store.get(key));
       if ((await put('3', { ifMatch: '"0123456789abcdef0123456789abcdef"' })) === 'done') {
         throw unsuitable('it ignores If-Match: a write with a wrong tag passed');
       }
-      if ((await put('4', { ifMatch: etag })) !== 'done')
-        throw unsuitable('it refused the right tag');
-      if ((await put('5', { ifMatch: etag })) === 'done')
-        throw unsuitable('an old tag still matches');
-      if ((await this.#store.get(key))?.body.toString() !== '4')
+      if ((await put('4', isFirst)) !== 'done') throw unsuitable('it refused the right tag');
+      if ((await put('5', isFirst)) === 'done') throw unsuitable('an old tag still matches');
+      if ((await this.#store.get(key))?.body.toString() !== '4'.repeat(PROBE_BYTES))
         throw unsuitable('reads are not exact');
     } finally {
       await this.#discard(key);
@@ -358,11 +355,11 @@ export class ObjectGuard {
     const key = `${this.#prefix}probe-${this.#nonce()}`;
     const put = (condition: PutCondition): Promise<PutOutcome> =>
       this.#store.put(key, Buffer.from(this.#nonce()), condition);
-    let condition: PutCondition = { ifNoneMatch: '*' };
+    let condition = ABSENT;
     try {
       if (!isNew) {
         await put(condition);
-        condition = { ifMatch: (await this.#store.get(key))?.etag ?? '' };
+        condition = unchanged(await this.#store.get(key));
       }
       // Errors are ignored, because some stores limit the rate of writes to one object.
       const results = await Promise.allSettled([put(condition), put(condition)]);
@@ -371,6 +368,12 @@ export class ObjectGuard {
       await this.#discard(key);
     }
   }
+}
+
+/** The condition that an object has not changed. Stores take an empty tag for no condition, and a weak one never matches. */
+function unchanged(object: { readonly etag: string } | undefined): PutCondition {
+  if (object?.etag && !object.etag.startsWith('W/')) return { ifMatch: object.etag };
+  throw unsuitable('it gives no ETag, or a weak one. Does a gateway compress its answers?');
 }
 
 /** The nonces of a pointer and those before it, newest first. The empty one stands for the time before the first. */
