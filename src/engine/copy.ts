@@ -13,6 +13,7 @@
 
 import type { Bytes } from '../base/bytes.ts';
 import { compareBytes } from '../base/bytes.ts';
+import { IdMap } from '../base/id-map.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';
@@ -102,16 +103,17 @@ async function copyLeases(
   to: Engine,
   kvs: readonly KeyValue[],
   signal: AbortSignal | undefined,
-): Promise<ReadonlySet<LeaseId>> {
-  const ids = new Set(await (from.operator?.leases() ?? []));
-  for (const { lease } of kvs) if (lease !== 0n) ids.add(lease);
-  const copied = new Set<LeaseId>();
-  for (const id of ids) {
+): Promise<IdMap<LeaseId, true>> {
+  const ids = new IdMap<LeaseId, LeaseId>();
+  for (const id of await (from.operator?.leases() ?? [])) ids.set(id, id);
+  for (const { lease } of kvs) if (lease !== 0n) ids.set(lease, lease);
+  const copied = new IdMap<LeaseId, true>();
+  for (const id of ids.values()) {
     try {
       const { grantedTtlMs, remainingTtlMs } = await from.leaseInfo(id, { signal });
       // A restored store reports a TTL of 0 for its leases, which cannot be renewed.
       await to.grantLease({ id, ttlMs: Math.max(grantedTtlMs, remainingTtlMs) }, { signal });
-      copied.add(id);
+      copied.set(id, true);
     } catch (error) {
       if (!HoldfastError.is(error, 'lease-not-found')) throw error;
     }
@@ -152,7 +154,7 @@ function* splitByLimits(
 }
 
 /** Fails if the lease of the key has ended meanwhile: without it, the key would stay for ever. */
-function toPut(kv: KeyValue, leases: ReadonlySet<LeaseId>): Operation {
+function toPut(kv: KeyValue, leases: IdMap<LeaseId, true>): Operation {
   const { key, value, lease } = kv;
   if (lease === 0n) return { type: 'put', key, value };
   if (!leases.has(lease)) throw sourceChanged('a lease ended while it was copied');

@@ -1,7 +1,9 @@
 /** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
+
 import { startsWith, utf8 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
 import type { Clock } from '../base/clock.ts';
+import { IdMap } from '../base/id-map.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -325,10 +327,10 @@ function lives({ durable, ending }: Lease): boolean {
   return durable && !ending;
 }
 
-function detachedLeases(table: TableReader): Set<LeaseId> {
-  const ids = new Set<LeaseId>();
+function detachedLeases(table: TableReader): IdMap<LeaseId, true> {
+  const ids = new IdMap<LeaseId, true>();
   table.scan(liveKey(DETACHED_LEASES), liveKey(prefixEnd(DETACHED_LEASES)), (_, record) => {
-    ids.add(leaseOfVersion(record));
+    ids.set(leaseOfVersion(record), true);
     return true;
   });
   return ids;

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { collidingIds, processorMs } from '../../test/support/collisions.ts';
 import { LeaseTable } from './lease-table.ts';
 import { finishSync } from './steps.ts';
 
@@ -91,4 +92,15 @@ test('many leases are sorted in steps', () => {
   for (; !step.done; step = steps.next()) count++;
   expect(count).toBeGreaterThan(4);
   expect([step.value[0], step.value.at(-1)]).toEqual([5_000n, 1n]);
+});
+
+test('ids that a client has chosen for their hash take no longer than others', () => {
+  const fillMs = (ids: readonly bigint[]): number =>
+    processorMs(() => {
+      const leases = new LeaseTable();
+      for (const id of ids) leases.add(id, 500, 500, 0, true);
+    });
+  const ids = collidingIds(20_000);
+  const usualMs = fillMs(ids.map((id) => id / 3n));
+  expect(fillMs(ids)).toBeLessThan(10 * usualMs + 100);
 });

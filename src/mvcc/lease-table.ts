@@ -5,6 +5,7 @@
  * countdown for the lease (`mustStoreRenewal`), the renewal must first replace it there. Countdowns are stored at a
  * restart, and when half of the stored time has passed without a renewal.
  */
+import { IdMap } from '../base/id-map.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { type Steps, sortInSteps } from './steps.ts';
 
@@ -41,7 +42,7 @@ const REMAINDER_MS_MIN = 1_000;
 const STALE_MAX = 1_000;
 
 export class LeaseTable {
-  readonly #leases = new Map<LeaseId, Lease>();
+  readonly #leases = new IdMap<LeaseId, Lease>();
   readonly #timers: Timer[] = [];
 
   get size(): number {

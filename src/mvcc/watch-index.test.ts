@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
+import { processorMs } from '../../test/support/collisions.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
 import { seededRandom } from '../base/random.ts';
-import { contains, type Interval } from '../model/range.ts';
+import { contains, type Interval, interval } from '../model/range.ts';
 import { WatchIndex } from './watch-index.ts';
 import type { Watcher } from './watcher.ts';
 
@@ -61,4 +62,21 @@ test('a key is compared with few of the ranges that do not contain it', () => {
   }
   // The tree has a depth of at most 30.
   expect(comparisons).toBeLessThan(6 * 2 * 30);
+});
+
+test('watches of very long keys are found, and take no longer than those of slightly shorter ones', () => {
+  const addMs = (length: number): number => {
+    const keys = Array.from({ length: 2_000 }, (_, i) => utf8(String(i).padStart(length, 'k')));
+    const watchers = keys.map((key) => ({ range: interval({ key }) }) as Watcher);
+    const index = new WatchIndex();
+    const ms = processorMs(() => {
+      for (const watcher of watchers) index.add(watcher);
+    });
+    expect(matching(index, keys[7]!)).toEqual([watchers[7]!.range]);
+    index.delete(watchers[7]!);
+    expect(matching(index, keys[7]!)).toEqual([]);
+    return ms;
+  };
+  // From 16,384 characters on, V8 hashes a string by its length.
+  expect(addMs(16_400)).toBeLessThan(4 * addMs(16_000) + 100);
 });

@@ -16,6 +16,13 @@ export interface WatchGroup {
   dueFrom: Revision | undefined;
 }
 
+/** V8 hashes very long strings by their length alone, so a client could make every lookup compare all of its keys. */
+const LOOKUP_BYTES_MAX = 4_096;
+
+function isLookedUp({ single, start }: Interval): boolean {
+  return single && start.length <= LOOKUP_BYTES_MAX;
+}
+
 export class WatchIndex {
   readonly #keys = new Map<string, WatchGroup>();
   /** How many of these keys have each length. Most changes then need no lookup, which would make a string. */
@@ -49,7 +56,7 @@ export class WatchIndex {
     const { range, watchers } = group;
     group.isIndexed = false;
     this.#size -= watchers.size;
-    if (!range.single) this.#ranges.delete(range);
+    if (!isLookedUp(range)) this.#ranges.delete(range);
     else if (this.#keys.delete(binaryString(range.start))) this.#countLength(range.start, -1);
   }
 
@@ -67,12 +74,12 @@ export class WatchIndex {
   }
 
   #find(range: Interval): WatchGroup | undefined {
-    return range.single ? this.#keys.get(binaryString(range.start)) : this.#ranges.get(range);
+    return isLookedUp(range) ? this.#keys.get(binaryString(range.start)) : this.#ranges.get(range);
   }
 
   #create(range: Interval): WatchGroup {
     const group = { range, watchers: new Set<Watcher>(), isIndexed: true, dueFrom: undefined };
-    if (range.single) {
+    if (isLookedUp(range)) {
       this.#keys.set(binaryString(range.start), group);
       this.#countLength(range.start, 1);
     } else this.#ranges.add(group);

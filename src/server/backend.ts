@@ -36,7 +36,7 @@ import { AuditRecorder } from './audit/recorder.ts';
 import { SealKeys } from './sealing/keys.ts';
 import { Reads, type ScheduledEngine } from './services/reads.ts';
 import { UserLeases } from './services/user-leases.ts';
-import { SharedReads } from './shared-reads.ts';
+import { SharedReads } from '../base/shared-reads.ts';
 import { Shutdown } from './shutdown.ts';
 import type { TenantLimits } from './tenants/meter.ts';
 import { PUBLIC_START } from './tenants/namespace.ts';
@@ -377,13 +377,13 @@ export class Backend {
    */
   lookUpOwners(call: Call, requirements: readonly Requirement[]): Promise<unknown> | undefined {
     const leases = this.authorizer.leasesToLookUp(call.identity, requirements);
-    if (leases.size === 0) return undefined;
-    if (leases.size > this.engine.capabilities.operationsMax) throw refusal('permission denied');
+    if (leases.length === 0) return undefined;
+    if (leases.length > this.engine.capabilities.operationsMax) throw refusal('permission denied');
     const lookUp = async (id: LeaseId): Promise<void> => {
       await this.authorizeLease(id, 'show', call);
       if (!this.authorizer.owns(call.identity, id)) await this.view(call).leaseInfo(id);
     };
-    return Promise.all([...leases].map(lookUp));
+    return Promise.all(leases.map(lookUp));
   }
 
   /**

@@ -113,6 +113,9 @@ test('a server serves for the delay after it has reported that it is not ready',
   const drained = server.drain(1_000, 5_000);
   await eventually(async () => (await fetch(`${base}/readyz`)).status === 503, 'not to be ready');
   expect((await fetch(`${base}/livez`)).status).toBe(200);
+  expect(await (await fetch(`${base}/healthz`)).text()).toBe(
+    await (await fetch(`${base}/livez`)).text(),
+  );
   await clientOf(server).unary(KVService.Put, { key: utf8('late'), value: utf8('taken') });
   clock.advance(5_000);
   await eventually(() => {

@@ -67,11 +67,11 @@ export class Endpoints {
   constructor(options: EndpointOptions) {
     this.#options = options;
     this.#timeSlicer = new TimeSlicer(options.clock);
-    const health: MakePage = (excluded) => this.#health(excluded);
+    const live: MakePage = () => this.#check(false);
     this.#probes = new Map<string, MakePage>([
-      ['/health', health],
-      ['/healthz', health],
-      ['/livez', () => this.#check(false)],
+      ['/health', (excluded) => this.#health(excluded)],
+      ['/healthz', live],
+      ['/livez', live],
       ['/readyz', () => this.#check(true)],
       ['/version', version],
       ['/metrics', () => this.#metrics()],

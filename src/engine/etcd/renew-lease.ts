@@ -1,6 +1,8 @@
 /** Renews a lease of etcd, which has no other method for that than a stream. */
+
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { IdMap } from '../../base/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { LeaseId } from '../../model/transaction.ts';
@@ -55,7 +57,7 @@ const ANSWER_MS_MAX = 5_000;
 export class RenewalLimits {
   readonly #usualMs: number;
   readonly #fixedMs: number | undefined;
-  readonly #byLeaseMs = new Map<LeaseId, number>();
+  readonly #byLeaseMs = new IdMap<LeaseId, number>();
 
   constructor(usualMs: number, fixedMs: number | undefined) {
     this.#fixedMs = fixedMs;
@@ -70,6 +72,6 @@ export class RenewalLimits {
     const limits = this.#byLeaseMs;
     limits.delete(id);
     limits.set(id, Math.min(ttlMs / 4, Math.max(this.#usualMs, ANSWER_MS_MAX)));
-    if (limits.size > LIMITS_MAX) limits.delete(limits.keys().next().value!);
+    if (limits.size > LIMITS_MAX) limits.deleteOldest();
   }
 }

@@ -3,7 +3,9 @@
  * of it runs. That includes both branches of nested transactions, previous values and attached
  * leases.
  */
+
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
+import { IdMap } from '../../base/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { AUTHORITY_KEY } from '../../model/own-keys.ts';
 import {
@@ -54,19 +56,19 @@ export interface RequiredAccess {
 export function requiredAccess(request: TxnRequest, operationsMax: number): RequiredAccess {
   const { compare, operations } = flattenTxn(request);
   const requirements = compare.map((range): Requirement => ({ right: 'read', range }));
-  const leases = new Set<LeaseId>();
+  const leases = new IdMap<LeaseId, LeaseId>();
   for (const operation of operations) addAccess(operation, requirements, leases);
   // Each lease is looked up, and nested transactions could name thousands.
   if (Math.max(countLongestPath(request), leases.size) > operationsMax) {
     throw refusal('too many operations in txn request');
   }
-  return { requirements, leases: [...leases] };
+  return { requirements, leases: [...leases.values()] };
 }
 
 function addAccess(
   operation: PlainOperation,
   requirements: Requirement[],
-  leases: Set<LeaseId>,
+  leases: IdMap<LeaseId, LeaseId>,
 ): void {
   if (operation.type === 'range') {
     requirements.push({ right: 'read', range: operation });
@@ -75,7 +77,7 @@ function addAccess(
   const range: KeyRange = operation.type === 'put' ? { key: operation.key } : operation;
   requirements.push({ right: 'write', range });
   if (operation.prevKv) requirements.push({ right: 'read', range });
-  if (operation.type === 'put' && operation.lease) leases.add(operation.lease);
+  if (operation.type === 'put' && operation.lease) leases.set(operation.lease, operation.lease);
 }
 
 const PUBLIC_KEYS: Interval = interval(fromKey(PUBLIC_START));
@@ -162,16 +164,16 @@ export class Authorizer {
   }
 
   /** The leases whose owners must be looked up before `authorize` can decide. */
-  leasesToLookUp(identity: Identity, requirements: readonly Requirement[]): ReadonlySet<LeaseId> {
-    const leases = new Set<LeaseId>();
+  leasesToLookUp(identity: Identity, requirements: readonly Requirement[]): readonly LeaseId[] {
     const user = this.requireUser(identity);
-    if (!user || isRoot(user)) return leases;
+    if (!user || isRoot(user)) return [];
+    const leases = new IdMap<LeaseId, LeaseId>();
     for (const requirement of requirements) {
       if (this.#isGranted(user, requirement)) continue;
       const lease = this.#leaseOfAttempts(user, requirement);
-      if (lease !== undefined && this.#ownerOf(lease) === undefined) leases.add(lease);
+      if (lease !== undefined && this.#ownerOf(lease) === undefined) leases.set(lease, lease);
     }
-    return leases;
+    return [...leases.values()];
   }
 
   #isGranted(user: User, { right, range }: Requirement): boolean {

@@ -8,7 +8,9 @@
  * Servers remember owners. A client may choose the id of a lease that has ended, perhaps at another server. So a
  * remembered owner counts only while no other user needs the lease; then the record is read again.
  */
+
 import { type Bytes, concatBytes, text, utf8 } from '../../base/bytes.ts';
+import { IdMap } from '../../base/id-map.ts';
 import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
@@ -24,7 +26,7 @@ const RECORDS = utf8('\0lease/');
 export class LeaseOwners {
   readonly #engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>;
   /** The owners that were needed last are at the end. */
-  readonly #known = new Map<LeaseId, string>();
+  readonly #known = new IdMap<LeaseId, string>();
 
   constructor(engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>) {
     this.#engine = engine;
@@ -87,7 +89,7 @@ export class LeaseOwners {
   #remember(id: LeaseId, user: string): string {
     this.#known.delete(id);
     this.#known.set(id, user);
-    if (this.#known.size > KNOWN_MAX) this.#known.delete(this.#known.keys().next().value!);
+    if (this.#known.size > KNOWN_MAX) this.#known.deleteOldest();
     return user;
   }
 }

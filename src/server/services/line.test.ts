@@ -57,6 +57,18 @@ const lock = (
 const campaign = (client: GrpcClient, lease: bigint, signal?: AbortSignal): Promise<object> =>
   client.unary(ElectionService.Campaign, { name: NAME, lease, value: utf8('v') }, { signal });
 
+test('calls that wait in a long line do not hold back the other calls of their connection', async () => {
+  // With about this many keys, joining the line counts as a long read, and looking at it does not.
+  const keys = Array.from({ length: 4_088 }, (_, i) => utf8(`line/${(i + 100).toString(16)}`));
+  await Promise.all(keys.map((key) => engine.txn({ success: [{ type: 'put', key, value: key }] })));
+  const client = clientOf();
+  for (let ID = 10n; ID < 18n; ID++) {
+    await within(client.unary(LeaseService.LeaseGrant, { ID, TTL: 600 }), 'a lease');
+    lock(client, ID).catch(() => {});
+    await eventually(async () => (await line()).includes(ID.toString(16)), 'the claim');
+  }
+});
+
 test('a wait that a limit of the tenant ends leaves no claim', async () => {
   await lock(clientOf(), HOLDER);
   const limit = new HoldfastError('resource-exhausted', 'the limit of this tenant');

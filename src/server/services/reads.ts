@@ -21,7 +21,7 @@ import type {
 import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
-import { SharedReads } from '../shared-reads.ts';
+import { SharedReads } from '../../base/shared-reads.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
@@ -189,13 +189,17 @@ export class Reads {
   /** The engine as the caller sees it, for functions that read and write several times. */
   engine(call: Call): ScheduledEngine {
     const view = this.#options.view(call);
+    const read = async (request: RangeRequest, signal?: AbortSignal): Promise<RangeResult> =>
+      this.range(request, call, signal);
+    // The results are not sent. If they counted as unread while the call waits, its connection would stall.
+    const release = (): void => call.countAnswerBytes(0);
     return {
       capabilities: view.capabilities,
       watch: (request, options) => view.watch(request, { ...options, client: call.queueKey }),
-      range: async (request, options) => this.range(request, call, options?.signal),
+      range: (request, options) => read(request, options?.signal).finally(release),
       txn: async (request, options) => {
         options?.authorize?.();
-        return this.txn(view, request, call, options);
+        return this.txn(view, request, call, options).finally(release);
       },
     };
   }

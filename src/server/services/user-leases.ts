@@ -5,6 +5,7 @@
  * Engines do not report the end of a lease. So each grant checks two earlier leases of the user and
  * forgets those that have ended. At most about half of the set are ended leases.
  */
+import { IdMap } from '../../base/id-map.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseId } from '../../model/transaction.ts';
@@ -13,7 +14,7 @@ const USER_LEASES_MAX = 100_000;
 const CHECKS_PER_GRANT = 2;
 
 interface LeasesOfUser {
-  readonly ids: Set<LeaseId>;
+  readonly ids: IdMap<LeaseId, LeaseId>;
   /** Iterates over `ids` again and again. */
   cursor: Iterator<LeaseId>;
 }
@@ -37,7 +38,7 @@ export class UserLeases {
     grant: () => Promise<T>,
   ): Promise<T> {
     if (user === undefined) return grant();
-    const ids = this.#users.get(user)?.ids ?? new Set();
+    const ids = this.#users.get(user)?.ids ?? new IdMap<LeaseId, LeaseId>();
     const leases = this.#users.get(user) ?? { ids, cursor: ids.values() };
     this.#users.set(user, leases);
     const checks = Array.from({ length: CHECKS_PER_GRANT }, () => this.#checkNext(leases));
@@ -46,7 +47,7 @@ export class UserLeases {
     if (isFull()) await Promise.all(checks);
     if (isFull()) throw tooMany(this.#max);
     const lease = await grant();
-    ids.add(lease.id);
+    ids.set(lease.id, lease.id);
     return lease;
   }
 

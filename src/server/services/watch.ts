@@ -6,9 +6,11 @@
  *   - the events of one revision are not split, unless the client asked for fragments
  *   - a progress response is sent when all watches of the stream have reached its revision
  */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { abortable, endOf } from '../../base/abort.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
+import { IdMap } from '../../base/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { KeyRange } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
@@ -149,7 +151,7 @@ class WatchStream {
   readonly #backend: Backend;
   readonly #call: Call;
   readonly #outlet: WatchOutlet;
-  readonly #running = new Map<number, RunningWatch>();
+  readonly #running = new IdMap<number, RunningWatch>();
   #nextId = 0;
   readonly #streams: WatchStreams;
   /** Revision of the store when the client requested progress. */

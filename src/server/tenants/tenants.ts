@@ -6,8 +6,10 @@
  * checked before a request reaches the engine, so it cannot delay the commits of others. Users
  * without a slash in their name have no tenant, and their keys have no prefix.
  */
+
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
+import { IdMap } from '../../base/id-map.ts';
 import type { CallOptions, Engine, TxnOptions } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
@@ -186,12 +188,12 @@ function notForTenants(): HoldfastError {
   );
 }
 
-function leasesOf(request: TxnRequest): Set<LeaseId> {
-  const leases = new Set<LeaseId>();
+function leasesOf(request: TxnRequest): Iterable<LeaseId> {
+  const leases = new IdMap<LeaseId, LeaseId>();
   for (const operation of flattenTxn(request).operations) {
-    if (operation.type === 'put' && operation.lease) leases.add(operation.lease);
+    if (operation.type === 'put' && operation.lease) leases.set(operation.lease, operation.lease);
   }
-  return leases;
+  return leases.values();
 }
 
 /**

@@ -27,6 +27,8 @@ export type JsonValue =
   | ReadonlyMap<string, JsonValue>;
 
 const JSON_DEPTH_MAX = 100;
+/** V8 hashes very long strings by their length alone, so an object with such names would take quadratic time. */
+const NAME_LENGTH_MAX = 1_024;
 
 function malformed(problem: string, at: number): HoldfastError {
   return new HoldfastError('invalid-argument', `malformed JSON: ${problem} at ${at}`);
@@ -122,6 +124,7 @@ class Parser {
     do {
       if (this.#peek() !== '"') throw malformed('expected a name', this.#at);
       const name = this.#string();
+      if (name.length > NAME_LENGTH_MAX) throw malformed('a name is too long', this.#at);
       this.#take(':');
       object.set(name, this.value(depth + 1));
     } while (this.#more('}'));

@@ -118,6 +118,10 @@ describe('JSON of the gateway', () => {
     expect(() => parseJson('{"a":[1,{"b":2}]}', 4)).toThrow('more than 4 fields');
   });
 
+  test('refuses long names, which would make its maps slow', () => {
+    expect(() => parseJson(`{"${'a'.repeat(1_025)}":1}`)).toThrow('a name is too long');
+  });
+
   test('refuses two members of a oneof', () => {
     const input = '{"success":[{"request_put":{},"requestRange":{}}]}';
     expect(refused(() => fromJson(TxnRequest, input))).toBe(true);

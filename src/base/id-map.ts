@@ -1,0 +1,45 @@
+/**
+ * A map for ids that clients choose. V8 hashes numbers and bigints without a seed, so a client could pick ids with one
+ * hash, and each lookup in a plain `Map` would then compare all of them. Strings are hashed with a random seed.
+ */
+export class IdMap<K extends bigint | number, V> {
+  readonly #values = new Map<string, V>();
+
+  get size(): number {
+    return this.#values.size;
+  }
+
+  has(id: K): boolean {
+    return this.#values.has(keyOf(id));
+  }
+
+  get(id: K): V | undefined {
+    return this.#values.get(keyOf(id));
+  }
+
+  set(id: K, value: V): void {
+    this.#values.set(keyOf(id), value);
+  }
+
+  delete(id: K): boolean {
+    return this.#values.delete(keyOf(id));
+  }
+
+  /** Deletes the entry that was added first. */
+  deleteOldest(): void {
+    this.#values.delete(this.#values.keys().next().value ?? '');
+  }
+
+  clear(): void {
+    this.#values.clear();
+  }
+
+  /** In the order in which they were added. */
+  values(): MapIterator<V> {
+    return this.#values.values();
+  }
+}
+
+function keyOf(id: bigint | number): string {
+  return id.toString(16);
+}
