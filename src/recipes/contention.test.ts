@@ -9,6 +9,7 @@ import { prefixRange } from '../model/range.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { dropAnswer, dropRequest } from '../testing/verdicts.ts';
+import { eventually } from '../testing/waiting.ts';
 import { ownKey, sharedLockPrefix } from './authority/keys.ts';
 
 /** Runs `rival` before the first transaction, and after each one before its answer. */
@@ -37,6 +38,20 @@ it('concurrent calls find the free permits of a semaphore with few requests', as
   const permits = await Promise.all(Array.from({ length: 50 }, () => semaphore.tryAcquire()));
   expect(new Set(permits.map((permit) => permit?.slot)).size).toBe(50);
   expect(engine.transactions).toBeLessThan(250);
+});
+
+it('calls that wait for one lock share the reads for their reports', async () => {
+  const { engine, hf } = await setUp();
+  const holder = await hf.lock('one').acquire();
+  const places: number[] = [];
+  const onWait = ({ ahead }: { readonly ahead: number }): unknown => places.push(ahead);
+  const calls = Array.from({ length: 300 }, () => hf.lock('one').run(() => {}, { onWait }));
+  await eventually(() => places.length === calls.length, 'the reports');
+  expect(places.toSorted((a, b) => a - b)).toEqual(calls.map((_, i) => i + 1));
+  // One for each claim. A read of the line takes up to five.
+  expect(engine.transactions).toBeLessThan(2 * calls.length);
+  await holder.release();
+  await Promise.all(calls);
 });
 
 it('clients with different numbers of permits never hold them at the same time', async () => {

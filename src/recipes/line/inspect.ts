@@ -1,19 +1,21 @@
 /** Shows the claims on a lock to operators, and lets them release a lock by force. */
 import { type Bytes, binaryString, utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
+import { SharedReads } from '../../base/shared-reads.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type LeaseInfo, leaseHex } from '../../model/lease.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
-import type { Compare, KeyValue, Operation } from '../../model/transaction.ts';
+import type { Compare, KeyValue, Operation, Revision } from '../../model/transaction.ts';
 import { type Authority, retryUntilAnswered } from '../authority/authority.ts';
 import { forcedReleaseKey } from '../authority/keys.ts';
 import { applyOnceWithin } from '../call/apply-once.ts';
 import { type ClientContext, withLimits } from '../call/context.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from '../call/interruption.ts';
 import { jsonable } from '../call/jsonable.ts';
+import type { Session } from '../session/session.ts';
 import { type Claim, claimToken, isClaim, isDelayKey, toClaim } from './claim.ts';
-import { hasCreateRevision } from './line.ts';
+import { hasCreateRevision, type Line } from './line.ts';
 import { type ClaimsRead, readClaims } from './read-claims.ts';
 
 export interface ClaimStatus extends Claim {
@@ -76,6 +78,22 @@ export function readLine(
   prefix: Bytes,
 ): Promise<ClaimsRead> {
   return readClaims((request) => engine.txn(request), prefix);
+}
+
+const SHARED_READS = new WeakMap<Session, SharedReads<ClaimStatus[]>>();
+
+/** The claims before one that waits. Waiters share their reads, because each would otherwise read all of the others. */
+export async function readClaimsAhead(
+  { session, prefix, blocks }: Line,
+  createRevision: Revision,
+): Promise<{ readonly holder: ClaimStatus | undefined; readonly ahead: number }> {
+  const reads = SHARED_READS.get(session) ?? new SharedReads();
+  SHARED_READS.set(session, reads);
+  const claims = await reads.get(binaryString(prefix), async () =>
+    claimStatuses(await session.call(() => readLine(session.authority, prefix)), blocks),
+  );
+  const ahead = claims.findLastIndex((claim) => claim.createRevision < createRevision) + 1;
+  return { holder: ahead > 0 ? claims[0] : undefined, ahead };
 }
 
 export function claimStatuses(

@@ -33,7 +33,7 @@ import type { Holding, Session } from '../session/session.ts';
 import { grantsOfCall } from './call-grants.ts';
 import { candidateKey, readCandidate } from './candidate.ts';
 import { type ClaimRecord, describeClaim, encodeClaim, toClaim } from './claim.ts';
-import { claimStatuses, readLine } from './inspect.ts';
+import { readClaimsAhead } from './inspect.ts';
 import {
   type ClaimPart,
   confirmHold,
@@ -275,13 +275,10 @@ export class LockClaim {
     };
   }
 
-  async #report({ prefix, blocks }: Line, createRevision: Revision): Promise<void> {
-    const session = this.#session;
+  async #report(line: Line, createRevision: Revision): Promise<void> {
     if (!this.#onWait) return;
-    const line = await session.call(() => readLine(session.authority, prefix));
-    const claims = claimStatuses(line, blocks);
-    const ahead = claims.filter((claim) => claim.createRevision < createRevision);
-    this.#onWait({ holder: ahead[0], ahead: ahead.length });
+    const report = await readClaimsAhead(line, createRevision);
+    this.#onWait(report);
   }
 
   get #isCandidate(): boolean {
