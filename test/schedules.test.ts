@@ -24,7 +24,11 @@ test('under faults, every tick is reported and none has two effects', async () =
 });
 
 test('control: without a record beside the effect, a tick has two effects', async () => {
-  const { violations } = await simulate({ seed: 1, ticks: 25, isUnrecorded: true });
+  // Not every run has a fault between an effect and the record of its tick.
+  let violations: readonly string[] = [];
+  for (let seed = 1; seed <= 20 && violations.length === 0; seed++) {
+    ({ violations } = await simulate({ seed, ticks: 25, isUnrecorded: true }));
+  }
   expect(violations[0]).toMatch(/was billed 2 times/);
 });
 

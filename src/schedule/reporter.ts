@@ -6,7 +6,7 @@ import type { LogLevel } from '../recipes/call/log.ts';
 import type { Grant } from '../recipes/grant.ts';
 import type { TickEnd } from '../recipes/instrumentation.ts';
 import { describeError } from './run-job.ts';
-import { MISSED } from './state.ts';
+import { LATE_MS_MAX, MISSED, type ScheduleState } from './state.ts';
 import type { Change } from './store.ts';
 
 /** The lock is tried once a second. Another process of the schedule changes the state long before this. */
@@ -34,6 +34,15 @@ export class ScheduleReporter {
       instrumentation?.notify((observer) => observer.onTickStart?.(event));
     }
     for (const { state, why } of reports) this.#onEnd(why === MISSED ? MISSED : state);
+  }
+
+  /** Otherwise a schedule would be silent for as long as a clock was ahead, without a reason. */
+  onDecided({ decidedMs, by }: ScheduleState): void {
+    if (decidedMs <= this.#context.authority.clock.wall() + LATE_MS_MAX) return;
+    const schedule = this.#schedule;
+    const untilText = new Date(decidedMs).toISOString();
+    const text = `schedule "${schedule}" does not run until ${untilText}: the clock of ${by} was ahead, or that of this machine is behind. Correct it, and then remove the schedule: holdfast cron rm ${schedule}`;
+    this.#context.log('error', text, { schedule });
   }
 
   /** A lock or an election with the name of the schedule would otherwise stop it without a message. */

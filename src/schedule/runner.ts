@@ -24,11 +24,10 @@ import { ScheduleReporter } from './reporter.ts';
 import { Requests } from './requests.ts';
 import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
-import type { Schedule } from './schedule.ts';
+import { limitStop, type Schedule } from './schedule.ts';
 import {
   type Attempt,
   finish,
-  LATE_MS_MAX,
   leave,
   mayStart,
   type OpenTick,
@@ -115,7 +114,11 @@ export class ScheduleRunner implements Schedule {
     return this.#stopped.signal.aborted || this.#context.closing() !== undefined;
   }
 
-  async stop(): Promise<void> {
+  stop(options?: WaitOptions): Promise<void> {
+    return limitStop(this.#context, this.name, this.#stop(), options);
+  }
+
+  async #stop(): Promise<void> {
     this.#isStopping = true;
     this.setTimer();
     // A job may stop its own schedule. Requested ticks may be waiting for that job, and so may other jobs that stop it.
@@ -223,19 +226,10 @@ export class ScheduleRunner implements Schedule {
   /** Takes over a change. Those that this process has made are known before the authority reports them. */
   update(state: ScheduleState | undefined): void {
     if (state && this.#state && state.version < this.#state.version) return;
-    if (state && state.decidedMs !== this.#state?.decidedMs) this.#checkClocks(state);
+    if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
     this.#state = state;
     if (state?.isRemoved) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
     this.setTimer();
-  }
-
-  /** Otherwise a schedule would be silent for as long as a clock was ahead, without a reason. */
-  #checkClocks({ decidedMs, by }: ScheduleState): void {
-    const { authority, log } = this.#context;
-    if (decidedMs <= authority.clock.wall() + LATE_MS_MAX) return;
-    const untilText = new Date(decidedMs).toISOString();
-    const text = `schedule "${this.name}" does not run until ${untilText}: the clock of ${by} was ahead, or that of this machine is behind. Correct it, and then remove the schedule: holdfast cron rm ${this.name}`;
-    log('error', text, { schedule: this.name });
   }
 
   setRunning(atMs: number, isRunning: boolean): void {

@@ -104,6 +104,17 @@ test('stop does not wait for a requested tick that a pause holds back', async ()
   expect(log.slice(2)).toEqual(['stopped']);
 });
 
+test('stop ends with its time limit, and the job goes on', async () => {
+  const schedule = a.schedule('s', CRON, jobOf(15));
+  await until(1);
+  await expect(finish(schedule.stop({ wait: '2s' }))).rejects.toMatchObject({
+    code: 'deadline-exceeded',
+  });
+  write('gave up');
+  await until(25);
+  expect(log).toEqual(['0 begins 0', 'gave up 3', '0 ends 15']);
+});
+
 test('a job can stop its own schedule', async () => {
   const schedule = a.schedule('s', CRON, async () => {
     write('begins');

@@ -1,4 +1,6 @@
 /** What `client.schedule` returns. `runner.ts` implements it. */
+import { HoldfastError } from '../model/errors.ts';
+import { type ClientContext, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { TickReport } from './state.ts';
 
@@ -14,7 +16,27 @@ export interface Schedule {
   backfill(from: Date, until: Date, options?: WaitOptions): Promise<Date[]>;
   /**
    * Starts no further tick in this process, except those that it has asked for with `run`. Resolves when all of these have
-   * started, and the running attempts have ended. Another process repeats those that have failed.
+   * started, and the running attempts have ended. Another process repeats those that have failed. A time limit or a signal
+   * ends the wait, but not the attempts.
    */
-  stop(): Promise<void>;
+  stop(options?: WaitOptions): Promise<void>;
+}
+
+/** Applies the limits of `Schedule.stop`. Without any, it also works after the client has closed. */
+export function limitStop(
+  context: ClientContext,
+  name: string,
+  stopping: Promise<void>,
+  options: WaitOptions | undefined,
+): Promise<void> {
+  if (options === undefined) return stopping;
+  return withLimits(context, options, async (interruption) => {
+    try {
+      await interruption.race(stopping);
+    } catch (error) {
+      if (!interruption.timedOut) throw error;
+      const text = `"${name}" is stopped, but some of its ticks still run, or are not recorded`;
+      throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
+    }
+  });
 }

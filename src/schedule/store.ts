@@ -81,7 +81,7 @@ export function changeState(
 /** Errors: `invalid-argument`. */
 export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
   if (state && !state.isRemoved) return state;
-  throw new HoldfastError('invalid-argument', `there is no schedule "${name}"`);
+  throw new HoldfastError('invalid-argument', `there is no schedule "${name}" in this namespace`);
 }
 
 /** Adds a tick that is due now, and returns its moment in ms since 1970. */
