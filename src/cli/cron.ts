@@ -28,7 +28,7 @@ const ACTIONS: Readonly<Record<string, Action>> = {
   async ls({ schedules }) {
     const [list, processes] = await Promise.all([schedules.list(), schedules.processes()]);
     const holders = processes.map(({ holder = '?' }) => holder);
-    const alive = `processes with schedules: ${holders.join(', ') || 'none'}`;
+    const alive = `processes with schedules: ${holders.join(', ') || 'none in this namespace (--namespace)'}`;
     const text = list.length > 0 ? `${table(list.map(scheduleRow))}\n\n${alive}` : alive;
     return { text, json: { schedules: list, processes: holders } };
   },
@@ -37,6 +37,10 @@ const ACTIONS: Readonly<Record<string, Action>> = {
     return { text: table(reports.map(reportRow)), json: reports };
   },
   async run({ schedules }, name) {
+    process.once('SIGINT', () => {
+      console.error(`holdfast: the tick of ${name} still runs, or waits; see holdfast cron ls`);
+      process.kill(process.pid, 'SIGINT');
+    });
     const report = await schedules.run(name);
     return { text: table([reportRow(report)]), json: report };
   },
@@ -69,7 +73,7 @@ export const command: Command = {
 
   holdfast cron ls                 all schedules, and the processes that run them
   holdfast cron history billing    what became of the last ticks
-  holdfast cron run billing        run it now, once, and wait for its end
+  holdfast cron run billing        run it now, once, and wait for its end; Ctrl-C ends only the wait
   holdfast cron backfill billing 2027-01-01 2027-01-31T12:00Z
                                    run the ticks of this time that were skipped, or had no schedule yet
   holdfast cron pause billing      skip its ticks until \`resume\`
@@ -77,7 +81,7 @@ export const command: Command = {
   holdfast cron rm billing         remove a schedule that no program has any more
 
 For commands:
-  --name TEXT            the name of the schedule (the expression and the command)
+  --name TEXT            the name of the schedule (the time zone, the expression and the command)
   --time-zone ZONE       such as Europe/Berlin (UTC)
   --missed RULE          if no machine could run ticks: skip, once or all (once)
   --overlap RULE         if the previous tick still runs: skip, one-more, cancel or allow (skip)

@@ -27,6 +27,9 @@ const OPTIONS = {
   metrics: { type: 'string' },
 } as const;
 
+/** Commands are killed after 7 s, and Docker kills this process after 10 s. */
+const STOP_WAIT = '8s';
+
 /** The options of a schedule that is given on the command line. */
 const ENTRY_OPTIONS = ['name', 'time-zone', 'missed', 'overlap', 'retries', 'time-limit'] as const;
 
@@ -82,7 +85,9 @@ export async function runSchedules(
   );
   for (const notice of notices) console.error(`holdfast: ${notice}`);
   await ending;
-  await Promise.all(schedules.map((schedule) => schedule.stop()));
+  await Promise.all(schedules.map((schedule) => schedule.stop({ wait: STOP_WAIT }))).catch(() =>
+    console.error('holdfast: the authority does not answer; ticks that are not recorded run again'),
+  );
   return 0;
 }
 
@@ -121,11 +126,13 @@ function entryOf(
     const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh`;
     throw new HoldfastError('invalid-argument', text);
   }
+  const timeZone = values['time-zone'];
+  const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
   // A name cannot end with a slash.
-  const line = [cron, ...command].join(' ').replace(/\/+$/, '');
+  const line = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
   const { name = line, retries, missed, overlap } = values;
   const options = {
-    timeZone: values['time-zone'],
+    timeZone,
     timeLimit: values['time-limit'],
     retries: retries === undefined ? undefined : Number(retries),
     missed: missed as ScheduleOptions['missed'],

@@ -37,7 +37,7 @@ afterEach(() => {
 });
 
 function start(...args: string[]): { readonly child: Child; readonly ran: Promise<Ran> } {
-  const env = { ...process.env, HOLDFAST_URL: path('locks') };
+  const env = { ...process.env, HOLDFAST_URL: './locks' };
   const child = spawn(process.execPath, [MAIN, ...args], {
     cwd: directory,
     env,
@@ -108,7 +108,10 @@ describe('holdfast run', () => {
 
   test('refuses to wait for a lock that a command two levels further out holds', async () => {
     const run = [process.execPath, MAIN, 'run', '--wait', '10s'];
-    const { code } = await holdfast('run', 'a', '--', ...run, 'b', '--', ...run, 'a', '--', 'true');
+    // The URL is relative, and the inner commands run in another folder.
+    const elsewhere = ['sh', '-c', 'mkdir sub && cd sub && exec "$@"', 'sh'];
+    const inner = [...elsewhere, ...run, 'b', '--', ...run, 'a', '--', 'true'];
+    const { code } = await holdfast('run', 'a', '--', ...inner);
     expect(code).toBe(EXIT.deadlock);
   });
 

@@ -6,6 +6,7 @@
  * An embedded engine finds out itself which requests read much; see `CallOptions.inTurn`.
  */
 import type { Clock } from '../../base/clock.ts';
+import { SharedReads } from '../../base/shared-reads.ts';
 import type { Engine, InTurn, Operator, TxnOptions } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseInfo } from '../../model/lease.ts';
@@ -21,7 +22,6 @@ import type {
 import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
-import { SharedReads } from '../../base/shared-reads.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
