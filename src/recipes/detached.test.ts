@@ -86,6 +86,13 @@ describe('a cooldown whose connection fails', () => {
   });
 });
 
+it('a cooldown may be shorter than a second', async () => {
+  expect(await finish(hf.lock('a').cooldown('500ms'))).toBe(true);
+  expect(await finish(other.lock('a').tryAcquire())).toBeUndefined();
+  await pass(600);
+  expect(await finish(other.lock('a').tryAcquire())).toBeDefined();
+});
+
 it('`detach` keeps the lock when the answer with its lease is lost', async () => {
   const grant = await finish(hf.lock('a').acquire());
   let grants = 0;

@@ -220,7 +220,5 @@ export class Leadership extends Grant {
   }
 
   /** Ends the leadership. The next candidate in the line leads. Idempotent. */
-  resign(): Promise<void> {
-    return this.release();
-  }
+  readonly resign = (): Promise<void> => this.release();
 }

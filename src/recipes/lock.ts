@@ -91,7 +91,7 @@ export class Lock {
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // Such a time is often minutes or hours, which are large numbers also as seconds.
-    const ttl = longMilliseconds(time, 'cooldown', Number.POSITIVE_INFINITY);
+    const ttlMs = longMilliseconds(time, 'cooldown', Number.POSITIVE_INFINITY);
     if (this.#reentrant || this.#delayMs > 0) {
       const message = `"${this.name}": call \`cooldown\` on a lock without the options \`reentrant\` and \`lockDelay\``;
       throw new HoldfastError('unsupported', message);
@@ -100,7 +100,13 @@ export class Lock {
     if (!grant) return false;
     // This takes several requests, so it has more time than `tryAcquire`.
     const limits = { signal: options.signal, wait: ANSWER_MS_MAX };
-    await withLimits(this.#context, {}, () => grant.detach({ ttl, ...limits }));
+    try {
+      await withLimits(this.#context, {}, () => grant.detach({ ttl: `${ttlMs}ms`, ...limits }));
+    } catch (error) {
+      // Some errors of `detach` leave the grant held, and the caller cannot release it.
+      if (grant.held) void grant.release().catch(() => {});
+      throw error;
+    }
     return true;
   }
 

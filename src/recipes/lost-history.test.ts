@@ -50,12 +50,14 @@ it('a waiter whose claim was lost joins the line again', async () => {
   expect(losses).toHaveLength(1);
 });
 
-it('a text of an earlier era is not resumed, because it may have been used; its lock becomes free', async () => {
-  const grant = await connect('a').lock('x').acquire();
-  const detached = await grant.detach({ ttl: '1h' });
-  await engine.raiseEra(1);
-  const hf = connect('b');
-  expect(await hf.renewDetached(detached)).toBe(3_600_000);
-  await expect(hf.resume(detached)).rejects.toMatchObject({ code: 'grant-lost' });
-  expect(await hf.lock('x').run(({ token }) => tokenEra(token), { wait: 0 })).toBe(1);
-});
+it.each(['resume', 'renewDetached'] as const)(
+  '%s refuses a text of an earlier era, which may have been used; its lock becomes free',
+  async (method) => {
+    const grant = await connect('a').lock('x').acquire();
+    const detached = await grant.detach({ ttl: '1h' });
+    await engine.raiseEra(1);
+    const hf = connect('b');
+    await expect(hf[method](detached)).rejects.toMatchObject({ code: 'grant-lost' });
+    expect(await hf.lock('x').run(({ token }) => tokenEra(token), { wait: 0 })).toBe(1);
+  },
+);

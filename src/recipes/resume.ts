@@ -88,6 +88,11 @@ async function withDetached<T>(
         }
         const claim = await findDetached(session, detached, interruption);
         hasBegun = true;
+        // The text may have been used in a lost history, and both holders would have the same token and order.
+        if (tokenEra(BigInt(detached.token)) !== session.era) {
+          await interruption.race(deleterOf(session, claim)());
+          throw endedError(detached);
+        }
         return await work(session, { detached, claim }, interruption);
       }),
     { ...WAIT_OPTIONS, ttl: true },
@@ -102,16 +107,7 @@ async function resumeOn(
   const { identity, id, authority } = session;
   await ensureRenewable(session, claim.lease, detached, interruption);
   const { key, createRevision } = claim;
-  const compare = [hasCreateRevision(key, createRevision)];
-  const end = (): Promise<TxnResult> =>
-    authority.engine.txn({ compare, success: [{ type: 'delete', key }] });
-  const deleteClaim = (): Promise<TxnResult> => session.sendEnd(end);
-  // The text may have been used in a lost history of the same era, and both holders would have the same token and order.
-  const token = BigInt(detached.token);
-  if (tokenEra(token) !== session.era) {
-    await interruption.race(deleteClaim());
-    throw endedError(detached);
-  }
+  const deleteClaim = deleterOf(session, claim);
   const value = utf8(JSON.stringify({ ...parseRecord(claim.value), ...identity }));
   // The text is void then, so no process could release the lock.
   const onAppliedLate = (): void => void deleteClaim().catch(() => {});
@@ -130,11 +126,19 @@ async function resumeOn(
     order,
     ...(mode && { mode }),
     lockPrefixes: [],
-    token,
+    token: BigInt(detached.token),
     deleteClaim,
     closeAttempt: () => Promise.resolve(),
   };
   return slot === undefined ? new Grant(init) : new Permit(init, slot);
+}
+
+/** Returns a function that deletes the claim, unless its key belongs to a later one. */
+function deleterOf(session: Session, { key, createRevision }: KeyValue): () => Promise<TxnResult> {
+  const compare = [hasCreateRevision(key, createRevision)];
+  const end = (): Promise<TxnResult> =>
+    session.authority.engine.txn({ compare, success: [{ type: 'delete', key }] });
+  return () => session.sendEnd(end);
 }
 
 /** The leases of a restored store cannot be renewed. Their texts are void, because they may have been used since the backup. */

@@ -97,3 +97,17 @@ it('`refresh` has one limit for its request and for the watch', async () => {
   await view.close();
   await inner.close();
 });
+
+it('a view whose updates have ended with an error gives no old data', async () => {
+  const engine = faultyEngine(await openMemoryEngine());
+  await using client = await connect(engine);
+  const view = client.view('settings/');
+  await view.refresh();
+  await turn();
+  engine.cutWatches(new HoldfastError('permission-denied', 'no longer allowed'));
+  await expect(view.waitFor(1_000)).rejects.toMatchObject({ code: 'permission-denied' });
+  expect(() => view.get('settings/a')).toThrow('no longer allowed');
+  expect(() => view.entries()).toThrow('no longer allowed');
+  await view.close();
+  expect(view.size).toBe(0);
+});

@@ -53,12 +53,19 @@ export class View implements AsyncDisposable {
   }
 
   get size(): number {
-    return this.#keys.size;
+    return this.#copy.size;
   }
 
   /** `key` contains the prefix of the view, but not the namespace. */
   get(key: string | Bytes): KeyValue | undefined {
-    return this.#keys.get(binaryString(this.#fullKey(key)));
+    return this.#copy.get(binaryString(this.#fullKey(key)));
+  }
+
+  /** Throws the error that has ended the updates, so that old data is not taken for current. A closed view keeps its data. */
+  get #copy(): ReadonlyMap<string, KeyValue> {
+    const isClosed = this.#stop.signal.aborted || this.#context.closing();
+    if (this.#failed !== undefined && !isClosed) throw this.#failed;
+    return this.#keys;
   }
 
   #fullKey(key: string | Bytes): Bytes {
@@ -68,7 +75,7 @@ export class View implements AsyncDisposable {
 
   /** All keys in byte order. */
   entries(): readonly KeyValue[] {
-    return [...this.#keys.entries()].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, kv]) => kv);
+    return [...this.#copy.entries()].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, kv]) => kv);
   }
 
   /** Resolves when the copy has reached `revision`. Default: when it has been read once. */

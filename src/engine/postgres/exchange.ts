@@ -8,11 +8,10 @@
  */
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { SEARCH_PATH } from '../../base/schema-owner.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { Header } from '../../model/transaction.ts';
 import type { Driver } from './driver.ts';
 import { type Json, literal } from './encode.ts';
-import { ExchangeError, faultOf } from './faults.ts';
+import { ExchangeError, faultOf, whileRestoring } from './faults.ts';
 import { PLANNER_SETTINGS } from './procedures.ts';
 
 /** The head of every answer. */
@@ -114,7 +113,10 @@ export class Exchange {
   async ask(procedure: Procedure, body: Json, options: AskOptions = {}): Promise<Answer> {
     const text = await this.#send(this.#message(procedure, body, options), options.signal);
     const answer = JSON.parse(text ?? 'null') as (Answer & Verdict) | null;
-    if (answer === null) throw new HoldfastError('internal', 'the database answered nothing');
+    if (answer === null) {
+      const message = 'the tables of the schema are empty';
+      throw new ExchangeError(whileRestoring({ message, mayBeApplied: true, cause: undefined }));
+    }
     if (answer.moved) {
       await this.ask('apply', { items: [] }, options);
       return this.ask(procedure, body, options);
@@ -138,7 +140,9 @@ export class Exchange {
     try {
       return await driver.run(sql, attempt.signal, isOfFormerPrimary);
     } catch (error) {
-      throw new ExchangeError(faultOf(error));
+      const fault = faultOf(error);
+      const hasVanished = this.#seen && fault.code === 'store-not-found';
+      throw new ExchangeError(hasVanished ? whileRestoring(fault) : fault);
     } finally {
       attempt.unlink();
     }

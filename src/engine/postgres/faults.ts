@@ -54,8 +54,15 @@ const PERMANENT: Readonly<Record<string, readonly [ErrorCode, string]>> = {
   '3F000': ['store-not-found', 'the schema is gone'],
   '3D000': ['store-not-found', 'the database does not exist'],
   '42883': ['store-not-found', 'the functions of the schema are gone'],
+  '42P10': ['store-not-found', 'the indexes of the schema are gone'],
   '42501': ['permission-denied', 'the database user may not do this'],
 };
+
+/** While a dump is restored, the parts of the schema disappear and come back one by one. */
+export function whileRestoring(fault: Omit<Fault, 'code' | 'canRetry'>): Fault {
+  const message = `${fault.message}; is the database being restored?`;
+  return { ...fault, code: 'unavailable', message, canRetry: true };
+}
 
 export function faultOf(error: unknown): Fault {
   const notSent = error instanceof NotSentError;

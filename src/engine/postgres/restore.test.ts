@@ -8,6 +8,7 @@ import { type Postgres, postgresCommands, startPostgres } from '../../../test/se
 import { utf8 } from '../../base/bytes.ts';
 import { type Client, connect } from '../../client.ts';
 import type { Token } from '../../model/token.ts';
+import { eventually } from '../../testing/waiting.ts';
 
 const run = promisify(execFile);
 
@@ -88,6 +89,29 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     const next = await other.lock('held').acquire({ wait: '5s' });
     expect(next.token).toBeGreaterThan(grant.token);
     expect((await engine.range({ key: utf8('kept') })).count).toBe(1);
+    await Promise.all([holder.close(), other.close()]);
+  });
+
+  test('lets a waiting call and a view go on', async () => {
+    const [holder, other] = [await start(), await connect(server.url, { ttl: '3s' })];
+    clients.push(other);
+    await holder.lock('wanted').acquire();
+    const waiting = other.lock('wanted').acquire({ wait: '50s' });
+    await using view = other.view('config/');
+    await view.waitFor();
+    await eventually(
+      async () => (await holder.lock('wanted').inspect()).waiters.length > 0,
+      'the claim',
+    );
+    const text = await dump();
+    await sql('drop schema holdfast cascade');
+    // The watches notice the missing schema at their next poll.
+    await expect(view.refresh({ wait: '1500ms' })).rejects.toMatchObject({ code: 'unavailable' });
+    await sql('create schema holdfast');
+    await restore(text);
+    await waiting;
+    await other.cell('config/a').compareAndSet(0, 'new');
+    await eventually(() => view.get('config/a') !== undefined, 'the view');
     await Promise.all([holder.close(), other.close()]);
   });
 
