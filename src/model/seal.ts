@@ -24,6 +24,8 @@ export const NAME_LENGTH_MAX = 512;
 
 /** The longest validity of a seal. If a guard sees a longer one, its clock differs from the authority's. */
 export const SEAL_LIFE_MS_MAX = 600_000;
+/** The longest life that a reader accepts. Its clock may be a little behind that of the signer. */
+export const ACCEPTED_LIFE_MS_MAX: number = SEAL_LIFE_MS_MAX + 60_000;
 
 export interface SealClaims {
   readonly token: Token;

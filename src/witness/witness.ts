@@ -11,7 +11,7 @@ import type { SealRule } from '../guard/grants/guard-options.ts';
 import { verifySeal } from '../guard/seals/seal.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
-import { SEAL_LIFE_MS_MAX, type SealClaims } from '../model/seal.ts';
+import { ACCEPTED_LIFE_MS_MAX, type SealClaims } from '../model/seal.ts';
 import { formatToken } from '../model/token.ts';
 import type { KeyValue, Operation } from '../model/transaction.ts';
 import { writeCertificate } from './certificate.ts';
@@ -77,7 +77,7 @@ export class Witness {
     const { sealKeys, clock } = this.#options;
     if (!sealKeys) throw new HoldfastError('unsupported', 'this witness signs only checkpoints');
     await sealKeys.ready?.(sealed);
-    const claims = verifySeal(sealKeys, sealed, { lifeMsMax: SEAL_LIFE_MS_MAX }, clock.wall());
+    const claims = verifySeal(sealKeys, sealed, { lifeMsMax: ACCEPTED_LIFE_MS_MAX }, clock.wall());
     const id = sha256Hex(JSON.stringify([claims.tenant, claims.resource]));
     await this.#store.change(() => this.#planToken(id, claims));
     return writeCertificate(claims, this.key);

@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 import type { Attributes, Span } from '../../base/tracer.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { NAME_LENGTH_MAX, SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
+import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { formatToken, type Token } from '../../model/token.ts';
 import { refusalText, staleOrderText } from '../fence.ts';
 import { highestToken, isOutOfOrder, type Mark } from '../marks/mark.ts';
@@ -214,7 +214,7 @@ export class GrantVerifier {
       });
     }
     await rule.keys.ready?.(seal);
-    const { tenant = '', skewMs, lifeMsMax = SEAL_LIFE_MS_MAX } = rule;
+    const { tenant = '', skewMs, lifeMsMax = ACCEPTED_LIFE_MS_MAX } = rule;
     const expected = { resource: lock, tenant, token, skewMs, lifeMsMax };
     const claims = verifySeal(rule.keys, seal, expected, this.clock.wall());
     return { ...claims, locks: [claims.resource], kind: 'lock', slot: undefined, isSealed: true };

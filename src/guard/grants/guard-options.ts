@@ -34,7 +34,7 @@ export interface SealRule {
   readonly tenant?: string | undefined;
   /** The largest difference between the clocks of the guard and the authority. @default 0 */
   readonly skewMs?: number | undefined;
-  /** A seal that is valid for longer is refused, because then the guard's clock is late. @default 10 minutes */
+  /** A seal that is valid for longer is refused, because then the guard's clock is late. @default 11 minutes */
   readonly lifeMsMax?: number | undefined;
 }
 

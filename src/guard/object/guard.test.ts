@@ -133,6 +133,20 @@ describe('the object store guard', () => {
     return ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
   };
 
+  it.each([
+    ['GET', 503],
+    ['PUT', 429],
+  ])('repeats a %s that a busy store answers with %i', async (method, status) => {
+    let refusals = 0;
+    const send = async (request: Request): Promise<Response> => {
+      const isRefused = request.method === method && request.url.endsWith('/f') && refusals++ < 2;
+      return isRefused ? new Response('', { status }) : await fetch(request);
+    };
+    const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    await guard.write(held(1n), 'f', 'one');
+    expect(await text(guard, 'f')).toBe('one');
+  });
+
   it('asks gateways not to compress', async () => {
     const guard = await behindGateway(
       '',
@@ -197,10 +211,12 @@ describe('the object store guard', () => {
       const guard = await openBehindGateway('GET');
       await guard.write(held(5n), 'f', 'one');
       failures.push(/f$/, /f\/5-/);
+      expect(await text(guard, 'f')).toBe('one');
+      expect(failures).toEqual([]);
+      failures.push(...Array<RegExp>(1_000).fill(/f$/));
       const error = { code: 'unavailable', message: expect.stringContaining('404 NoSuchBucket') };
       await expect(guard.read('f')).rejects.toMatchObject(error);
-      await expect(guard.read('f')).rejects.toMatchObject(error);
-      expect(await text(guard, 'f')).toBe('one');
+      failures.length = 0;
     });
   });
 
@@ -257,7 +273,6 @@ describe('the object store guard', () => {
       const send = async (request: Request): Promise<Response> => {
         const isPointer = request.url.endsWith('/f');
         if (isOver && trouble === 'a failing read' && isPointer && request.method === 'GET') {
-          isOver = false;
           return new Response('', { status: 503 });
         }
         if (!isOn || !isPointer || request.method !== 'PUT') return await fetch(request);

@@ -38,6 +38,7 @@ import {
   type ObjectStoreOptions,
   type PutCondition,
   type PutOutcome,
+  type StoredObject,
   TIMEOUT_MS,
 } from './client.ts';
 
@@ -50,6 +51,7 @@ const READS_MAX = 50;
 const RACES = 16;
 /** More than a pointer has, because gateways treat short answers differently. */
 const PROBE_BYTES = 4_096;
+const READ_RETRY_MS = 1_000;
 const ABSENT: PutCondition = { ifNoneMatch: '*' };
 /** More writes than others make while one waits for an answer. The pointer then has about 2 kB. */
 const EARLIER_MAX = 64;
@@ -160,7 +162,7 @@ export class ObjectGuard {
     for (let attempt = 0; attempt < READS_MAX; attempt++) {
       const pointer = await this.#pointer(name);
       if (!pointer?.content) return undefined;
-      const found = await this.#store.get(pointer.content);
+      const found = await this.#get(pointer.content);
       if (found) return { data: found.body, token: writtenUnder(pointer.content) };
       // A writer has replaced the content between the two reads.
     }
@@ -280,8 +282,22 @@ export class ObjectGuard {
     }
   }
 
+  /** Repeats a read for a moment, because stores refuse single requests when they are busy. */
+  async #get(key: string): Promise<StoredObject | undefined> {
+    let failure: unknown;
+    for await (const _ of attempts(this.#verifier.clock, READ_RETRY_MS, this.#random)) {
+      try {
+        return await this.#store.get(key);
+      } catch (error) {
+        if (!HoldfastError.is(error, 'unavailable')) throw error;
+        failure = error;
+      }
+    }
+    throw withOutcome(failure, 'rejected');
+  }
+
   async #pointer(name: string): Promise<(Pointer & { readonly etag: string }) | undefined> {
-    const found = await this.#store.get(name);
+    const found = await this.#get(name);
     if (!found) return undefined;
     try {
       const stored = JSON.parse(found.body.toString()) as Record<string, unknown>;
