@@ -185,3 +185,10 @@ describe.skipIf(!installed(...postgresCommands))('a transaction of PostgreSQL', 
     await Promise.all([after.end(), before.end()]);
   });
 });
+
+test('mistakes in a job are refused before its first tick', () => {
+  const headers = { authorization: undefined as never };
+  expect(() => post('http://localhost/', { headers })).toThrow('"authorization" is missing');
+  const opening = Promise.resolve() as never;
+  expect(() => inTransaction(opening, {} as never, async () => {})).toThrow('`await` missing');
+});

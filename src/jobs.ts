@@ -2,7 +2,7 @@
  * Jobs of schedules that are no functions of the program: a command, an HTTP request, and a transaction of PostgreSQL.
  * `hf.schedule('billing', '0 2 1 * *', command('./bill.sh'))`
  */
-import { request as httpRequest } from 'node:http';
+import { request as httpRequest, validateHeaderName, validateHeaderValue } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
@@ -56,7 +56,7 @@ export interface PostOptions {
  */
 export function post(url: string | URL, options: PostOptions = {}): Job {
   checkOptions(options, { headers: true });
-  const { headers = {} } = options;
+  const headers = checkHeaders(options.headers);
   const text = String(url);
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
     throw refusal(`post: ${text} is not a URL with http or https`);
@@ -76,6 +76,21 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
       throw new Error(`the server answered with the status ${status}`);
     }
   };
+}
+
+/** A mistake would otherwise show only at the first tick. */
+function checkHeaders(given: PostOptions['headers']): Record<string, string> {
+  const headers = given instanceof Headers ? Object.fromEntries(given) : { ...given };
+  for (const [name, value] of Object.entries(headers)) {
+    try {
+      validateHeaderName(name);
+      validateHeaderValue(name, value);
+    } catch {
+      // Without the value, which may be a secret.
+      throw refusal(`post: the header "${name}" is missing or invalid`);
+    }
+  }
+  return headers;
 }
 
 /** With a long job, the connection is silent. This finds out whether the server is still there. */
@@ -118,6 +133,11 @@ export function inTransaction<D extends Database, T>(
   work: (tx: TransactionOf<D>, tick: Tick) => Promise<T>,
   options: Pick<TransactionOptions, 'idleMsMax'> = {},
 ): (tick: Tick) => Promise<T> {
+  if (typeof guard?.transaction !== 'function' || typeof work !== 'function') {
+    throw refusal(
+      'inTransaction: expected a guard, a database and a function; is an `await` missing?',
+    );
+  }
   const job = async (tick: Tick): Promise<T> => {
     const { lock, session } = tick.grant;
     // Programs with other namespaces may use the same database.

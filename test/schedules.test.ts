@@ -130,7 +130,7 @@ test('`holdfast cron` says at its start that a tick of the former expression run
   };
   await said('* * * * * *', /^ran$/m);
   await new Promise((resolve) => setTimeout(resolve, 1_100));
-  await said('0 0 1 1 *', /bill runs now, because it has missed 20/);
+  await said('0 0 1 1 *', /bill\/20\S+ runs now, because it was due before/);
 });
 
 test('`holdfast cron` leaves the tick of a command that it had to end to another process', async () => {
@@ -150,6 +150,22 @@ test('`holdfast cron` leaves the tick of a command that it had to end to another
   expect(await running).toMatch(/Z {2}done .*2 attempts; taken over/);
   const [tick, again, ...more] = linesOf('ticks');
   expect({ again, more }).toEqual({ again: tick, more: [] });
+});
+
+test('a second `holdfast cron` announces no tick while the first one runs for long', async () => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
+  const line = ['* * * * * *', '--name', 'j', '--', 'sleep', '600'];
+  const start = () =>
+    spawn(process.execPath, [MAIN, 'cron', '--url', 'locks', ...line], { cwd: directory });
+  programs.push(start());
+  await expect.poll(() => cron('ls').catch(String), { timeout: 30_000 }).toMatch(/^j +running/);
+  await pause(1_100);
+  const second = start();
+  programs.push(second);
+  let said = '';
+  second.stderr.on('data', (part) => (said += part));
+  await cronUntil(/:\d+, .*:\d+$/m, 'ls');
+  expect(said).toMatch(/^holdfast: 1 scheduled[^\n]*\n$/);
 });
 
 test('`holdfast cron` does not repeat a command that succeeds during the shutdown', async () => {

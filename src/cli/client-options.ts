@@ -1,6 +1,7 @@
 /** What the commands share that work on locks as a client. */
 import { homedir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
+import { toPath } from '../base/directories.ts';
 import { type Client, type ClientOptions, connect } from '../client.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { isDirectory } from './command.ts';
@@ -54,6 +55,11 @@ export function openToRead(values: ClientValues, options: ClientOptions = {}): P
 /** Where the locks are. */
 export function urlOf({ url = process.env.HOLDFAST_URL }: ClientValues): string {
   return url ?? userDirectory();
+}
+
+/** Lets the commands that this process starts use the same locks, also in another working directory. */
+export function passUrlOn({ url = process.env.HOLDFAST_URL }: ClientValues): void {
+  if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : url;
 }
 
 /** The same for all working directories, so that jobs of cron and commands of a shell exclude each other. */

@@ -1,7 +1,5 @@
 /** The interface of the commands, and helpers that several of them use. */
 
-import { resolve } from 'node:path';
-import { toPath } from '../base/directories.ts';
 import type { Engine } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { openEngine } from '../open-engine.ts';
@@ -74,11 +72,6 @@ export function requireNeeded(values: object, needs: Readonly<Record<string, str
 /** `file:` or a plain path. */
 export function isDirectory(url: string): boolean {
   return !/^[a-z][a-z0-9+.-]+:/i.test(url) || /^file:/i.test(url);
-}
-
-/** Makes the path of a directory independent of the working directory. */
-export function absoluteUrl(url: string): string {
-  return isDirectory(url) ? resolve(toPath(url)) : url;
 }
 
 /** Does not create a missing directory, because its path may be mistyped. */

@@ -117,7 +117,7 @@ ${URL_USAGE}`,
     const { text, json } = await action(hf, name, { limit: Number(values.limit), dates });
     if (values.json) console.log(JSON.stringify(json));
     else if (text) console.log(text);
-    else console.error(`holdfast: "${name}" has no ticks: see holdfast cron ls`);
+    else console.error(`holdfast: "${name}" has no ticks that have ended: see holdfast cron ls`);
     return text ? 0 : EXIT.free;
   },
 };
@@ -130,7 +130,9 @@ function refusal(message: string): HoldfastError {
 function parseDate(text: string): Date {
   const date = new Date(text);
   const isClear = /^\d{4}-\d\d-\d\d(T.*(Z|[+-]\d\d:\d\d))?$/.test(text);
-  if (isClear && !Number.isNaN(date.getTime())) return date;
+  // `Date` takes 31 February for a day in March.
+  const day = text.slice(0, 10);
+  if (isClear && date.toJSON() && new Date(day).toJSON().startsWith(day)) return date;
   throw refusal(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
 }
 

@@ -7,6 +7,7 @@ import {
   CLIENT_USAGE,
   onlyName,
   openClient,
+  passUrlOn,
   splitCommand,
 } from './client-options.ts';
 import type { Command } from './command.ts';
@@ -60,6 +61,7 @@ export const command: Command = {
     const signal = runner.stopping;
     try {
       await using hf = await openClient(values, { engine: { signal } });
+      passUrlOn(values);
       await refuseOwnLock(hf, name);
       while (!hasEnded && !signal.aborted) await hf.election(name).lead(work, { value, signal });
     } catch (error) {

@@ -5,10 +5,9 @@ import { systemClock } from '../base/system.ts';
 import { holdfastMetrics } from '../metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { checkExpression } from '../schedule/expression.ts';
-import type { ScheduleStatus } from '../schedule/records.ts';
 import { readSettings, type ScheduleOptions } from '../schedule/scheduler.ts';
 import type { Job } from '../schedule/tick.ts';
-import { CLIENT_OPTIONS, openClient } from './client-options.ts';
+import { CLIENT_OPTIONS, openClient, passUrlOn } from './client-options.ts';
 import { listening, metricsServer } from './metrics-server.ts';
 import { checkCommand } from './run/start-problem.ts';
 import { runTickCommand } from './run/tick-command.ts';
@@ -27,8 +26,8 @@ const OPTIONS = {
   metrics: { type: 'string' },
 } as const;
 
-/** Commands are killed after 7 s, and Docker kills this process after 10 s. */
-const STOP_WAIT = '8s';
+/** Commands are killed after 7 s, then their ticks are recorded, and Docker kills this process after 10 s. */
+const STOP_WAIT = '8.5s';
 
 /** The options of a schedule that is given on the command line. */
 const ENTRY_OPTIONS = ['name', 'time-zone', 'missed', 'overlap', 'retries', 'time-limit'] as const;
@@ -74,8 +73,9 @@ export async function runSchedules(
   const { observer } = metrics;
   const engine = { signal: stopping.signal };
   await using hf = await openClient(values, { namespace, observer, engine });
+  passUrlOn(values);
   const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
-  const notices = stored.flatMap((status) => noticeOf(status, entries[status.name]));
+  const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
     hf.schedule(name, cron, options, jobOf(command, stopping.signal)),
   );
@@ -83,21 +83,16 @@ export async function runSchedules(
   console.error(
     `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
   );
-  for (const notice of notices) console.error(`holdfast: ${notice}`);
+  for (const { name } of paused) {
+    console.error(`holdfast: ${name} is paused; holdfast cron resume continues it`);
+  }
   await ending;
   await Promise.all(schedules.map((schedule) => schedule.stop({ wait: STOP_WAIT }))).catch(() =>
-    console.error('holdfast: the authority does not answer; ticks that are not recorded run again'),
+    console.error(
+      `holdfast: not all ticks were recorded within ${STOP_WAIT}, so they may run again`,
+    ),
   );
   return 0;
-}
-
-/** Says where the stored state differs from what the expression suggests. */
-function noticeOf({ name, cron, state, next }: ScheduleStatus, entry: Entry | undefined): string[] {
-  if (!entry) return [];
-  if (state === 'paused') return [`${name} is paused; holdfast cron resume continues it`];
-  if (!next || next.getTime() > systemClock.wall() || entry.missed === 'skip') return [];
-  const tick = `${next.toISOString()} ("${cron}")`;
-  return [`${name} runs now, because it has missed ${tick}; --missed skip prevents that`];
 }
 
 /** At the end of this process, the tick of a command that has not finished is left to another one. */

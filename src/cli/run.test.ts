@@ -111,7 +111,7 @@ describe('holdfast run', () => {
     // The URL is relative, and the inner commands run in another folder.
     const elsewhere = ['sh', '-c', 'mkdir sub && cd sub && exec "$@"', 'sh'];
     const inner = [...elsewhere, ...run, 'b', '--', ...run, 'a', '--', 'true'];
-    const { code } = await holdfast('run', 'a', '--', ...inner);
+    const { code } = await holdfast('run', '--url', './others', 'a', '--', ...inner);
     expect(code).toBe(EXIT.deadlock);
   });
 

@@ -6,6 +6,7 @@ import {
   CLIENT_USAGE,
   onlyName,
   openClient,
+  passUrlOn,
   splitCommand,
 } from './client-options.ts';
 import type { Command } from './command.ts';
@@ -37,6 +38,7 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
     using runner = new CommandRunner(program);
     try {
       await using hf = await openClient(values, { engine: { signal: runner.stopping } });
+      passUrlOn(values);
       // On a very busy machine, the lock may be lost before the command has started.
       while (runner.exitCode === undefined) {
         const grant = await acquire(hf, name, values, runner.stopping);

@@ -6,8 +6,9 @@ import type { LogLevel } from '../recipes/call/log.ts';
 import type { Grant } from '../recipes/grant.ts';
 import type { TickEnd } from '../recipes/instrumentation.ts';
 import { describeError } from './run-job.ts';
-import { LATE_MS_MAX, MISSED, type ScheduleState } from './state.ts';
+import { LATE_MS_MAX, MISSED, type OpenTick, type ScheduleState } from './state.ts';
 import type { Change } from './store.ts';
+import { tickId } from './tick.ts';
 
 /** The lock is tried once a second. Another process of the schedule changes the state long before this. */
 const BLOCKED_TRIES = 10;
@@ -16,6 +17,7 @@ export class ScheduleReporter {
   readonly #schedule: string;
   readonly #delayMs: number;
   readonly #context: ClientContext;
+  readonly #createdMs: number;
   /** How often the lock was taken while the state had this version. */
   #blocked = { version: 0, tries: 0 };
 
@@ -23,17 +25,26 @@ export class ScheduleReporter {
     this.#schedule = schedule;
     this.#delayMs = delayMs;
     this.#context = context;
+    this.#createdMs = Math.floor(context.authority.clock.wall());
   }
 
   onChange({ started, reports = [] }: Change): void {
     const { authority, instrumentation } = this.#context;
     if (started) {
       const lateMs = authority.clock.wall() - started.atMs - this.#delayMs;
+      this.#explainEarlierTick(started);
       const isTakeover = started.attempts > started.failures + 1;
       const event = { schedule: this.#schedule, attempt: started.attempts, isTakeover, lateMs };
       instrumentation?.notify((observer) => observer.onTickStart?.(event));
     }
     for (const { state, why } of reports) this.#onEnd(why === MISSED ? MISSED : state);
+  }
+
+  /** A job that runs at the start of a program surprises its operator. */
+  #explainEarlierTick({ atMs, attempts, isBackfill }: OpenTick): void {
+    if (attempts > 1 || isBackfill || atMs + this.#delayMs >= this.#createdMs) return;
+    const id = tickId(this.#schedule, atMs);
+    this.log('info', `${id} runs now, because it was due before this process had the schedule`);
   }
 
   /** Otherwise a schedule would be silent for as long as a clock was ahead, without a reason. */

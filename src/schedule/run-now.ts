@@ -4,7 +4,7 @@ import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { reportsOfPeriod } from './records.ts';
 import { mayStart, type ScheduleState, type TickReport } from './state.ts';
-import { addTick, parseReport, readSchedules } from './store.ts';
+import { addTick, isTickLost, parseReport, readSchedules } from './store.ts';
 import { tickId } from './tick.ts';
 
 /** Normally, a tick starts within a second or two. */
@@ -59,9 +59,20 @@ async function waitForReport(
   signal: AbortSignal,
 ): Promise<TickReport | undefined> {
   const range = reportsOfPeriod(context.authority.namespace, name, { fromMs: atMs, untilMs: atMs });
+  let isReadAgain = false;
   for await (const update of followWhileOpen(context, range, { signal })) {
     const kvs = update.type === 'state' ? update.kvs : update.events.map(({ kv }) => kv);
     if (kvs[0]) return parseReport(kvs[0]);
+    // The range is read again after each loss of history.
+    if (
+      update.type === 'state' &&
+      isReadAgain &&
+      (await isTickLost(context, name, atMs, { signal }))
+    ) {
+      const text = `the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
+      throw new HoldfastError('job-failed', text);
+    }
+    isReadAgain = true;
   }
   return undefined;
 }

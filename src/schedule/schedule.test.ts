@@ -7,9 +7,11 @@ import { HoldfastError } from '../model/errors.ts';
 import type { Operation } from '../model/transaction.ts';
 import type { TickEnd } from '../recipes/instrumentation.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
+import { faultyEngine } from '../testing/faults.ts';
 import { fillAtNextWrite } from '../testing/full-store.ts';
 import { GOOD_CONDITIONS } from '../testing/simulation/network.ts';
 import { SimulatedWorld } from '../testing/simulation/world.ts';
+import { stateKey } from './records.ts';
 import type { ScheduleOptions } from './scheduler.ts';
 import type { ScheduleState, TickReport } from './state.ts';
 import type { Tick } from './tick.ts';
@@ -113,6 +115,23 @@ test('stop ends with its time limit, and the job goes on', async () => {
   write('gave up');
   await until(25);
   expect(log).toEqual(['0 begins 0', 'gave up 3', '0 ends 15']);
+});
+
+test('run fails when the authority has lost its tick', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
+  await finish(a.schedules.list());
+  await finish(schedule.stop());
+  const key = stateKey('', 's');
+  const { value } = (await world.engine.range({ key })).kvs[0]!;
+  const { network, clock } = world.processes[1]!;
+  const engine = faultyEngine(network);
+  const running = new Client(engine, { clock, ttl: TTL_MS }).schedules
+    .run('s')
+    .catch((error) => error);
+  await until(-5);
+  await world.engine.txn({ success: [{ type: 'put', key, value }] });
+  engine.cutWatches(new HoldfastError('compacted', 'read anew'));
+  expect(await finish(running)).toMatchObject({ code: 'job-failed', outcome: 'unknown' });
 });
 
 test('a job can stop its own schedule', async () => {

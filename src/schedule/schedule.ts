@@ -1,5 +1,5 @@
 /** What `client.schedule` returns. `runner.ts` implements it. */
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { type ClientContext, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { TickReport } from './state.ts';
@@ -22,19 +22,19 @@ export interface Schedule {
   stop(options?: WaitOptions): Promise<void>;
 }
 
-/** Applies the limits of `Schedule.stop`. Without any, it also works after the client has closed. */
+/** Applies the limits of `Schedule.stop`. After the client has closed, there is nothing to wait for. */
 export function limitStop(
   context: ClientContext,
   name: string,
   stopping: Promise<void>,
   options: WaitOptions | undefined,
 ): Promise<void> {
-  if (options === undefined) return stopping;
+  if (options === undefined || context.closing()) return stopping;
   return withLimits(context, options, async (interruption) => {
     try {
       await interruption.race(stopping);
     } catch (error) {
-      if (!interruption.timedOut) throw error;
+      if (!interruption.timedOut) throw withOutcome(error, 'unknown');
       const text = `"${name}" is stopped, but some of its ticks still run, or are not recorded`;
       throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
     }

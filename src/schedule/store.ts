@@ -84,6 +84,20 @@ export function ensureExists(state: ScheduleState | undefined, name: string): Sc
   throw new HoldfastError('invalid-argument', `there is no schedule "${name}" in this namespace`);
 }
 
+/** Whether a tick is neither open nor in the history, because the authority has lost it in a failover or a restore. */
+export function isTickLost(
+  context: ClientContext,
+  name: string,
+  atMs: number,
+  options?: WaitOptions,
+): Promise<boolean> {
+  const check = async (at: Transaction): Promise<boolean> => {
+    const isOpen = (await readState(at, name))?.open.some((tick) => tick.atMs === atMs);
+    return !isOpen && !(await at.get(reportKey(name, { atMs })));
+  };
+  return transact(context, check, options);
+}
+
 /** Adds a tick that is due now, and returns its moment in ms since 1970. */
 export async function addTick(
   context: ClientContext,

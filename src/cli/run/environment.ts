@@ -2,16 +2,12 @@
 
 import { formatToken } from '../../model/token.ts';
 import type { Grant } from '../../recipes/grant.ts';
-import { absoluteUrl } from '../command.ts';
 
 /** The environment of a command that starts under `grant` at the wall time `nowMs`. */
 export function environmentOf(grant: Grant, nowMs: number): NodeJS.ProcessEnv {
   const deadlineMs = nowMs + grant.session.remainingMs;
-  const url = process.env.HOLDFAST_URL;
   return {
     ...process.env,
-    // The command may change its working directory.
-    ...(url && { HOLDFAST_URL: absoluteUrl(url) }),
     HOLDFAST_LOCK: String(grant.lock),
     HOLDFAST_TOKEN: formatToken(grant.token),
     HOLDFAST_GRANT: String(grant),

@@ -5,6 +5,9 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { statFields } from '../../base/proc-stat.ts';
 
+/** The position of `num_threads` among the fields that follow the name in `/proc/PID/stat`. */
+const THREADS_FIELD = 17;
+
 interface ProcessIds {
   readonly pid: number;
   readonly parent: number;
@@ -23,7 +26,10 @@ export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
   const members = processes.filter(({ session }) => sessions.has(session));
   const others = new Set(members.map(({ group }) => group));
   others.delete(leader);
-  return [...others, leader].filter((group) => signalGroup(group, signal)).length > 0;
+  const reached = [...others, leader].filter((group) => signalGroup(group, signal));
+  // Without an init process, a container keeps ended processes as zombies.
+  const areAllZombies = members.length > 0 && members.every(({ hasEnded }) => hasEnded);
+  return reached.length > 0 && !areAllZombies;
 }
 
 /** Whether a process other than `leader` runs in its session. */
@@ -67,7 +73,8 @@ function readProcess(pid: string): ProcessIds[] {
   try {
     const fields = statFields(readFileSync(`/proc/${pid}/stat`, 'latin1'));
     const [, parent = 0, group = 0, session = 0] = fields.map(Number);
-    const hasEnded = fields[0] === 'Z';
+    // The main thread may end before the others.
+    const hasEnded = fields[0] === 'Z' && Number(fields[THREADS_FIELD]) <= 1;
     // A process that is ending shows no group. As targets of a signal, 0 and 1 would mean far more processes.
     return group > 1 ? [{ pid: Number(pid), parent, group, session, hasEnded }] : [];
   } catch {

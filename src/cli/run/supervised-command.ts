@@ -13,7 +13,7 @@ import type { Order, Result } from './supervisor.ts';
 /** SIGTERM comes this part of the TTL before SIGKILL. A renewal is normally confirmed long before. */
 const GRACE_PART = 0.2;
 const GRACE_MS_MAX = 10_000;
-/** Killed processes end at once, but a container may keep them as zombies. */
+/** Killed processes end at once, unless they wait for a device. */
 const KILL_MS_MAX = 1_000;
 
 export interface CommandOptions {
