@@ -67,3 +67,9 @@ test.each([
   expect(await new Response(answer).text()).toContain(REFUSAL);
   sent.destroy();
 });
+
+test('a short JSON request with many values is refused before it is decoded', async () => {
+  const body = `{"name":"root","password":"secret","more":[${'{},'.repeat(5_000)}{}]}`;
+  const response = await fetch(`${server.url}/v3/auth/authenticate`, { method: 'POST', body });
+  expect(await response.text()).toContain(REFUSAL);
+});

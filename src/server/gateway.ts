@@ -53,6 +53,8 @@ const OLD_PREFIX = '/v3beta/';
 const JSON_TYPE = 'application/json';
 /** Lower than for gRPC, because decoding a JSON value takes several times as long. */
 const VALUES_PER_OPERATION = 64;
+/** Enough for a login. */
+const ANONYMOUS_VALUES_MAX = 128;
 /** Length of the pieces of a long response. Encoding one takes less than a millisecond. */
 const PIECE_LENGTH = 32_768;
 /** One message of a stream stands between these. */
@@ -157,7 +159,7 @@ export class Gateway {
   async #request(method: Method, exchange: Exchange, call: Call): Promise<object | undefined> {
     const body = await this.#body(exchange, call);
     await this.#turnWithRoom(exchange, call.signal);
-    return exchange.isOver ? undefined : this.#decode(method, body);
+    return exchange.isOver ? undefined : this.#decode(method, body, call);
   }
 
   /** A few bytes of input can complete thousands of requests, so each begins in its own turn of the event loop. */
@@ -196,7 +198,8 @@ export class Gateway {
     return jsonText(gathered.take());
   }
 
-  #decode({ request, kind }: Method, text: string): object {
+  #decode({ request, kind }: Method, text: string, { identity }: Call): object {
+    if (hasManyValues(text)) this.#options.callers.requireUser(identity);
     const valuesMax = this.#options.operationsMax * VALUES_PER_OPERATION;
     return fromJson(request, text, kind === 'unary' ? valuesMax : STREAM_FIELDS_MAX);
   }
@@ -256,7 +259,7 @@ export class Gateway {
           held = takenBytes;
           await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
           if (exchange.isOver) return;
-          yield this.#decode(method, text);
+          yield this.#decode(method, text, call);
         }
         const { pending } = objects;
         if (pending > 0 && !isArriving) {
@@ -293,6 +296,16 @@ export class Gateway {
     exchange.head(httpStatusOf(status.code), { 'content-type': JSON_TYPE });
     exchange.end(errorJson(status));
   }
+}
+
+/** Decoding thousands of values takes milliseconds, also if the request is short. Commas in strings count, too. */
+function hasManyValues(text: string): boolean {
+  let at = 0;
+  for (let commas = 0; commas <= ANONYMOUS_VALUES_MAX; commas++) {
+    at = text.indexOf(',', at) + 1;
+    if (at === 0) return false;
+  }
+  return true;
 }
 
 /** Identifies the connection in queues for turns of the event loop. */
