@@ -4,7 +4,7 @@ import { HoldfastError } from '../src/model/errors.ts';
 import { prefixRange } from '../src/model/range.ts';
 import type { KeyValue } from '../src/model/transaction.ts';
 import { parseRecord } from '../src/recipes/authority/authority.ts';
-import { ownKey } from '../src/recipes/authority/keys.ts';
+import { reservedKey } from '../src/recipes/authority/keys.ts';
 import {
   parseSchedules,
   parseState,
@@ -89,7 +89,7 @@ async function readProcesses(
   namespace: string,
   signal: AbortSignal,
 ): Promise<string[]> {
-  const range = prefixRange(ownKey(namespace, 'group', SCHEDULERS, ''));
+  const range = prefixRange(reservedKey(namespace, 'group', SCHEDULERS, ''));
   const { kvs } = await gateway.call(KVService.Range, rangeToWire(range), signal);
   const members = kvs.map(({ value }) => parseRecord(value)).filter((one) => !one?.leaving);
   return members.map((member) => String(member?.holder ?? '?'));

@@ -16,7 +16,7 @@ import { segmentFile, segmentsIn } from '../src/engine/file/files.ts';
 import { loadStore } from '../src/engine/file/load.ts';
 import type { SyncThread } from '../src/engine/file/sync-policy.ts';
 import { HoldfastError } from '../src/model/errors.ts';
-import { liveKey, valueOfVersion } from '../src/mvcc/layout.ts';
+import { liveKey, valueOfRecord } from '../src/mvcc/layout.ts';
 
 const KEY = utf8('k');
 /**
@@ -74,7 +74,7 @@ function wordOf(value: Uint8Array): string {
 
 async function readKey(path: string): Promise<string> {
   const { table } = await loadStore(path, 0);
-  return wordOf(valueOfVersion(table.get(liveKey(KEY))!));
+  return wordOf(valueOfRecord(table.get(liveKey(KEY))!));
 }
 
 function newestSegment(path: string): string {

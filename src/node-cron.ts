@@ -8,7 +8,7 @@
 import { text } from './base/bytes.ts';
 import type { Client } from './client.ts';
 import { HoldfastError } from './model/errors.ts';
-import { ownKey } from './recipes/authority/keys.ts';
+import { reservedKey } from './recipes/authority/keys.ts';
 import type { Grant } from './recipes/grant.ts';
 
 /** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. */
@@ -69,13 +69,13 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
   let isFirst = false;
   try {
     isFirst = await client.transact(async (transaction) => {
-      const place = ownKey('', 'node-cron', task);
+      const place = reservedKey('', 'node-cron', task);
       transaction.require(grant);
       const last = await transaction.get(place);
       // Moments in this form are in order as text.
       if (last && text(last.value) >= moment) {
         const { namespace } = grant.session.authority;
-        checkClocks(text(last.value), moment, text(ownKey(namespace, 'node-cron', task)));
+        checkClocks(text(last.value), moment, text(reservedKey(namespace, 'node-cron', task)));
         return false;
       }
       transaction.put(place, moment);

@@ -7,7 +7,7 @@ test('a body is read up to its limit', async () => {
   expect((await readBody(new Response(null), undefined))?.size).toBe(0);
 });
 
-test('a body that stalls ends with the signal, also if the request does not notice it', async () => {
+test('aborting cancels a stalled body, even if the request ignores the signal', async () => {
   const cancel = vi.fn();
   const stop = new AbortController();
   const reading = readBody(new Response(new ReadableStream({ cancel })), stop.signal);

@@ -6,7 +6,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import type { Claim } from '../recipes/line/find-lines.ts';
 import { releaseRequest } from '../recipes/line/inspect.ts';
-import { onlyName, openToRead, URL_OPTION, URL_USAGE } from './client-options.ts';
+import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 import { EXIT } from './exit-codes.ts';
 import { claimJson, readLine, tokenOf } from './locks.ts';
@@ -33,7 +33,7 @@ code is ${EXIT.free}.`,
       json: { type: 'boolean' },
     } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = onlyName(positionals, 'holdfast break LOCK --reason TEXT');
+    const name = singleArgument(positionals, 'holdfast break LOCK --reason TEXT');
     const { reason, token } = values;
     if (!reason) throw new HoldfastError('invalid-argument', 'give the reason with --reason TEXT');
     await using hf = await openToRead(values);

@@ -80,7 +80,7 @@ export function splitCommand(
 }
 
 /** Errors: `invalid-argument`. */
-export function onlyName(positionals: readonly string[], usage: string): string {
+export function singleArgument(positionals: readonly string[], usage: string): string {
   const [name] = positionals;
   if (name && positionals.length === 1) return name;
   throw new HoldfastError('invalid-argument', `expected one name: ${usage}`);

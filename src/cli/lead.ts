@@ -5,9 +5,9 @@ import { refuseOwnLock } from './acquire.ts';
 import {
   CLIENT_OPTIONS,
   CLIENT_USAGE,
-  onlyName,
   openClient,
   passUrlOn,
+  singleArgument,
   splitCommand,
 } from './client-options.ts';
 import type { Command } from './command.ts';
@@ -45,7 +45,7 @@ export const command: Command = {
       options: OPTIONS,
       allowPositionals: true,
     });
-    const name = onlyName(positionals, SHORT_USAGE);
+    const name = singleArgument(positionals, SHORT_USAGE);
     const addresses = values.address.map(parseVirtualAddress);
     using runner = new CommandRunner(program);
     const { value } = values;

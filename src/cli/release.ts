@@ -1,6 +1,6 @@
 /** `holdfast release`: releases a lock that `holdfast take` has taken. */
 import { parseArgs } from 'node:util';
-import { onlyName, openClient, URL_OPTION, URL_USAGE } from './client-options.ts';
+import { openClient, singleArgument, URL_OPTION, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 
 export const command: Command = {
@@ -16,7 +16,7 @@ If the lock was lost or released before, the exit code is 79. To take a lock fro
   async run(args) {
     const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const text = onlyName(positionals, 'holdfast release GRANT');
+    const text = singleArgument(positionals, 'holdfast release GRANT');
     await using hf = await openClient(values);
     const grant = await hf.resume(text);
     await grant.release();

@@ -1,6 +1,6 @@
 /** `holdfast renew`: extends the time of a lock that `holdfast take` has taken. */
 import { parseArgs } from 'node:util';
-import { onlyName, openClient, URL_OPTION, URL_USAGE } from './client-options.ts';
+import { openClient, singleArgument, URL_OPTION, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 
 export const command: Command = {
@@ -16,7 +16,7 @@ The lock stays taken for its whole time from now on. If it was lost, the exit co
   async run(args) {
     const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const text = onlyName(positionals, 'holdfast renew GRANT');
+    const text = singleArgument(positionals, 'holdfast renew GRANT');
     await using hf = await openClient(values);
     const ttlMs = await hf.renewDetached(text);
     if (values.json) console.log(JSON.stringify({ ttlMs }));

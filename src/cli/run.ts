@@ -4,9 +4,9 @@ import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
 import {
   CLIENT_OPTIONS,
   CLIENT_USAGE,
-  onlyName,
   openClient,
   passUrlOn,
+  singleArgument,
   splitCommand,
 } from './client-options.ts';
 import type { Command } from './command.ts';
@@ -34,7 +34,7 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
     const [own, program] = splitCommand(args, SHORT_USAGE);
     const options = { ...CLIENT_OPTIONS, ...LOCK_OPTIONS };
     const { values, positionals } = parseArgs({ args: own, options, allowPositionals: true });
-    const name = onlyName(positionals, SHORT_USAGE);
+    const name = singleArgument(positionals, SHORT_USAGE);
     using runner = new CommandRunner(program);
     try {
       await using hf = await openClient(values, { engine: { signal: runner.stopping } });

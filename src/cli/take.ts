@@ -2,7 +2,7 @@
 import { hostname, userInfo } from 'node:os';
 import { parseArgs } from 'node:util';
 import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
-import { CLIENT_OPTIONS, onlyName, openClient, URL_USAGE } from './client-options.ts';
+import { CLIENT_OPTIONS, openClient, singleArgument, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 import { EXIT } from './exit-codes.ts';
 
@@ -32,7 +32,7 @@ program. Guards accept it as the grant.`,
       json: { type: 'boolean' },
     } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = onlyName(positionals, 'holdfast take LOCK');
+    const name = singleArgument(positionals, 'holdfast take LOCK');
     const { ttl = TTL, holder = userName(), ...rest } = values;
     await using hf = await openClient(rest, { holder });
     const grant = await acquire(hf, name, values);

@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util';
 import { parseGrant, readGrant } from '../model/grant.ts';
 import { formatToken, parseToken, type Token, tokenEra } from '../model/token.ts';
-import { onlyName, openToRead, URL_OPTION, URL_USAGE } from './client-options.ts';
+import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 import { EXIT } from './exit-codes.ts';
 import { readLine, tokenOf } from './locks.ts';
@@ -22,7 +22,7 @@ one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`,
   async run(args) {
     const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = onlyName(positionals, 'holdfast token LOCK');
+    const name = singleArgument(positionals, 'holdfast token LOCK');
     const tokens = name.startsWith('{') ? [tokenIn(name)] : await tokensOf(name, values.url);
     if (values.json) console.log(JSON.stringify(tokens.map(toJson)));
     else if (tokens.length === 0) console.error(`holdfast: "${name}" is free`);

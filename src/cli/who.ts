@@ -1,7 +1,7 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
 import { parseArgs } from 'node:util';
 import { type Claim, claimantName, type Kind } from '../recipes/line/find-lines.ts';
-import { onlyName, openToRead, URL_OPTION, URL_USAGE } from './client-options.ts';
+import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 import { EXIT } from './exit-codes.ts';
 import { readLine, table, toJson, tokenOf } from './locks.ts';
@@ -19,7 +19,7 @@ The exit code is ${EXIT.free} if the lock is free.`,
   async run(args) {
     const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = onlyName(positionals, 'holdfast who LOCK');
+    const name = singleArgument(positionals, 'holdfast who LOCK');
     await using hf = await openToRead(values);
     const lines = await readLine(hf.engine, name);
     if (values.json) console.log(JSON.stringify(lines.map(toJson)));

@@ -2,18 +2,20 @@
 import { type Bytes, compareBytes } from '../base/bytes.ts';
 import type { Compare } from '../model/transaction.ts';
 import {
-  createOfVersion,
-  leaseOfVersion,
-  modOfVersion,
-  valueOfVersion,
+  createRevisionOf,
+  leaseOfRecord,
+  modRevisionOf,
+  valueOfRecord,
   versionOf,
 } from './layout.ts';
 
 /** Reads a number from a stored record. */
-export const NUMBERS: Readonly<Record<'version' | 'create' | 'mod', (record: Bytes) => number>> = {
+export const NUMBER_READERS: Readonly<
+  Record<'version' | 'create' | 'mod', (record: Bytes) => number>
+> = {
   version: versionOf,
-  create: createOfVersion,
-  mod: modOfVersion,
+  create: createRevisionOf,
+  mod: modRevisionOf,
 };
 
 /** For a missing key, comparisons of the value fail, and all numbers are 0. */
@@ -21,20 +23,20 @@ export function satisfies(compare: Compare, record: Bytes | undefined): boolean 
   switch (compare.target) {
     case 'value': {
       if (!record) return false;
-      return matches(compareBytes(valueOfVersion(record), compare.value), compare.result);
+      return matches(compareBytes(valueOfRecord(record), compare.value), compare.result);
     }
     case 'lease': {
-      const lease = record ? leaseOfVersion(record) : 0n;
+      const lease = record ? leaseOfRecord(record) : 0n;
       return matches(lease < compare.value ? -1 : lease > compare.value ? 1 : 0, compare.result);
     }
     default: {
-      const number = record ? NUMBERS[compare.target](record) : 0;
+      const number = record ? NUMBER_READERS[compare.target](record) : 0;
       return matches(number - compare.value, compare.result);
     }
   }
 }
 
-/** Bytes of the value that a comparison reads of each record, at most. */
+/** The maximum number of value bytes that are compared for each record. */
 export function valueBytesCompared(compare: Compare): number {
   return compare.target === 'value' ? compare.value.length : 0;
 }

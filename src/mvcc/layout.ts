@@ -167,15 +167,15 @@ export function decodeVersion(key: Bytes, record: Bytes, keysOnly = false): KeyV
     createRevision: getUint48(record, 6),
     modRevision: getUint48(record, 0),
     version: getUint48(record, 12),
-    lease: leaseOfVersion(record),
+    lease: leaseOfRecord(record),
   };
 }
 
-export function modOfVersion(record: Bytes): Revision {
+export function modRevisionOf(record: Bytes): Revision {
   return getUint48(record, 0);
 }
 
-export function createOfVersion(record: Bytes): Revision {
+export function createRevisionOf(record: Bytes): Revision {
   return getUint48(record, 6);
 }
 
@@ -184,11 +184,11 @@ export function versionOf(record: Bytes): number {
 }
 
 /** A view of the record, which must not change. */
-export function valueOfVersion(record: Bytes): Bytes {
+export function valueOfRecord(record: Bytes): Bytes {
   return record.subarray(VERSION_HEAD);
 }
 
-export function leaseOfVersion(record: Bytes): LeaseId {
+export function leaseOfRecord(record: Bytes): LeaseId {
   for (let i = 18; i < VERSION_HEAD; i++) if (record[i] !== 0) return getInt64(record, 18);
   return 0n;
 }

@@ -21,7 +21,7 @@ import {
   LEASES_START,
   leaseKey,
   leaseOfKey,
-  leaseOfVersion,
+  leaseOfRecord,
   liveKey,
 } from './layout.ts';
 import { type Lease, LeaseTable } from './lease-table.ts';
@@ -94,7 +94,7 @@ export class LeaseManager {
     for (const { changes } of revisions) {
       for (const { key, after } of changes) {
         if (key[0] !== 0 || !after || !startsWith(key, DETACHED_LEASES)) continue;
-        const lease = this.leases.get(leaseOfVersion(after));
+        const lease = this.leases.get(leaseOfRecord(after));
         if (!lease) continue;
         lease.isDetached = true;
         lease.mustStoreRenewal = true;
@@ -330,7 +330,7 @@ function lives({ durable, ending }: Lease): boolean {
 function detachedLeases(table: TableReader): IdMap<LeaseId, true> {
   const ids = new IdMap<LeaseId, true>();
   table.scan(liveKey(DETACHED_LEASES), liveKey(prefixEnd(DETACHED_LEASES)), (_, record) => {
-    ids.set(leaseOfVersion(record), true);
+    ids.set(leaseOfRecord(record), true);
     return true;
   });
   return ids;

@@ -7,7 +7,7 @@ import { copyBytes } from '../base/allocate.ts';
 import { type Bytes, equalBytes } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
 import type { Revision } from '../model/transaction.ts';
-import { decodeState, type LoggedChange, liveKey, modOfVersion, STATE_KEY } from './layout.ts';
+import { decodeState, type LoggedChange, liveKey, modRevisionOf, STATE_KEY } from './layout.ts';
 import { LogCursor } from './log-cursor.ts';
 import { compactedError } from './read.ts';
 import type { Steps } from './steps.ts';
@@ -54,7 +54,7 @@ export class PastTable {
     const isUnfinished = this.#cursor.advance(this.#snapshot, undefined, ({ key, before }) => {
       if (!before) created.push(liveKey(key));
       // Later changes of the same key replaced versions that are newer than the revision.
-      else if (modOfVersion(before) <= this.revision)
+      else if (modRevisionOf(before) <= this.revision)
         replaced.push([liveKey(key), copyBytes(before)]);
       return CHANGE_WORK;
     });
@@ -72,7 +72,7 @@ export class PastTable {
       stored,
       undefined,
       (key, record) => {
-        isNewer = equalBytes(key, stored) && modOfVersion(record) > this.revision;
+        isNewer = equalBytes(key, stored) && modRevisionOf(record) > this.revision;
         return false;
       },
       { borrow: true },
@@ -179,7 +179,7 @@ export function* versionAt(
   revision: Revision,
 ): Steps<Bytes | undefined> {
   const live = table.get(liveKey(key));
-  if (live && modOfVersion(live) <= revision) return live;
+  if (live && modRevisionOf(live) <= revision) return live;
   const cursor = new LogCursor(revision + 1);
   let first: LoggedChange | undefined;
   const look = (change: LoggedChange): number => {

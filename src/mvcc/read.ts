@@ -10,15 +10,15 @@ import {
   type RangeRequest,
   type Revision,
 } from '../model/transaction.ts';
-import { NUMBERS } from './compare.ts';
+import { NUMBER_READERS } from './compare.ts';
 import {
-  createOfVersion,
+  createRevisionOf,
   decodeVersion,
   liveEnd,
   liveKey,
-  modOfVersion,
+  modRevisionOf,
   type State,
-  valueOfVersion,
+  valueOfRecord,
 } from './layout.ts';
 import { bytesOfPair } from './read-limit.ts';
 import {
@@ -131,7 +131,7 @@ function* readByKey(table: TableReader, request: RangeRequest, range: Interval):
 /** Up to this limit, a step may visit more records, because it copies few of them. */
 const SMALL_PAGE = 32;
 
-const FIELDS: Record<keyof typeof NUMBERS, (kv: KeyValue) => number> = {
+const FIELDS: Record<keyof typeof NUMBER_READERS, (kv: KeyValue) => number> = {
   version: (kv) => kv.version,
   create: (kv) => kv.createRevision,
   mod: (kv) => kv.modRevision,
@@ -146,7 +146,7 @@ function keepsOnlyBest({ limit = 0 }: RangeRequest): boolean {
 function* readByNumber(table: TableReader, request: RangeRequest, range: Interval): Steps<Page> {
   const { limit = 0, keysOnly, sortOrder } = request;
   const target = request.sortTarget as keyof typeof FIELDS;
-  const [field, storedField] = [FIELDS[target], NUMBERS[target]];
+  const [field, storedField] = [FIELDS[target], NUMBER_READERS[target]];
   const sign = sortOrder === 'descend' ? -1 : 1;
   const order = (a: KeyValue, b: KeyValue) => sign * (field(a) - field(b));
   const cuts = keepsOnlyBest(request);
@@ -196,7 +196,7 @@ function* readByValue(table: TableReader, request: RangeRequest, range: Interval
   let passing = 0;
   const add = (stored: Bytes, record: Bytes): boolean => {
     passing++;
-    const isWanted = !last || sign * compareBytes(valueOfVersion(record), last) < 0;
+    const isWanted = !last || sign * compareBytes(valueOfRecord(record), last) < 0;
     if (isWanted) all.push(decode(stored, record));
     return true;
   };
@@ -235,8 +235,8 @@ function passes(record: Bytes, request: RangeRequest): boolean {
   if (!hasFilter(request)) return true;
   const { minModRevision = 0, maxModRevision = 0 } = request;
   const { minCreateRevision = 0, maxCreateRevision = 0 } = request;
-  const mod = modOfVersion(record);
-  const create = createOfVersion(record);
+  const mod = modRevisionOf(record);
+  const create = createRevisionOf(record);
   return (
     mod >= minModRevision &&
     (maxModRevision === 0 || mod <= maxModRevision) &&

@@ -34,7 +34,7 @@ import {
   attachmentEnd,
   attachmentKey,
   attachmentStart,
-  createOfVersion,
+  createRevisionOf,
   decodeLease,
   decodeVersion,
   encodeLease,
@@ -44,12 +44,12 @@ import {
   keyOfLive,
   type LoggedChange,
   leaseKey,
-  leaseOfVersion,
+  leaseOfRecord,
   liveEnd,
   liveKey,
   logKey,
   type State,
-  valueOfVersion,
+  valueOfRecord,
   versionOf,
   withRevision,
 } from './layout.ts';
@@ -318,7 +318,7 @@ export class Writer implements LeaseKeys {
         'a put that keeps the present value or lease needs a key that exists',
       );
     }
-    const value = put.ignoreValue ? valueOfVersion(record!) : put.value;
+    const value = put.ignoreValue ? valueOfRecord(record!) : put.value;
     this.#limit.count(stored, record, value?.length);
   }
 
@@ -370,8 +370,8 @@ export class Writer implements LeaseKeys {
     const formerLease = leaseOf(record);
     const lease = put.ignoreLease ? formerLease : (put.lease ?? 0n);
     const after = encodeVersion({
-      value: (put.ignoreValue && record ? valueOfVersion(record) : put.value) ?? EMPTY,
-      createRevision: record ? createOfVersion(record) : revision,
+      value: (put.ignoreValue && record ? valueOfRecord(record) : put.value) ?? EMPTY,
+      createRevision: record ? createRevisionOf(record) : revision,
       modRevision: revision,
       version: (record ? versionOf(record) : 0) + 1,
       lease,
@@ -407,7 +407,7 @@ export class Writer implements LeaseKeys {
   #remove(entry: Entry): boolean {
     const { key, stored, record } = entry;
     if (!record || !this.#table.remove(stored)) return false;
-    this.#attach(key, leaseOfVersion(record), 0n);
+    this.#attach(key, leaseOfRecord(record), 0n);
     this.#changed(entry, undefined);
     return true;
   }
@@ -452,7 +452,7 @@ function keyValue({ stored, record }: Entry): KeyValue | undefined {
 }
 
 function leaseOf(record: Bytes | undefined): LeaseId {
-  return record ? leaseOfVersion(record) : 0n;
+  return record ? leaseOfRecord(record) : 0n;
 }
 
 function tooMuchCompared(): HoldfastError {

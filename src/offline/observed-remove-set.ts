@@ -1,9 +1,9 @@
 /**
  * A set with add and remove (OR-Set), for copies that change while they are offline and are merged later. A removal concerns
  * the additions that its copy has seen. So if one copy removes an element and another one adds it at the same time, it stays.
- * What must never come back is revoked.
+ * To remove an element permanently, call `revoke`.
  *
- * Removed elements leave nothing behind. Each addition has a number of the copy that made it (an actor). Each copy knows the
+ * Removed elements leave nothing behind. Each copy has an id, its actor, and numbers its additions: a1, a2, … It knows the
  * highest number of each actor that it has seen. If it has seen an addition and does not have the element, it was removed.
  *
  *   a adds x          a: x by a1, seen a1
@@ -11,8 +11,8 @@
  *   b removes x       b:          seen a1
  *   a merges b        a:          seen a1    b has seen a1 and has no x
  *
- * This requires that no two additions have the same number. So a copy has a random actor of its own. `parse` continues with
- * the actor of the text; a restored or copied text must be merged into a new set instead.
+ * This requires that no two additions have the same number. So a copy has a random actor of its own. `parse` reuses the
+ * saved actor. So merge a backup, or the state of another machine, into a new set.
  */
 
 import { toHex } from '../base/bytes.ts';
@@ -51,13 +51,15 @@ export class ObservedRemoveSet implements Iterable<string> {
   static parse(text: string, options?: ObservedRemoveSetOptions): ObservedRemoveSet {
     const saved = parseJson(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
     const { actor, seen, elements, revoked } = saved ?? {};
-    const isWell =
+    const isValid =
       typeof actor === 'string' &&
-      isNumbers(seen) &&
+      isActorCounterList(seen) &&
       Array.isArray(elements) &&
-      elements.every((one) => Array.isArray(one) && isTexts([one[0]]) && isNumbers(one[1])) &&
+      elements.every(
+        (one) => Array.isArray(one) && isTexts([one[0]]) && isActorCounterList(one[1]),
+      ) &&
       isTexts(revoked);
-    if (!isWell) throw corrupt();
+    if (!isValid) throw corrupt();
     const set = new ObservedRemoveSet(options);
     set.#actor = actor;
     for (const [name, number] of seen) set.#seen.set(name, number);
@@ -97,7 +99,7 @@ export class ObservedRemoveSet implements Iterable<string> {
   /** Errors: `conflict` if two copies have used one actor; see `parse`. This copy is unchanged then. */
   merge(other: ObservedRemoveSet): void {
     const merged = this.#mergedElements(other);
-    // Another text has more additions of this actor, so this one was restored from an older state.
+    // The other copy has seen additions of ours that we do not know, so we were restored from a backup.
     const isOutdated = newest(other.#seen, this.#actor) > newest(this.#seen, this.#actor);
     if (isOutdated) this.#actor = newActor(this.#random);
     this.#elements.clear();
@@ -150,7 +152,7 @@ export class ObservedRemoveSet implements Iterable<string> {
   }
 }
 
-/** The additions that the other copy has as well, or has not seen. It has removed the rest. */
+/** Drops the additions that the other copy has seen and removed. */
 function remaining(additions: Additions, others: Additions, seen: Seen): [string, number][] {
   return [...additions].filter(
     ([actor, number]) => others.get(actor) === number || number > newest(seen, actor),
@@ -180,7 +182,7 @@ function newActor(random: Random): string {
   return toHex(random.bytes(8));
 }
 
-function isNumbers(value: unknown): value is readonly (readonly [string, number])[] {
+function isActorCounterList(value: unknown): value is readonly (readonly [string, number])[] {
   return (
     Array.isArray(value) &&
     value.every(

@@ -8,7 +8,7 @@ import type { Watch, WatchBatch } from '../model/watch.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { passByClock } from '../testing/recipes/manual-time.ts';
-import { observed } from '../testing/recipes/world.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { delayAnswer, type EngineMethod, failWith, onMethod } from '../testing/verdicts.ts';
 import { eventually, turn, within } from '../testing/waiting.ts';
 
@@ -53,7 +53,7 @@ it('a read without an answer is repeated', async () => {
   const hf = new Client(engine, { clock }, { ownsEngine: true });
   onTestFinished(() => hf.close());
   const lost = engine.inject(onMethod('range', delayAnswer(3_600_000), 1));
-  const waiting = observed(hf.barrier('x').wait());
+  const waiting = trackSettlement(hf.barrier('x').wait());
   await eventually(() => lost.hits === 1, 'the first read');
   await passByClock(clock)(
     10_000,
@@ -77,7 +77,7 @@ it('a time limit that ends during an outage leaves no failed request behind', as
       ? failWith('unavailable', 'unknown')
       : undefined;
   });
-  const waiting = observed(barrier.wait({ wait: 1_000 }));
+  const waiting = trackSettlement(barrier.wait({ wait: 1_000 }));
   await eventually(() => requests.includes('watch'), 'the watch');
   clock.advance(1_000);
   await eventually(() => waiting.settled, 'the end');
@@ -97,7 +97,7 @@ it('a release whose answer was lost is not repeated after the barrier was closed
   await hf.barrier('x').hold();
   const outage = lossy.inject(onMethod('keepAlive', failWith('unavailable')));
   const loss = lossy.inject(onMethod('txn', delayAnswer(60_000)));
-  const releasing = observed(hf.barrier('x').release());
+  const releasing = trackSettlement(hf.barrier('x').release());
   await other.barrier('x').wait();
   await other.barrier('x').hold();
   const pass = (ms: number) => passByClock(clock)(ms, turn, () => true);
@@ -106,7 +106,7 @@ it('a release whose answer was lost is not repeated after the barrier was closed
   loss.uninstall();
   await pass(10_000);
   expect(releasing.error).toMatchObject({ outcome: 'unknown' });
-  const waiting = observed(other.barrier('x').wait());
+  const waiting = trackSettlement(other.barrier('x').wait());
   await pass(1_000);
   expect(waiting.settled).toBe(false);
 });

@@ -2,7 +2,7 @@
 import { type Bytes, EMPTY } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Operation } from '../model/transaction.ts';
-import { checkName, ownKey } from './authority/keys.ts';
+import { checkName, reservedKey } from './authority/keys.ts';
 import { applyOnce } from './call/apply-once.ts';
 import { type ClientContext, withLimits } from './call/context.ts';
 import { follow, type RangeUpdate } from './call/follow.ts';
@@ -15,7 +15,7 @@ export class Barrier {
   constructor(name: string, context: ClientContext) {
     this.#context = context;
     const { namespace } = context.authority;
-    this.#key = ownKey(namespace, 'barrier', checkName(name, namespace));
+    this.#key = reservedKey(namespace, 'barrier', checkName(name, namespace));
   }
 
   /** Closes the barrier. It stays closed until `release`, even if this process ends. */

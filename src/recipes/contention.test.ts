@@ -10,7 +10,7 @@ import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { dropAnswer, dropRequest } from '../testing/verdicts.ts';
 import { eventually } from '../testing/waiting.ts';
-import { ownKey, sharedLockPrefix } from './authority/keys.ts';
+import { reservedKey, sharedLockPrefix } from './authority/keys.ts';
 
 /** Runs `rival` before the first transaction, and after each one before its answer. */
 class ObservedEngine extends EngineWrapper {
@@ -126,7 +126,7 @@ it('a waiter for several locks watches only those that are still taken', async (
 
 it('a counter that others change all the time is read again after a conflict', async () => {
   const { store, engine, hf } = await setUp();
-  const key = ownKey('', 'counter', 'c');
+  const key = reservedKey('', 'counter', 'c');
   engine.rival = () => store.txn({ success: [{ type: 'put', key, value: utf8('7') }] });
   expect(await hf.counter('c').add(1, { wait: 5_000 })).toBe(8n);
 });

@@ -3,7 +3,7 @@ import { type Bytes, text } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { KeyValue } from '../model/transaction.ts';
-import { checkName, ownKey } from './authority/keys.ts';
+import { checkName, reservedKey } from './authority/keys.ts';
 import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { type Transaction, transactWithin } from './transact.ts';
@@ -17,12 +17,12 @@ export class Counter {
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
-    this.#key = ownKey('', 'counter', name);
+    this.#key = reservedKey('', 'counter', name);
   }
 
   async get(options?: WaitOptions): Promise<bigint> {
     const { engine, namespace } = this.#context.authority;
-    const key = ownKey(namespace, 'counter', this.name);
+    const key = reservedKey(namespace, 'counter', this.name);
     const { kvs } = await readWithRetry(this.#context, () => engine.range({ key }), options);
     return parseNumber(kvs[0]);
   }
@@ -90,6 +90,7 @@ async function serialize<T>(
     return await work();
   } finally {
     over.resolve();
-    if (queues.get(name) === own) queues.delete(name);
+    // An earlier change may still run, if this one was interrupted.
+    void own.then(() => queues.get(name) === own && queues.delete(name));
   }
 }

@@ -11,7 +11,7 @@ import {
   type InstalledFault,
   type Verdict,
 } from '../testing/index.ts';
-import { observed } from '../testing/recipes/world.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { GOOD_CONDITIONS } from '../testing/simulation/network.ts';
 import { SimulatedWorld } from '../testing/simulation/world.ts';
 
@@ -46,7 +46,7 @@ async function pass(ms: number): Promise<void> {
 }
 
 async function finish<T>(work: Promise<T>): Promise<T> {
-  const seen = observed(work);
+  const seen = trackSettlement(work);
   await world.run(world.clock.now() + 60_000, () => seen.settled);
   expect(seen.settled).toBe(true);
   return await work;
@@ -70,7 +70,7 @@ describe('a cooldown whose connection fails', () => {
   it('ends with its signal', async () => {
     const caller = new AbortController();
     cutAtMove();
-    const cooldown = observed(hf.lock('a').cooldown('1h', { signal: caller.signal }));
+    const cooldown = trackSettlement(hf.lock('a').cooldown('1h', { signal: caller.signal }));
     await pass(1_000);
     expect(cooldown.settled).toBe(false);
     caller.abort();
@@ -80,7 +80,7 @@ describe('a cooldown whose connection fails', () => {
 
   it('ends soon without a signal', async () => {
     cutAtMove();
-    const cooldown = observed(hf.lock('a').cooldown('1h', { ttl: '10m' }));
+    const cooldown = trackSettlement(hf.lock('a').cooldown('1h', { ttl: '10m' }));
     await pass(6_000);
     expect(cooldown.error).toMatchObject({ code: 'unavailable', outcome: 'unknown' });
   });
@@ -106,7 +106,7 @@ it('`detach` keeps the lock when the answer with its lease is lost', async () =>
 it('`detach` ends when the client closes', async () => {
   const grant = await finish(hf.lock('a').acquire());
   cutAtMove();
-  const detaching = observed(grant.detach());
+  const detaching = trackSettlement(grant.detach());
   await pass(1_000);
   expect(detaching.settled).toBe(false);
   await finish(hf.close());

@@ -11,7 +11,7 @@ import { prefixRange } from '../model/range.ts';
 import { makeToken, type Token } from '../model/token.ts';
 import type { Compare, KeyValue, TxnResult } from '../model/transaction.ts';
 import { isTransient, parseRecord } from './authority/authority.ts';
-import { checkName, claimKey, ownKey } from './authority/keys.ts';
+import { checkName, claimKey, reservedKey } from './authority/keys.ts';
 import { applyOnceOnSession } from './call/apply-once.ts';
 import {
   type ClientContext,
@@ -57,7 +57,7 @@ export class Group {
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
-    this.#prefix = ownKey(context.authority.namespace, 'group', name, '');
+    this.#prefix = reservedKey(context.authority.namespace, 'group', name, '');
   }
 
   join(options: JoinOptions = {}): Promise<Membership> {

@@ -10,7 +10,7 @@ import { openMemoryEngine } from '../engine/memory/engine.ts';
 import type { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
-import { observed } from '../testing/recipes/world.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { eventually, within } from '../testing/waiting.ts';
 import type { Grant } from './grant.ts';
 import type { AcquireOptions, WaitReport } from './line/lock-claim.ts';
@@ -65,7 +65,7 @@ describe('while no session can be opened', () => {
     const hf = connect('a');
     /** The end of the call, which must take less than the second after `ms`. */
     const endAfter = async (ms: number, work: Promise<unknown>) => {
-      const call = observed(work);
+      const call = trackSettlement(work);
       const untilMs = clock.now() + ms + 1_000;
       await eventually(() => {
         clock.advance(50);
@@ -158,7 +158,7 @@ it('an addition in flight when its session is lost has an unknown outcome', asyn
   const { id } = await hf.session();
   connection.silent = 'but reads';
   connection.arrive = true;
-  const adding = observed(hf.counter('c').add(1));
+  const adding = trackSettlement(hf.counter('c').add(1));
   await eventually(async () => (await hf.counter('c').get()) === 2n, 'the addition');
   connection.arrive = false;
   // The process is suspended, so the session ends before the request is repeated.

@@ -9,7 +9,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { makeToken, type Token } from '../model/token.ts';
 import type { KeyValue, OperationResult } from '../model/transaction.ts';
 import { readWithEra } from './authority/authority.ts';
-import { checkName, ownKey } from './authority/keys.ts';
+import { checkName, reservedKey } from './authority/keys.ts';
 import { type ApplyRequest, applyOnce, applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
@@ -28,7 +28,7 @@ export class Once {
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
-    this.#key = ownKey(context.authority.namespace, 'once', name);
+    this.#key = reservedKey(context.authority.namespace, 'once', name);
   }
 
   /** Claims the name for `by`. Throws `taken` if it belongs to another claimant. */

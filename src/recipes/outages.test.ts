@@ -8,7 +8,7 @@ import { HoldfastError } from '../model/errors.ts';
 import type { RangeRequest, TxnRequest } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
-import { observed } from '../testing/recipes/world.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { delayAnswer, failWith, onMethod } from '../testing/verdicts.ts';
 import { eventually, turn, within } from '../testing/waiting.ts';
 import type { WaitOptions } from './call/interruption.ts';
@@ -102,7 +102,7 @@ describe('a release without an answer ends after 2 s, and the session continues 
     onTestFinished(() => hf.close());
     const grant = await take(hf);
     connection.fault = () => 'silence';
-    const releasing = observed(grant.release());
+    const releasing = trackSettlement(grant.release());
     clock.advance(1_900);
     await turn();
     expect(releasing.settled).toBe(false);
@@ -176,7 +176,7 @@ describe('a call that ends after the process was suspended past its deadline', (
     await hf.session();
     const unanswered = faulty.inject(onMethod('txn', delayAnswer(3_600_000)));
     const controller = new AbortController();
-    const calling = observed(call(hf, { signal: controller.signal }));
+    const calling = trackSettlement(call(hf, { signal: controller.signal }));
     await eventually(() => unanswered.hits > 0, 'the request');
     clock.skip(9_700);
     controller.abort();
@@ -204,7 +204,7 @@ describe('a call that ends after the process was suspended past its deadline', (
         return answer;
       };
       const caller = new AbortController();
-      const calling = observed(call(hf, { signal: caller.signal, wait: 60_000 }));
+      const calling = trackSettlement(call(hf, { signal: caller.signal, wait: 60_000 }));
       await eventually(() => isOpening, 'the next session');
       end(clock, caller);
       await eventually(() => calling.settled, 'the end');
@@ -230,7 +230,7 @@ describe('a call whose limit ends it in an outage that is longer than the TTL', 
     onTestFinished(() => hf.close());
     const session = await hf.session();
     const outage = faulty.inject(() => delayAnswer(3_600_000));
-    const calling = observed(call(hf));
+    const calling = trackSettlement(call(hf));
     await eventually(() => {
       clock.advance(500);
       return calling.settled;

@@ -11,7 +11,7 @@ import type { LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { passByClock } from '../testing/recipes/manual-time.ts';
-import { observed } from '../testing/recipes/world.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { dropRequest, failWith, onMethod } from '../testing/verdicts.ts';
 import { turn } from '../testing/waiting.ts';
 import { DelayLeases } from './session/delay-leases.ts';
@@ -131,7 +131,7 @@ it('a process that has lost its lock as unhealthy can write, but takes no lock u
   const grant = await hf.lock('x').acquire();
   await pass(11_000);
   expect(grant.lossReason).toBe('unhealthy');
-  const again = observed(hf.lock('x').acquire());
+  const again = trackSettlement(hf.lock('x').acquire());
   await pass(30_000);
   expect(again.settled).toBe(false);
   expect(await hf.counter('c').add(1)).toBe(1n);

@@ -14,7 +14,7 @@ import { makeToken } from '../model/token.ts';
 import type { KeyValue, Operation, Revision } from '../model/transaction.ts';
 import { checkAmount, Share } from '../offline/share.ts';
 import { parseRecord } from './authority/authority.ts';
-import { checkName, ownKey } from './authority/keys.ts';
+import { checkName, reservedKey } from './authority/keys.ts';
 import { type ClientContext, readWithRetry, withLimits, withSession } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { type Commit, commitWithin, type Transaction, transactWithin } from './transact.ts';
@@ -145,9 +145,9 @@ export class Stock {
   /** Reads the free units and all shares. */
   async inspect(options?: WaitOptions): Promise<StockReport> {
     const { engine, namespace } = this.#context.authority;
-    const prefix = ownKey(namespace, 'stock', this.name, '');
+    const prefix = reservedKey(namespace, 'stock', this.name, '');
     const success: Operation[] = [
-      { type: 'range', key: ownKey(namespace, 'stock', this.name) },
+      { type: 'range', key: reservedKey(namespace, 'stock', this.name) },
       { type: 'range', ...prefixRange(prefix) },
     ];
     const { results } = await readWithRetry(this.#context, () => engine.txn({ success }), options);
@@ -163,7 +163,7 @@ export class Stock {
 
   /** Relative to the namespace: the key of the free units, or of a share. */
   #key(id?: string): Bytes {
-    return ownKey('', 'stock', this.name, id);
+    return reservedKey('', 'stock', this.name, id);
   }
 
   #transact<T>(options: WaitOptions, work: (transaction: Transaction) => Promise<T>): Promise<T> {

@@ -9,7 +9,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { passByClock } from '../testing/recipes/manual-time.ts';
-import { observed } from '../testing/recipes/world.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { delay, delayAnswer, failWith, onMethod } from '../testing/verdicts.ts';
 import { turn, within } from '../testing/waiting.ts';
 
@@ -87,7 +87,7 @@ it('`refresh` has one limit for its request and for the watch', async () => {
   engine.cutWatches();
   engine.inject(onMethod('range', delayAnswer(900)));
   await inner.txn({ success: [{ type: 'put', key: utf8('k/a') }] });
-  const refreshing = observed(view.refresh({ wait: 1_000 }));
+  const refreshing = trackSettlement(view.refresh({ wait: 1_000 }));
   await passByClock(clock)(
     1_000,
     () => turn(),

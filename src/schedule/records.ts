@@ -12,7 +12,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { type KeyRange, prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { parseRecord } from '../recipes/authority/authority.ts';
-import { ownKey } from '../recipes/authority/keys.ts';
+import { reservedKey } from '../recipes/authority/keys.ts';
 import { LATE_MS_MAX, type Period, type ScheduleState, type TickReport } from './state.ts';
 
 /** The group of the processes that have schedules. */
@@ -20,16 +20,16 @@ export const SCHEDULERS = 'schedulers';
 
 /** All states, and the keys of running ticks. */
 export function schedulesPrefix(namespace: string): Bytes {
-  return ownKey(namespace, 'schedule', '');
+  return reservedKey(namespace, 'schedule', '');
 }
 
 export function stateKey(namespace: string, name: string): Bytes {
-  return ownKey(namespace, 'schedule', name);
+  return reservedKey(namespace, 'schedule', name);
 }
 
 /** All reports on the ticks of a schedule, in the order of their moments. */
 export function reportsRange(namespace: string, name: string): KeyRange {
-  return prefixRange(ownKey(namespace, 'tick', name, ''));
+  return prefixRange(reservedKey(namespace, 'tick', name, ''));
 }
 
 /** A moment as the keys of reports contain it, so that their order is that of the moments. */
@@ -41,7 +41,7 @@ export function reportsOfPeriod(
   name: string,
   { fromMs, untilMs }: Period,
 ): KeyRange {
-  const keyOf = (atMs: number): Bytes => ownKey(namespace, 'tick', name, paddedMs(atMs));
+  const keyOf = (atMs: number): Bytes => reservedKey(namespace, 'tick', name, paddedMs(atMs));
   return { key: keyOf(fromMs), end: keyOf(untilMs + 1) };
 }
 

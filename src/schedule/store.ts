@@ -4,7 +4,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { parseRecord, retryUntilAnswered } from '../recipes/authority/authority.ts';
-import { ownKey } from '../recipes/authority/keys.ts';
+import { reservedKey } from '../recipes/authority/keys.ts';
 import { type ClientContext, readWithRetry, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { Grant } from '../recipes/grant.ts';
@@ -30,13 +30,18 @@ import {
 } from './state.ts';
 
 /** The newest moment that a removed schedule has decided. The keys of a transaction are relative to the namespace. */
-const DECIDED_KEY = ownKey('', 'schedules', 'decided');
+const DECIDED_KEY = reservedKey('', 'schedules', 'decided');
 const runningKey = (name: string, atMs: number): Bytes =>
-  ownKey('', 'schedule', name, String(atMs));
+  reservedKey('', 'schedule', name, String(atMs));
 /** Ticks of a period that are back-filled have reports of their own beside that of the period. */
 function reportKey(name: string, { atMs, untilMs }: Pick<TickReport, 'atMs' | 'untilMs'>): Bytes {
   const first = paddedMs(atMs);
-  return ownKey('', 'tick', name, untilMs === undefined ? first : `${paddedMs(untilMs)}-${first}`);
+  return reservedKey(
+    '',
+    'tick',
+    name,
+    untilMs === undefined ? first : `${paddedMs(untilMs)}-${first}`,
+  );
 }
 
 async function readState(at: Transaction, name: string): Promise<ScheduleState | undefined> {
@@ -223,8 +228,8 @@ export async function forgetReports(
   beforeMs: number,
 ): Promise<void> {
   const { engine, namespace } = context.authority;
-  const key = ownKey(namespace, 'tick', name, '');
-  const end = ownKey(namespace, 'tick', name, paddedMs(beforeMs));
+  const key = reservedKey(namespace, 'tick', name, '');
+  const end = reservedKey(namespace, 'tick', name, paddedMs(beforeMs));
   const newest = { sortTarget: 'key', sortOrder: 'descend', limit: 1 } as const;
   const { kvs } = await readWithRetry(context, () => engine.range({ key, end, ...newest }));
   const [kv] = kvs;
@@ -235,7 +240,7 @@ export async function forgetReports(
     return { state: { ...present, forgottenMs } };
   });
   // Not those that were added meanwhile.
-  const last = ownKey(namespace, 'tick', name, `${paddedMs(forgottenMs)}~`);
+  const last = reservedKey(namespace, 'tick', name, `${paddedMs(forgottenMs)}~`);
   const success = [{ type: 'delete', key, end: last } as const];
   await withLimits(context, {}, (interruption) =>
     retryUntilAnswered(context.authority, () => engine.txn({ success }), interruption),

@@ -169,7 +169,7 @@ test('two users cannot attach keys to a lease at the same time', async () => {
   await expect(attach('ann', 'ann/a1')).rejects.toThrow('permission denied');
 });
 
-/** Between the attempt keys of `ann` and her first permission, so that no permission separates them. */
+/** Sorts after the attempt keys of `ann` and before the keys that she may use, so it is in the same forbidden range. */
 const SECRET = 'ann/SECRET';
 
 describe.each(['this process', 'another process', 'another machine'])(
@@ -183,20 +183,23 @@ describe.each(['this process', 'another process', 'another machine'])(
     test.each([
       ['its own lease', 'ann'],
       ['a lease without an owner', 'root'],
-    ])('the attempt keys of a user hide no other key of %s', async (_lease, owner) => {
-      const own = await grant('ann', 0n);
-      const lease = owner === 'ann' ? own : await grant('root');
-      // A namespace and the permissions of `ann` overlap if one is the beginning of the other.
-      const namespaces = lease === own ? ['', 'a', 'ann', 'ann/'] : ['a'];
-      const attempts = namespaces.map((name) => `${name}.holdfast/attempt/${own.toString(16)}/0`);
-      await attachTo(lease, 'ann', ...attempts);
-      if (lease === own) await attachTo(lease, 'ann', 'ann/a1');
-      await attachTo(lease, 'root', SECRET);
-      await expect(attachTo(lease, 'ann', 'ann/a2')).rejects.toThrow('permission denied');
-      await expect(listKeys('ann', lease)).rejects.toThrow('permission denied');
-      await expect(revoke('ann', lease)).rejects.toThrow('permission denied');
-      expect((await engine.range({ key: utf8(SECRET) })).kvs).toHaveLength(1);
-    });
+    ])(
+      'on %s, the check finds a forbidden key that follows attempt keys',
+      async (_lease, owner) => {
+        const own = await grant('ann', 0n);
+        const lease = owner === 'ann' ? own : await grant('root');
+        // Each namespace is a prefix of the keys of `ann`, so she may write attempt keys in it.
+        const namespaces = lease === own ? ['', 'a', 'ann', 'ann/'] : ['a'];
+        const attempts = namespaces.map((name) => `${name}.holdfast/attempt/${own.toString(16)}/0`);
+        await attachTo(lease, 'ann', ...attempts);
+        if (lease === own) await attachTo(lease, 'ann', 'ann/a1');
+        await attachTo(lease, 'root', SECRET);
+        await expect(attachTo(lease, 'ann', 'ann/a2')).rejects.toThrow('permission denied');
+        await expect(listKeys('ann', lease)).rejects.toThrow('permission denied');
+        await expect(revoke('ann', lease)).rejects.toThrow('permission denied');
+        expect((await engine.range({ key: utf8(SECRET) })).kvs).toHaveLength(1);
+      },
+    );
   },
 );
 

@@ -25,7 +25,7 @@ function responses(bytes: Bytes): WatchResponse[] {
   return found;
 }
 
-test('long events are one response, or one for each fragment', () => {
+test('a large batch is sent as one response, or in fragments on request', () => {
   const events = new LongEvents([put('a', MIB), put('b', MIB / 2), put('c', MIB)]);
   const keysOf = ({ events: list }: WatchResponse): string[] =>
     list.map(({ kv }) => Buffer.from(kv!.key).toString());

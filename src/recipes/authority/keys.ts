@@ -63,7 +63,7 @@ export function sharedLockPrefix(
 }
 
 /** A key that belongs to one namespace: `<namespace>.holdfast/<kind>/<name>[/<rest>]`. */
-export function ownKey(namespace: string, kind: string, name: string, rest?: string): Bytes {
+export function reservedKey(namespace: string, kind: string, name: string, rest?: string): Bytes {
   const place = `${namespace}${RESERVED}${kind}/${escapeName(name)}`;
   return utf8(rest === undefined ? place : `${place}/${rest}`);
 }
@@ -73,7 +73,7 @@ export function ownKey(namespace: string, kind: string, name: string, rest?: str
  * keys, where the holder may read and write, and other users only with a permission of their own.
  */
 export function forcedReleaseKey(namespace: string, leaseHex: string, note = ''): Bytes {
-  return ownKey(namespace, 'attempt', leaseHex, `broken/${note}`);
+  return reservedKey(namespace, 'attempt', leaseHex, `broken/${note}`);
 }
 
 /** The keys in which a session records its attempts: `<namespace>.holdfast/attempt/<lease in hex>/…`. */

@@ -13,7 +13,7 @@ import { leaseHex } from '../../model/lease.ts';
 import { formatToken, type Token } from '../../model/token.ts';
 import type { LeaseId, Operation } from '../../model/transaction.ts';
 import type { Authority } from './authority.ts';
-import { ownKey } from './keys.ts';
+import { reservedKey } from './keys.ts';
 
 /** An operation that a guard refused. */
 export interface Refusal {
@@ -127,7 +127,12 @@ export class RefusalReporter {
     const { engine, namespace } = this.#authority;
     const lease = await this.#currentLease();
     const success = records.map(({ token, number, record }): Operation => {
-      const key = ownKey(namespace, 'refused', formatToken(token), `${this.#reporterId}-${number}`);
+      const key = reservedKey(
+        namespace,
+        'refused',
+        formatToken(token),
+        `${this.#reporterId}-${number}`,
+      );
       return { type: 'put', key, value: utf8(JSON.stringify(record)), lease };
     });
     await engine.txn({ success });

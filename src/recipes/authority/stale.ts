@@ -13,7 +13,7 @@ import { checkOptions } from '../../model/options.ts';
 import { makeToken, parseToken, type Token, tokenEra } from '../../model/token.ts';
 import { Interruption, WAIT_OPTIONS, type WaitOptions } from '../call/interruption.ts';
 import { type Authority, type Identity, retryUntilAnswered } from './authority.ts';
-import { ownKey } from './keys.ts';
+import { reservedKey } from './keys.ts';
 
 export interface StaleReport {
   /** The era was raised, and new grants pass the mark. */
@@ -77,7 +77,7 @@ async function raiseEra(
     success: [
       {
         type: 'put',
-        key: ownKey(namespace, 'era', String(era).padStart(5, '0')),
+        key: reservedKey(namespace, 'era', String(era).padStart(5, '0')),
         value: utf8(JSON.stringify(record)),
       },
     ],

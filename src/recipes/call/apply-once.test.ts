@@ -9,7 +9,7 @@ import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { passByClock } from '../../testing/recipes/manual-time.ts';
-import { type FaultyConnection, observed, World } from '../../testing/recipes/world.ts';
+import { type FaultyConnection, trackSettlement, World } from '../../testing/recipes/world.ts';
 import { eventually } from '../../testing/waiting.ts';
 import { addAbandonedWrite, closeAbandonedWrites } from './abandoned-writes.ts';
 import { Interruption, type WaitOptions } from './interruption.ts';
@@ -79,7 +79,7 @@ async function loseNext(connection: FaultyConnection): Promise<void> {
 
 it('a transaction is not repeated only because a key that it reads is unchanged', async () => {
   const { world, client, connection, other } = await setUp();
-  const adding = observed(
+  const adding = trackSettlement(
     client.transact(async (transaction) => {
       await transaction.get('config');
       transaction.put('jobs/42', 'todo');
@@ -120,7 +120,7 @@ it.each(Object.entries(CALLS))(
   async (_, call) => {
     const { authority, world, client, connection } = await setUp();
     const controller = new AbortController();
-    const calling = observed(
+    const calling = trackSettlement(
       call(client, { signal: controller.signal }, () => void loseNext(connection)),
     );
     await eventually(() => connection.cut, 'the request');
@@ -137,7 +137,7 @@ it.each(Object.entries(CALLS))(
 
 it('a transaction is not applied twice if the authority refuses its history for a while', async () => {
   const { authority, world, client, other } = await setUp();
-  const adding = observed(
+  const adding = trackSettlement(
     client.transact(async (transaction) => {
       const before = text((await transaction.get('config'))!.value);
       transaction.put('config', `${before}+`);
@@ -151,7 +151,7 @@ it('a transaction is not applied twice if the authority refuses its history for 
 
 it('a unique claim whose session was lost after it was applied belongs to its claimant', async () => {
   const { world, client, connection, other } = await setUp();
-  const claiming = observed(client.once('name').claim('ann'));
+  const claiming = trackSettlement(client.once('name').claim('ann'));
   await loseNext(connection);
   await world.pass(2 * TTL_MS);
   connection.cut = false;
@@ -181,14 +181,14 @@ it.each([
     const barrier = client.barrier('gate');
     await client.session();
     authority.delaysNext = true;
-    const holding = observed(barrier.hold({ wait: TTL_MS / 5 }));
+    const holding = trackSettlement(barrier.hold({ wait: TTL_MS / 5 }));
     await eventually(() => authority.deliver !== undefined, 'the request');
     connection.cut = true;
     await world.until(() => holding.settled, 'the time limit');
     expect(holding.error).toMatchObject({ code: 'unavailable', outcome: 'unknown' });
     if (isLost) await world.until(() => client.stats().sessions === 0, 'the loss');
     connection.cut = false;
-    const releasing = observed(barrier.release());
+    const releasing = trackSettlement(barrier.release());
     await eventually(() => releasing.settled, 'the release');
     expect(releasing.error).toBeUndefined();
     await authority.deliver!().catch(() => {});

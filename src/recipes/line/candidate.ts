@@ -5,7 +5,7 @@
 import { type Bytes, binaryString, EMPTY } from '../../base/bytes.ts';
 import type { Header, KeyValue } from '../../model/transaction.ts';
 import type { Authority } from '../authority/authority.ts';
-import { linePrefix, ownKey } from '../authority/keys.ts';
+import { linePrefix, reservedKey } from '../authority/keys.ts';
 import { hasCreateRevision } from './line.ts';
 
 export function candidateKey(
@@ -14,7 +14,7 @@ export function candidateKey(
   claim: Bytes,
 ): Bytes {
   const { length } = linePrefix(namespace, election);
-  return ownKey(namespace, 'candidate', election, binaryString(claim.subarray(length)));
+  return reservedKey(namespace, 'candidate', election, binaryString(claim.subarray(length)));
 }
 
 /**

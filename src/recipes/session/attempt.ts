@@ -25,7 +25,7 @@ import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Compare, Operation, TxnResult } from '../../model/transaction.ts';
 import { isTransient } from '../authority/authority.ts';
-import { ownKey } from '../authority/keys.ts';
+import { reservedKey } from '../authority/keys.ts';
 import type { Session } from './session.ts';
 
 class AttemptKey {
@@ -37,7 +37,7 @@ class AttemptKey {
   readonly close: Operation;
 
   constructor({ authority, leaseHex, id }: Session, number: number) {
-    this.key = ownKey(authority.namespace, 'attempt', leaseHex, String(number));
+    this.key = reservedKey(authority.namespace, 'attempt', leaseHex, String(number));
     this.open = { key: this.key, target: 'version', result: '=', value: 0 };
     this.close = { type: 'put', key: this.key, value: EMPTY, lease: id };
   }

@@ -4,7 +4,7 @@ import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { seededRandom } from '../../base/random.ts';
 import type { Engine } from '../../engine/contract.ts';
-import { checkName, claimKey, leaseOfClaim, linePrefix, ownKey } from '../authority/keys.ts';
+import { checkName, claimKey, leaseOfClaim, linePrefix, reservedKey } from '../authority/keys.ts';
 import { milliseconds } from '../call/duration.ts';
 import { Interruption } from '../call/interruption.ts';
 import { decodeClaim, encodeClaim } from '../line/claim.ts';
@@ -22,8 +22,8 @@ describe('names and keys', () => {
   });
 
   test('names in reserved keys are escaped, so that no key is below another', () => {
-    expect(text(ownKey('ns/', 'group', 'a/b', 'x'))).toBe('ns/.holdfast/group/a%2Fb/x');
-    expect(() => ownKey('', 'group', '\ud800')).toThrow(/well-formed/);
+    expect(text(reservedKey('ns/', 'group', 'a/b', 'x'))).toBe('ns/.holdfast/group/a%2Fb/x');
+    expect(() => reservedKey('', 'group', '\ud800')).toThrow(/well-formed/);
   });
 
   test('the key of a claim contains its lease, with or without a number', () => {

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type Bytes, compareBytes, utf8 } from '../../base/bytes.ts';
+import { type Bytes, utf8 } from '../../base/bytes.ts';
 import { contains, interval } from '../../model/range.ts';
 import {
   covers,
@@ -24,7 +24,7 @@ const permission = fc.record({
 });
 const right = fc.constantFrom<Right>('read', 'write');
 
-/** All keys of up to three letters, and one after them. They show each gap between short bounds. */
+/** All keys of up to three letters, and one that sorts after them. */
 function universe(): Bytes[] {
   const keys: Bytes[] = [];
   const grow = (prefix: number[]): void => {
@@ -48,7 +48,7 @@ test('an interval is covered if and only if each of its keys is granted', () => 
       else if (inside.length > 0 && range.end !== undefined) {
         // Some key of the range is not granted, perhaps one that is longer than those in `KEYS`.
         const gap =
-          inside.some((candidate) => !granted(candidate)) || hasFineGap(list, wanted, k, e);
+          inside.some((candidate) => !granted(candidate)) || hasGapAtBound(list, wanted, k, e);
         expect(gap).toBe(true);
       }
     }),
@@ -69,8 +69,8 @@ test('the gaps contain exactly the keys that are not granted', () => {
   );
 });
 
-/** Whether one of the bounds is not granted. A gap without a key in `KEYS` starts at a bound. */
-function hasFineGap(list: Permission[], wanted: Right, k: Bytes, e: Bytes | undefined): boolean {
+/** Finds gaps that `KEYS` misses. Such a gap starts at the start of the range, or at the end of a permission. */
+function hasGapAtBound(list: Permission[], wanted: Right, k: Bytes, e: Bytes | undefined): boolean {
   const range = interval({ key: k, end: e });
   const ends = list.flatMap((p) => {
     const { end: until } = interval(p);
@@ -109,9 +109,5 @@ describe('faults that other implementations had', () => {
     expect(
       covers(grantedIntervals(halves, 'write'), interval({ key: utf8('b'), end: utf8('s') })),
     ).toBe(false);
-  });
-
-  test('keys are ordered by their bytes', () => {
-    expect(compareBytes(utf8('a'), utf8('ab'))).toBeLessThan(0);
   });
 });

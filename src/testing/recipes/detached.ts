@@ -2,7 +2,7 @@
 import { HoldfastError } from '../../model/errors.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import { expectEqual, expectError, expectTrue } from '../conformance/expect.ts';
-import { observed, type RecipeCase, type World } from './world.ts';
+import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function detachedCases(): readonly RecipeCase[] {
   return CASES.map((one) => ({ group: 'detached grants', ...one }));
@@ -39,7 +39,7 @@ const CASES = [
     run: async (world: World) => {
       const text = await (await world.client('first').lock('a').acquire()).detach();
       const attempts = ['p1', 'p2', 'p3'].map((name) =>
-        observed(world.client(name).resume(text) as Promise<Grant>),
+        trackSettlement(world.client(name).resume(text) as Promise<Grant>),
       );
       await world.until(() => attempts.every((one) => one.settled), 'all attempts');
       const [winner, ...others] = attempts.filter(({ value }) => value);
@@ -86,7 +86,7 @@ const CASES = [
     name: 'waiting clients keep their place while a grant passes on',
     run: async (world: World) => {
       const grant = await world.client('first').lock('a').acquire();
-      const waiting = observed(world.client('waiter').lock('a').acquire());
+      const waiting = trackSettlement(world.client('waiter').lock('a').acquire());
       await world.pass(world.ttlMs / 10);
       const text = await grant.detach();
       await grant.release(); // has no effect any more
@@ -171,7 +171,7 @@ const CASES = [
         connection.cut = true;
         throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
       };
-      const resuming = observed(client.resume(text, { wait: world.ttlMs / 5 }));
+      const resuming = trackSettlement(client.resume(text, { wait: world.ttlMs / 5 }));
       await world.until(() => resuming.settled, 'the time limit');
       expectEqual((resuming.error as HoldfastError).outcome, 'unknown');
       connection.txn = send;

@@ -4,7 +4,7 @@
 import { text } from '../../base/bytes.ts';
 import type { Leader } from '../../recipes/election.ts';
 import { expectEqual, expectError, expectTrue } from '../conformance/expect.ts';
-import { observed, type RecipeCase, type World } from './world.ts';
+import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function electionCases(): readonly RecipeCase[] {
   return ELECTIONS.map((one) => ({ group: 'election', ...one }));
@@ -29,7 +29,7 @@ const ELECTIONS = [
     name: 'the next candidate leads when the first one resigns, with a higher token',
     run: async (world: World) => {
       const first = await world.client('a').election('e').campaign({ value: 'A' });
-      const second = observed(world.client('b').election('e').campaign({ value: 'B' }));
+      const second = trackSettlement(world.client('b').election('e').campaign({ value: 'B' }));
       await world.pass(world.ttlMs / 10);
       expectEqual(second.settled, false);
       await first.resign();
@@ -44,7 +44,7 @@ const ELECTIONS = [
       const first = await world.client('a').election('e').campaign();
       const { client, connection } = world.connect('b');
       const session = await client.session();
-      const waiting = observed(client.election('e').campaign());
+      const waiting = trackSettlement(client.election('e').campaign());
       await world.pass(world.ttlMs / 10);
       connection.cut = true;
       await world.until(() => !session.alive, 'the session to be lost');
@@ -64,7 +64,7 @@ const ELECTIONS = [
       await world.until(() => seen.length === 2, 'the first leader');
       await first.proclaim('A2');
       await world.until(() => seen.length === 3, 'what it proclaims');
-      const second = observed(world.client('b').election('e').campaign({ value: 'B' }));
+      const second = trackSettlement(world.client('b').election('e').campaign({ value: 'B' }));
       await world.pass(world.ttlMs / 10);
       await first.resign();
       await world.until(() => seen.length === 4, 'the second leader');
@@ -116,9 +116,9 @@ const ELECTIONS = [
     run: async (world: World) => {
       const value = '{"holder":"x","held":1,"holdfast-held":1}';
       const first = await world.client('a').election('e').campaign({ value });
-      const second = observed(world.client('b').election('e').campaign({ value }));
+      const second = trackSettlement(world.client('b').election('e').campaign({ value }));
       await world.pass(world.ttlMs / 10);
-      const third = observed(world.client('c').election('e').campaign({ value }));
+      const third = trackSettlement(world.client('c').election('e').campaign({ value }));
       await world.pass(world.ttlMs / 10);
       await world.fixture.engine.revokeLease(await leaseOfSecond(world));
       await world.pass(world.ttlMs / 2);

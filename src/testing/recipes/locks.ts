@@ -4,7 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { WaitReport } from '../../recipes/line/lock-claim.ts';
 import { expectEqual, expectError, expectTrue } from '../conformance/expect.ts';
-import { observed, type RecipeCase, type World } from './world.ts';
+import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function lockCases(): readonly RecipeCase[] {
   return [
@@ -136,7 +136,7 @@ const LOCKS = [
     run: async (world: World) => {
       const grant = await world.client('holder').lock('a').acquire();
       const controller = new AbortController();
-      const waiting = observed(
+      const waiting = trackSettlement(
         world.client('second').lock('a').acquire({ signal: controller.signal }),
       );
       await world.pass(world.ttlMs / 10);
@@ -161,7 +161,7 @@ const LOCKS = [
       const onWait = ({ lost }: WaitReport): void => {
         if (lost) losses.push(lost.details.reason);
       };
-      const waiting = observed(client.lock('a').acquire({ onWait }));
+      const waiting = trackSettlement(client.lock('a').acquire({ onWait }));
       await world.pass(world.ttlMs / 10);
       connection.cut = true;
       await world.until(() => !session.alive, 'the session to be lost');
@@ -184,11 +184,11 @@ const LOCKS = [
     run: async (world: World) => {
       const first = await world.client('first').lock('a').acquire();
       const controller = new AbortController();
-      const second = observed(
+      const second = trackSettlement(
         world.client('second').lock('a').acquire({ signal: controller.signal }),
       );
       await world.pass(world.ttlMs / 10);
-      const third = observed(world.client('third').lock('a').acquire());
+      const third = trackSettlement(world.client('third').lock('a').acquire());
       await world.pass(world.ttlMs / 10);
       controller.abort();
       await world.pass(world.ttlMs / 2);
@@ -280,7 +280,9 @@ const LOCKS = [
       const grant = await client.lock('a', { lockDelay: delay }).acquire();
       let grantedAtMs = 0;
       const acquiring = next.lock('a').acquire();
-      const waiting = observed(acquiring.finally(() => (grantedAtMs = world.fixture.clock.now())));
+      const waiting = trackSettlement(
+        acquiring.finally(() => (grantedAtMs = world.fixture.clock.now())),
+      );
       await world.pass(world.ttlMs / 10);
       connection.cut = true;
       const cutAtMs = world.fixture.clock.now();
@@ -327,7 +329,7 @@ const RETRIES = [
       await client.session();
       connection.loseAnswers = 1;
       const controller = new AbortController();
-      const attempt = observed(client.lock('a').acquire({ signal: controller.signal }));
+      const attempt = trackSettlement(client.lock('a').acquire({ signal: controller.signal }));
       controller.abort();
       await world.until(() => attempt.settled, 'the abort');
       await world.pass(world.ttlMs);
@@ -343,7 +345,7 @@ const OPERATOR = [
     run: async (world: World) => {
       const grant = await world.client('holder').lock('a').acquire();
       const reports: [string | undefined, number][] = [];
-      const waiting = observed(
+      const waiting = trackSettlement(
         world
           .client('second')
           .lock('a')
@@ -359,7 +361,7 @@ const OPERATOR = [
     name: 'an inspection returns the holder and all waiters in order, with the remaining TTL of their leases',
     run: async (world: World) => {
       const grant = await world.client('holder').lock('a').acquire();
-      observed(
+      trackSettlement(
         world
           .client('second')
           .lock('a')
@@ -429,7 +431,7 @@ const FOREIGN = [
         await engine.txn({ success: [{ type: 'put', key, value: utf8(''), lease: id }] });
         keys.push(key);
       }
-      const waiting = observed(world.client().lock('a').acquire());
+      const waiting = trackSettlement(world.client().lock('a').acquire());
       await world.pass(ttlMs / 10);
       await engine.txn({ success: [{ type: 'delete', key: keys[1]! }] });
       await world.pass(ttlMs / 2);

@@ -4,7 +4,7 @@ import { prefixRange } from '../../model/range.ts';
 import { makeToken } from '../../model/token.ts';
 import type { GroupEvent } from '../../recipes/group.ts';
 import { expectEqual, expectError, expectTrue } from '../conformance/expect.ts';
-import { observed, type RecipeCase, type World } from './world.ts';
+import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function otherCases(): readonly RecipeCase[] {
   return [
@@ -14,7 +14,7 @@ export function otherCases(): readonly RecipeCase[] {
     ...GROUPS.map((one) => ({ group: 'group', ...one })),
     ...DATA.map((one) => ({ group: 'once, view and transactions', ...one })),
     ...ERAS.map((one) => ({ group: 'a restored authority', ...one })),
-    ...GHOSTS.map((one) => ({ group: 'refusals of guards', ...one })),
+    ...REFUSALS.map((one) => ({ group: 'refusals of guards', ...one })),
   ];
 }
 
@@ -24,7 +24,9 @@ const GATES = [
     run: async (world: World) => {
       await world.client('one').barrier('b').wait();
       await world.client('one').barrier('b').hold();
-      const waiting = ['x', 'y'].map((name) => observed(world.client(name).barrier('b').wait()));
+      const waiting = ['x', 'y'].map((name) =>
+        trackSettlement(world.client(name).barrier('b').wait()),
+      );
       await world.pass(world.ttlMs / 2);
       expectEqual(
         waiting.map((one) => one.settled),
@@ -245,7 +247,7 @@ const ERAS = [
       const era = Number(grant.token >> 48n);
       const mark = makeToken(era, 2 ** 40);
       await expectError(grant.reportStale(mark), 'era-regressed');
-      expectTrue(grant.held, 'the session goes on after a mark that may be invented');
+      expectTrue(grant.held, 'an untrusted mark does not end the session');
       const report = await grant.reportStale(mark, { trusted: true });
       expectEqual(report, { raised: true, era: era + 1 });
       await grant.release();
@@ -306,7 +308,7 @@ const ERAS = [
   },
 ];
 
-const GHOSTS = [
+const REFUSALS = [
   {
     name: 'repeated refusals of one stale holder create one record, which expires',
     run: async (world: World) => {

@@ -3,7 +3,7 @@ import type { Client } from '../../client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import { expectEqual, expectError, expectTrue } from '../conformance/expect.ts';
-import { observed, type RecipeCase, type World } from './world.ts';
+import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function sharedLockCases(): readonly RecipeCase[] {
   return [
@@ -63,9 +63,9 @@ const READ_WRITE = [
     name: 'a reader waits behind an earlier writer, so that writers do not starve',
     run: async (world: World) => {
       const reader = await world.client('r1').readWriteLock('a').acquire('read');
-      const writer = observed(world.client('w').readWriteLock('a').acquire('write'));
+      const writer = trackSettlement(world.client('w').readWriteLock('a').acquire('write'));
       await world.pass(world.ttlMs / 10);
-      const late = observed(world.client('r2').readWriteLock('a').acquire('read'));
+      const late = trackSettlement(world.client('r2').readWriteLock('a').acquire('read'));
       await world.pass(world.ttlMs / 4);
       expectEqual([writer.settled, late.settled], [false, false]);
       await reader.release();
@@ -95,7 +95,7 @@ const READ_WRITE = [
       for (const name of ['r1', 'r2', 'r3']) {
         readers.push(await world.client(name).readWriteLock('a').acquire('read'));
       }
-      const writer = observed(world.client('w').readWriteLock('a').acquire('write'));
+      const writer = trackSettlement(world.client('w').readWriteLock('a').acquire('write'));
       for (const index of [2, 0, 1]) {
         await world.pass(world.ttlMs / 10);
         expectEqual(writer.settled, false);
@@ -151,7 +151,7 @@ const SEMAPHORE = [
     run: async (world: World) => {
       const { client, connection } = world.connect('lost');
       const permit = await client.semaphore('s', 1).acquire();
-      const waiting = observed(world.client('next').semaphore('s', 1).acquire());
+      const waiting = trackSettlement(world.client('next').semaphore('s', 1).acquire());
       connection.cut = true;
       await world.until(() => waiting.settled, 'the permit');
       expectEqual(permit.held, false);
@@ -209,7 +209,7 @@ const MULTI_LOCK = [
       const many = world.client('many');
       expectEqual(await many.locks(['a', 'b', 'c']).tryAcquire(), undefined);
       expectTrue((await world.client('x').lock('a').tryAcquire()) !== undefined, 'nothing taken');
-      const waiting = observed(many.locks(['c', 'b']).acquire());
+      const waiting = trackSettlement(many.locks(['c', 'b']).acquire());
       await world.pass(world.ttlMs / 10);
       expectEqual(waiting.settled, false);
       await single.release();

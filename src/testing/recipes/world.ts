@@ -210,7 +210,7 @@ function mixed(seed: number): ReturnType<typeof seededRandom> {
 }
 
 /** Records whether and how a promise settles, without waiting for it. */
-export function observed<T>(work: Promise<T>): {
+export function trackSettlement<T>(work: Promise<T>): {
   settled: boolean;
   value: T | undefined;
   error: unknown;

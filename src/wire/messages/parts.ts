@@ -25,7 +25,7 @@ const PART_BYTES = 32_768;
  * and `Part.encode` encodes them.
  */
 const KEPT_BYTES = 1_048_576;
-const FIELD_BYTES = 8;
+const FIELD_OVERHEAD_BYTES = 8;
 /**
  * Estimated memory of a list item, without the contents of its byte fields. For a key-value pair,
  * this is one object and two arrays.
@@ -41,7 +41,7 @@ export function isLong(type: MessageType<object>, message: object): boolean {
 
 /** The approximate encoded length. Stops counting at `enough`. */
 function weigh(type: MessageType<object>, message: Loose, enough: number): number {
-  let bytes = FIELD_BYTES;
+  let bytes = FIELD_OVERHEAD_BYTES;
   for (const field of type.fields) {
     const value = message[field.local];
     if (value === undefined) continue;
@@ -56,7 +56,9 @@ function weigh(type: MessageType<object>, message: Loose, enough: number): numbe
 
 function weighItem(field: Field, item: unknown, enough: number): number {
   if (field.kind === 'message') return weigh(field.message!(), item as Loose, enough);
-  return field.kind === 'bytes' ? FIELD_BYTES + (item as Bytes).length : FIELD_BYTES;
+  return field.kind === 'bytes'
+    ? FIELD_OVERHEAD_BYTES + (item as Bytes).length
+    : FIELD_OVERHEAD_BYTES;
 }
 
 /** The approximate memory of the lists in a message. */
@@ -109,15 +111,15 @@ function* cut(
   add: (type: MessageType<object>, content: Loose) => void,
 ): Generator<void, void> {
   const rest: Loose = {};
-  const long: Field[] = [];
+  const splittable: Field[] = [];
   for (const field of type.fields) {
     const value = message[field.local];
-    const mayBeLong = field.repeated || (field.kind === 'message' && value !== undefined);
-    if (mayBeLong && value !== undefined) long.push(field);
+    const mayBeLong = field.repeated || field.kind === 'message';
+    if (mayBeLong && value !== undefined) splittable.push(field);
     else rest[field.local] = value;
   }
   add(type, rest);
-  for (const field of long) {
+  for (const field of splittable) {
     const items = field.repeated ? (message[field.local] as unknown[]) : [message[field.local]];
     for (let at = 0; at < items.length; ) {
       const end = endOfPart(field, items, at);
