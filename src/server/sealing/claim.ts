@@ -6,14 +6,13 @@
  * that accepted it too early would reject the holder.
  */
 import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { makeToken, type Token } from '../../model/token.ts';
-import type { Header, LeaseId } from '../../model/transaction.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { isReservedName, leaseOfClaim } from '../../recipes/authority/keys.ts';
-import { isClaim } from '../../recipes/line/claim.ts';
-import { readClaims } from '../../recipes/line/read-claims.ts';
+import { readOneClaim } from '../../recipes/line/read-claims.ts';
 import type { Backend, Call } from '../backend.ts';
 
 export interface ClaimRequest {
@@ -54,12 +53,13 @@ export async function heldClaim(
   backend.authorizer.authorize(call.identity, [{ right: 'write', range: { key } }]);
   const claim = parseClaim(request);
   await requireOwner(backend, claim.lease, call);
-  const { kvs, header } = await readClaims((read) => backend.txn(read, call), claim.prefix);
-  const claims = kvs.filter((kv) => isClaim(claim.prefix, kv));
-  const kv = claims.find((kv) => equalBytes(kv.key, key));
+  const send = async (read: TxnRequest): Promise<TxnResult> => {
+    if (call.signal.aborted) throw abortError(call.signal, 'rejected');
+    return await backend.txn(read, call);
+  };
+  const { kv, header, isWaiting } = await readOneClaim(send, claim.prefix, key);
   if (!kv || kv.lease !== claim.lease) throw notHeld('there is no claim of this lease');
-  // A lock with a delay has two keys with the same revision. Both belong to one claim.
-  if (claims[0]!.createRevision < kv.createRevision) {
+  if (isWaiting) {
     throw notHeld('the claim is still waiting; only the holder’s token can be sealed');
   }
   const token = makeToken(header.era, kv.createRevision);

@@ -28,11 +28,15 @@ class InterruptedEngine extends EngineWrapper {
   interrupt: () => Promise<unknown> = async () => {};
   /** The most keys that a range of a transaction returned. */
   mostKeys = 0;
+  /** The bytes of all values that transactions returned. */
+  valueBytes = 0;
 
   override async txn(...request: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
     const result = await super.txn(...request);
     for (const part of result.results) {
-      if (part.type === 'range') this.mostKeys = Math.max(this.mostKeys, part.kvs.length);
+      if (part.type !== 'range') continue;
+      this.mostKeys = Math.max(this.mostKeys, part.kvs.length);
+      for (const { value } of part.kvs) this.valueBytes += value.length;
     }
     return result;
   }
@@ -134,6 +138,17 @@ describe('a seal', () => {
     expect((await sealed(holder)).claims.resource).toBe('a');
     await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
     expect(engine.mostKeys).toBe(4_096);
+  });
+
+  test('reads no values of the other keys that a client has put into the line', async () => {
+    const holder = await claim('a');
+    const value = new Uint8Array(10_000);
+    for (let i = 1; i <= 200; i++) {
+      const key = utf8(`a/${i.toString(16)}`);
+      await engine.txn({ success: [{ type: 'put', key, value, lease: holder.lease }] });
+    }
+    await sealed(holder);
+    expect(engine.valueBytes).toBeLessThan(value.length);
   });
 
   test('refuses names that are not valid UTF-8 or are too long', async () => {

@@ -86,6 +86,17 @@ describe('the lease of a call that names none', () => {
     expect(await leases()).toBe(0);
   });
 
+  test('is refused to a client that has too many, until one has ended', async () => {
+    const { lock, unlock } = locks();
+    const keys: Uint8Array[] = [];
+    for (let i = 0; i < 4_096; i++) keys.push(await lock(call, `job-${i}`));
+    await expect(lock()).rejects.toThrow('grant a lease');
+    await lock({ ...call, queueKey: { group: 'another client', member: {} } }, 'other');
+    await unlock(keys[0]!);
+    await eventually(async () => (await leases()) === 4_096, 'the end of the lease');
+    await lock();
+  });
+
   test('is renewed while the connection lasts, and ends with it', async () => {
     await locks().lock();
     await pass(60);

@@ -21,6 +21,8 @@ import type { Backend, Call, FirstKeysRequest, ServiceEngine } from '../backend.
 
 const TTL_MS = 15_000;
 const GATEWAY_TTL_MS = 60_000;
+/** Each takes memory and a renewal every five seconds, also after its call has ended. */
+const CLIENT_LEASES_MAX = 4_096;
 const ANY_KEY: FirstKeysRequest = { keys: true, firstIn: [prefixRange(new Uint8Array(0))] };
 
 interface ConnectionLease {
@@ -42,6 +44,8 @@ export class ConnectionLeases {
   /** In the background, because a lease may last longer than the server. */
   readonly #clock: Clock;
   readonly #leases = new Map<LeaseId, ConnectionLease>();
+  /** The number of leases of each user, or each network without a login. Includes those that are being granted. */
+  readonly #counts = new Map<string, number>();
   readonly #timeSlicer: TimeSlicer;
 
   constructor(backend: Backend) {
@@ -72,27 +76,51 @@ export class ConnectionLeases {
   }
 
   async #grant(call: Call): Promise<ConnectionLease> {
-    const { identity, connection, address, isGateway } = call;
+    const { identity, connection, isGateway } = call;
     const engine = this.#backend.view(call);
-    const view = this.#backend.authorizedView(call, []);
-    const ttlMs = isGateway ? GATEWAY_TTL_MS : TTL_MS;
-    const { id } = await this.#backend.userLeases.add(identity.user, () =>
-      view.grantLease({ ttlMs }, { client: call.queueKey }),
-    );
-    const queueKey = { group: identity.user ?? address, member: connection };
+    const queueKey = { group: call.queueKey.group, member: connection };
+    const id = await this.#grantWithinLimit(call, queueKey.group);
     const state = { isClaiming: true, isLeftToExpire: false };
     const lease: ConnectionLease = { id, engine, identity, queueKey, ...state };
     this.#leases.set(id, lease);
     this.#scheduleRenewal(lease);
+    // No closure of this method may refer to `call`, which would then stay in memory with the lease.
     if (!isGateway) lease.removeEndListener = connection.onEnd(() => this.#end(lease));
     return lease;
+  }
+
+  async #grantWithinLimit(call: Call, group: string): Promise<LeaseId> {
+    const view = this.#backend.authorizedView(call, []);
+    const ttlMs = call.isGateway ? GATEWAY_TTL_MS : TTL_MS;
+    try {
+      if (this.#count(group, 1) > CLIENT_LEASES_MAX) throw tooMany();
+      const grant = () => view.grantLease({ ttlMs }, { client: call.queueKey });
+      return (await this.#backend.userLeases.add(call.identity.user, grant)).id;
+    } catch (error) {
+      this.#count(group, -1);
+      throw error;
+    }
+  }
+
+  #count(group: string, change: number): number {
+    const count = (this.#counts.get(group) ?? 0) + change;
+    if (count > 0) this.#counts.set(group, count);
+    else this.#counts.delete(group);
+    return count;
+  }
+
+  /** Returns false if it was forgotten before. */
+  #forget({ id, queueKey }: ConnectionLease): boolean {
+    if (!this.#leases.delete(id)) return false;
+    this.#count(queueKey.group, -1);
+    return true;
   }
 
   /** Renews the lease for the last time, and forgets it when it has expired. */
   async #leaveToExpire(lease: ConnectionLease): Promise<void> {
     lease.isLeftToExpire = true;
     lease.cancelRenewal?.();
-    const forget = (): unknown => this.#leases.delete(lease.id);
+    const forget = (): unknown => this.#forget(lease);
     lease.cancelRenewal = this.#clock.wakeAt(this.#clock.now() + GATEWAY_TTL_MS, forget);
     await lease.engine.keepAlive(lease.id);
   }
@@ -133,7 +161,7 @@ export class ConnectionLeases {
   }
 
   #end(lease: ConnectionLease): void {
-    if (!this.#leases.delete(lease.id)) return;
+    if (!this.#forget(lease)) return;
     lease.cancelRenewal?.();
     lease.removeEndListener?.();
     lease.removeUnreceivedListener?.();
@@ -144,4 +172,9 @@ export class ConnectionLeases {
       .then(revoke)
       .catch(() => {});
   }
+}
+
+function tooMany(): HoldfastError {
+  const text = `this client has ${CLIENT_LEASES_MAX} locks or campaigns without a lease: grant a lease, and name it in these calls`;
+  return new HoldfastError('resource-exhausted', text);
 }
