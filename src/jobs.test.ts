@@ -1,9 +1,12 @@
 import { once } from 'node:events';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../test/servers/postgres.ts';
 import { systemClock, systemRandom } from './base/system.ts';
@@ -12,6 +15,7 @@ import { openMemoryEngine } from './engine/memory/engine.ts';
 import { PostgresGuard } from './guard/postgres/guard.ts';
 import { command, inTransaction, post } from './jobs.ts';
 import { Tick } from './schedule/tick.ts';
+import { eventually } from './testing/waiting.ts';
 
 let hf: Client;
 beforeAll(async () => {
@@ -90,6 +94,28 @@ describe('a request', () => {
     await expect(late).rejects.toThrow(signal.reason);
   });
 });
+
+test.each([
+  { isStopping: true, states: [] },
+  { isStopping: false, states: ['failed'] },
+])(
+  'a command that is ended from outside is left to the next process only during a shutdown: %j',
+  async ({ isStopping, states }) => {
+    const folder = mkdtempSync(join(tmpdir(), 'holdfast-jobs-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const file = join(folder, 'pid');
+    await using client = await connect('memory:', { log: () => {}, ttl: '1m' });
+    const job = command('sh', '-c', 'echo $$ > "$0"~; mv "$0"~ "$0"; exec sleep 600', file);
+    const schedule = client.schedule('s', '0 0 1 1 *', job);
+    const running = schedule.run().catch(() => {});
+    await eventually(() => existsSync(file), 'the command', 50_000);
+    const ended = isStopping ? schedule.stop() : running;
+    process.kill(Number(readFileSync(file, 'utf8')), 'SIGTERM');
+    await ended;
+    expect((await client.schedules.history('s')).map(({ state }) => state)).toEqual(states);
+    expect((await client.schedules.list())[0]?.open).toHaveLength(isStopping ? 1 : 0);
+  },
+);
 
 test('wrong arguments are refused when the schedule is made', () => {
   expect(() => post('reports')).toThrow(/reports is not a URL/);

@@ -5,6 +5,7 @@ import { toPath } from '../base/directories.ts';
 import { type Client, type ClientOptions, connect } from '../client.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { isDirectory } from './command.ts';
+import { printInBackground } from './run/shared-output.ts';
 
 export const URL_OPTION = { url: { type: 'string' } } as const;
 export const URL_USAGE = `  --url URL         where the locks are: a directory, etcd://HOST, postgres://…
@@ -38,7 +39,7 @@ export function openClient(values: ClientValues, options: ClientOptions = {}): P
     wait: values.try ? undefined : wait,
     drift: DRIFT,
     log: (level, message) => {
-      if (level !== 'debug') console.error(`holdfast: ${message}`);
+      if (level !== 'debug') printInBackground(`holdfast: ${message}`);
     },
     ...options,
   });
@@ -64,8 +65,12 @@ export function passUrlOn({ url = process.env.HOLDFAST_URL }: ClientValues): voi
 
 /** The same for all working directories, so that jobs of cron and commands of a shell exclude each other. */
 function userDirectory(): string {
-  const state = process.env.XDG_STATE_HOME || join(homedir(), '.local', 'state');
-  return join(state, 'holdfast');
+  try {
+    return join(process.env.XDG_STATE_HOME || join(homedir(), '.local', 'state'), 'holdfast');
+  } catch (cause) {
+    const text = 'this user has no home directory for the locks: set --url or HOLDFAST_URL';
+    throw new HoldfastError('invalid-argument', text, { cause });
+  }
 }
 
 /** Splits arguments such as `LOCK --wait 5s -- PROGRAM …` at the first `--`. */

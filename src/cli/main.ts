@@ -5,6 +5,7 @@ import { VERSION } from '../engine/embedded-options.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Commands } from './command.ts';
 import { EXIT, exitCodeOf } from './exit-codes.ts';
+import { keepOutputBlocking } from './run/shared-output.ts';
 import { suggest } from './suggestion.ts';
 
 const COMMANDS: Commands = {
@@ -90,6 +91,9 @@ function refusePasswords(args: readonly string[]): void {
   throw new HoldfastError('invalid-argument', text);
 }
 
+// Also while they wait for a lock, because the command of its holder may write to the same pipe.
+if (['run', 'lead', 'cron', 'take', 'supervise'].includes(process.argv[2] ?? ''))
+  keepOutputBlocking();
 // A command goes on when the reader of its messages has ended.
 process.stderr.on('error', () => {});
 process.exitCode = await main(process.argv.slice(2)).catch((error: unknown) => {

@@ -1,10 +1,11 @@
 /** Runs `holdfast run` and its relatives as processes. */
-import { type ChildProcessByStdio, spawn } from 'node:child_process';
+import { type ChildProcessByStdio, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { constants, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
+import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { MAIN, serving } from '../../test/servers/holdfast.ts';
 import { connect } from '../client.ts';
@@ -105,6 +106,20 @@ describe('holdfast run', () => {
     expect(Object.fromEntries(codes)).toEqual(EXIT);
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
   });
+
+  test.runIf(process.platform === 'linux')(
+    'leaves a pipe blocking that it shares with the holder',
+    async () => {
+      const run = `"${process.execPath}" "${MAIN}" run a --`;
+      const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
+      const claims = `"${process.execPath}" "${MAIN}" who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
+      const waiter = `until [ -e held ]; do sleep 0.1; done; ${run} true & until [ $(${claims}) -ge 2 ]; do :; done; touch waits; wait`;
+      const env = { ...process.env, HOLDFAST_URL: 'locks' };
+      const script = `(${holder} & ${waiter}) 2>&1 | cat`;
+      const { stdout } = await promisify(execFile)('sh', ['-c', script], { cwd: directory, env });
+      expect(Number.parseInt(/flags:\s*(\d+)/.exec(stdout)![1]!, 8) & constants.O_NONBLOCK).toBe(0);
+    },
+  );
 
   test('refuses to wait for a lock that a command two levels further out holds', async () => {
     const run = [process.execPath, MAIN, 'run', '--wait', '10s'];

@@ -5,6 +5,7 @@ import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
 import { CLIENT_OPTIONS, openClient, singleArgument, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 import { EXIT } from './exit-codes.ts';
+import { terminated } from './signals.ts';
 
 const TTL = '10m';
 
@@ -35,7 +36,10 @@ program. Guards accept it as the grant.`,
     const name = singleArgument(positionals, 'holdfast take LOCK');
     const { ttl = TTL, holder = userName(), ...rest } = values;
     await using hf = await openClient(rest, { holder });
-    const grant = await acquire(hf, name, values);
+    // Otherwise the claim would stay in the line until its lease ends.
+    const stopping = new AbortController();
+    void terminated().then(() => stopping.abort());
+    const grant = await acquire(hf, name, values, stopping.signal);
     if (!grant) return EXIT.notAcquired;
     console.log(await grant.detach({ ttl }));
     return 0;
@@ -43,5 +47,10 @@ program. Guards accept it as the grant.`,
 };
 
 function userName(): string {
-  return `${userInfo().username}@${hostname()}`;
+  try {
+    return `${userInfo().username}@${hostname()}`;
+  } catch {
+    // In a container, the user may have only a number.
+    return `${process.getuid?.()}@${hostname()}`;
+  }
 }

@@ -47,7 +47,7 @@ import {
   noteRefusal,
   storeRunning,
 } from './store.ts';
-import { type Job, Tick, tickId } from './tick.ts';
+import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
 
 /** The settings of a schedule, checked and with defaults. */
 export interface Settings extends Rules, Expression {
@@ -481,6 +481,7 @@ export class ScheduleRunner implements Schedule {
     try {
       return { state: 'done', result: await runJob(this.#job, tick, { clock, stop, timeLimitMs }) };
     } catch (error) {
+      if (this.#isStopping && error instanceof JobTerminatedError) await grant.release();
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
       const level = state === 'failed' ? 'error' : 'warn';
       // The code does not count, because the error may concern another lock or server.

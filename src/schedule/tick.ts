@@ -54,6 +54,9 @@ export type Job = (tick: Tick) => unknown;
 /** Jobs that do all of their work or none. If one returns, its tick is done, although its signal may have aborted meanwhile. */
 export const atomicJobs: WeakSet<Job> = new WeakSet();
 
+/** A job was ended from outside, as systemd does with all processes of a service. During a shutdown, its tick runs again. */
+export class JobTerminatedError extends Error {}
+
 export function tickId(name: string, atMs: number): string {
   return `${name}/${new Date(atMs).toISOString()}`;
 }

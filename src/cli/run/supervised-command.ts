@@ -8,6 +8,7 @@ import { systemClock as clock } from '../../base/system.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import { environmentOf } from './environment.ts';
 import { signalSession } from './process-groups.ts';
+import { keepOutputBlocking } from './shared-output.ts';
 import type { Order, Result } from './supervisor.ts';
 
 /** SIGTERM comes this part of the TTL before SIGKILL. A renewal is normally confirmed long before. */
@@ -85,6 +86,7 @@ export function superviseCommand(
  * `--watch` would send messages. Only a loader is needed, for TypeScript sources and for the archives of Yarn.
  */
 function startSupervisor(program: string): ChildProcess {
+  keepOutputBlocking();
   const { NODE_OPTIONS, WATCH_REPORT_DEPENDENCIES: _, ...env } = process.env;
   return fork(program, ['supervise'], {
     // Detached processes lead a process group of their own.

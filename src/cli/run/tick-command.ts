@@ -2,7 +2,7 @@
 import { onAbort } from '../../base/abort.ts';
 import { systemClock as clock } from '../../base/system.ts';
 import { STOP_MS } from '../../schedule/run-job.ts';
-import type { Tick } from '../../schedule/tick.ts';
+import { JobTerminatedError, type Tick } from '../../schedule/tick.ts';
 import { describeStartError } from './start-problem.ts';
 import { superviseCommand } from './supervised-command.ts';
 import type { Result } from './supervisor.ts';
@@ -39,7 +39,7 @@ export async function runTickCommand(
       // A late renewal may have kept the lock. Then the attempt would count as a failure of the command.
       await grant.release();
     }
-    throw new Error(failure);
+    throw result.wasToldToEnd ? new JobTerminatedError(failure) : new Error(failure);
   } finally {
     unlink();
     cancelKill();
