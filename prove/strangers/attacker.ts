@@ -14,6 +14,7 @@ const REPEATED = new Set([
   'JSON requests whose connection closes',
   'pages that are not read',
   'pages whose client leaves before their turn',
+  'long headers that are repeated by reference',
   'compressed requests',
 ]);
 

@@ -45,6 +45,29 @@ const MANY_PAGES = concatBytes(
   ...Array.from({ length: 1_000 }, (_, i) => rawFrame(1, 5, 2 * i + 1, GET_LONG_PATH)),
 );
 
+/** Requests of 18 bytes, each of which repeats a header of 3,900 bytes from the HPACK table. */
+const REPEATED_HEADERS = concatBytes(
+  PREFACE,
+  rawFrame(4, 0, 0, EMPTY),
+  rawFrame(
+    1,
+    5,
+    1,
+    Buffer.from(
+      `\x83\x86\x84\x5f\x10application/grpc\x40\x0dgrpc-encoding\x7f\xbd\x1d${'\xff'.repeat(3_900)}`,
+      'latin1',
+    ),
+  ),
+  ...Array.from({ length: 2_000 }, (_, i) =>
+    rawFrame(
+      1,
+      5,
+      2 * i + 3,
+      Uint8Array.of(0x83, 0x86, 0x84, 0xbf, 0xbe, 0x0f, 0x04, 1, 48 + (i % 70)),
+    ),
+  ),
+);
+
 interface Options {
   readonly headers?: object;
   /** The request is complete, and the attacker never reads the response. */
@@ -180,6 +203,9 @@ export class Attacker {
     },
     'pages whose client leaves before their turn': () => {
       for (let i = 0; i < 10; i++) this.#connect().resume().write(MANY_PAGES);
+    },
+    'long headers that are repeated by reference': () => {
+      for (let i = 0; i < 20; i++) this.#connect().resume().write(REPEATED_HEADERS);
     },
     'compressed requests': () => {
       const bomb = gzipSync(encode(WatchRequest, { createRequest: { key: new Uint8Array(MIB) } }));

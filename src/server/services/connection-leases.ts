@@ -140,8 +140,9 @@ export class ConnectionLeases {
 
   async #renew(lease: ConnectionLease): Promise<void> {
     try {
+      // First, because the check may have to wait for the long reads of others.
+      if (!lease.isLeftToExpire) await lease.engine.keepAlive(lease.id);
       if (!(await this.#isNeeded(lease))) this.#end(lease);
-      else if (!lease.isLeftToExpire) await lease.engine.keepAlive(lease.id);
     } catch (error) {
       if (HoldfastError.is(error, 'lease-not-found')) this.#end(lease);
     }

@@ -45,7 +45,11 @@ export function healthService(readiness: Readiness, shutdown: Shutdown): Handler
   return [
     unary(HealthService.Check, async ({ service }) => {
       if (!SERVICES.has(service)) {
-        throw plainRpcError(NOT_FOUND, `unknown service ${service}`, 'invalid-argument');
+        throw plainRpcError(
+          NOT_FOUND,
+          `unknown service ${service.slice(0, 100)}`,
+          'invalid-argument',
+        );
       }
       return { status: status(true) };
     }),

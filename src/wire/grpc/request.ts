@@ -56,7 +56,7 @@ export function readRequest(headers: HeaderList): RequestHead | RequestRefusal {
   }
   const encoding = headerValue(headers, 'grpc-encoding') ?? 'identity';
   if (encoding !== 'identity') {
-    const message = `grpc: Decompressor is not installed for grpc-encoding "${encoding}"`;
+    const message = `grpc: Decompressor is not installed for grpc-encoding "${encoding.slice(0, 32)}"`;
     return refused([
       ...trailersOnly({ code: UNIMPLEMENTED, message }),
       ['grpc-accept-encoding', 'identity'],

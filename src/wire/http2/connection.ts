@@ -207,20 +207,21 @@ export class Connection {
 
   // ─── bytes ───────────────────────────────────────────────────────────────────────────────────
 
-  receive(chunk: Bytes, now: number): void {
-    if (this.#closed) return;
+  /** Returns the number of bytes that it has taken: all, unless `isOverdue` returns true. */
+  receive(chunk: Bytes, now: number, isOverdue?: () => boolean): number {
+    if (this.#closed) return chunk.length;
     // Below, `slice` must copy and `subarray` must be fast. A Buffer does neither.
-    const bytes =
-      chunk.constructor === Uint8Array
-        ? chunk
-        : new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength);
+    const isPlain = chunk.constructor === Uint8Array;
+    const bytes = isPlain ? chunk : new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
+    let taken: number;
     this.#receiving = true;
     try {
-      this.#receiver.receive(bytes, now);
+      taken = this.#receiver.receive(bytes, now, isOverdue);
     } finally {
       this.#receiving = false;
     }
     if (this.#sender.buffered > this.limits.bufferedBytes) this.#overflow();
+    return taken;
   }
 
   /** All pending output, or an empty array. The caller owns the buffer until `giveBack`. */

@@ -21,6 +21,9 @@ export interface FrameSink {
   onBadPreface(): void;
 }
 
+/** A frame of 20 bytes can stand for kilobytes of headers, so the length of the input says little about its cost. */
+const FRAMES_PER_CHECK = 16;
+
 export class FrameAssembler {
   readonly #sink: FrameSink;
   readonly #header = new Uint8Array(FRAME_HEADER_BYTES);
@@ -54,15 +57,17 @@ export class FrameAssembler {
     this.#payload = EMPTY;
   }
 
-  feed(bytes: Bytes): void {
+  /** Returns the number of bytes that it has taken: all, unless `isOverdue` asks it to stop after some frames. */
+  feed(bytes: Bytes, isOverdue?: () => boolean): number {
     let at = this.#prefaceAt < PREFACE.length ? this.#preface(bytes) : 0;
     if (this.#headerLength > 0) at = this.#continue(bytes, at);
     const end = bytes.length;
-    while (!this.#stopped && end - at >= FRAME_HEADER_BYTES) {
+    for (let frames = 1; !this.#stopped && end - at >= FRAME_HEADER_BYTES; frames++) {
+      if (frames % FRAMES_PER_CHECK === 0 && isOverdue?.()) return at;
       const length = (bytes[at]! << 16) | (bytes[at + 1]! << 8) | bytes[at + 2]!;
       if (length > this.frameBytes) {
         this.#oversize();
-        return;
+        return end;
       }
       const start = at + FRAME_HEADER_BYTES;
       if (end - start < length) break;
@@ -70,6 +75,7 @@ export class FrameAssembler {
       at = start + length;
     }
     if (!this.#stopped && at < end) this.#continue(bytes, at);
+    return end;
   }
 
   /** Checks the preface. Returns the offset of the first frame. */

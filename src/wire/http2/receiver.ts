@@ -93,9 +93,9 @@ export class Receiver implements FrameSink {
     return this.#frames.heldBytes + this.#blocks.heldBytes;
   }
 
-  receive(bytes: Bytes, now: number): void {
+  receive(bytes: Bytes, now: number, isOverdue?: () => boolean): number {
     this.#floodLimits.now = now;
-    this.#frames.feed(bytes);
+    return this.#frames.feed(bytes, isOverdue);
   }
 
   stop(): void {

@@ -201,3 +201,27 @@ test('calls the handler of a stream only after its first complete message', asyn
   expect(handlers).toBe(1);
   client.destroy();
 });
+
+test('slow requests end a turn after a few frames, however short they are', async () => {
+  const clock = new ManualClock();
+  const grpc = new GrpcServer();
+  let [total, inTurn, most] = [0, 0, 0];
+  server = await listen({
+    port: 0,
+    clock,
+    accept: (session) => {
+      const handler = grpc.accept(session);
+      const onHeaders: typeof handler.onHeaders = (...given) => {
+        if (inTurn++ === 0) setImmediate(() => (inTurn = 0));
+        [total, most] = [total + 1, Math.max(most, inTurn)];
+        clock.skip(1);
+        handler.onHeaders(...given);
+      };
+      return { ...handler, onHeaders };
+    },
+  });
+  const sockets = sendBursts();
+  await eventually(() => total === 2 * requests.length, 'all requests');
+  for (const socket of sockets) socket.destroy();
+  expect(most).toBeLessThan(70);
+});

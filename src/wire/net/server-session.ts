@@ -178,7 +178,7 @@ export class ServerSession implements CountedConnection {
 
   /** While input is processed: whether the time for it is used up. */
   get isInputOverdue(): boolean {
-    return this.#clock.now() >= this.#driver.partEndMs;
+    return this.#driver.isOverdue();
   }
 
   /** Empty for a unix socket. */

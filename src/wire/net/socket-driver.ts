@@ -22,7 +22,7 @@ const FULL_READ_BYTES = 65_536;
 const FULL_READS_MAX = 2;
 /**
  * Input of a server's connection is processed for this long at a time, so that requests that arrive together are
- * committed together. The clock is read after each piece, which can hold about 300 requests.
+ * committed together. Output is sent after each piece.
  */
 export const PART_MS = 1;
 const PIECE_BYTES = 4_096;
@@ -55,18 +55,21 @@ export class SocketDriver {
   inputBytes = 0;
   receivedAtMs: number;
   /** Until when the present part of the input may be processed. */
-  partEndMs = 0;
+  #partEndMs = 0;
+
+  /** Whether the present part of the input has used up its time. */
+  readonly isOverdue = (): boolean => this.#clock.now() >= this.#partEndMs;
 
   /** Returns whether more input waits. */
   readonly #processPart = (): boolean => {
-    this.partEndMs = this.#clock.now() + PART_MS;
+    this.#partEndMs = this.#clock.now() + PART_MS;
     do {
       this.#processPiece();
       if (this.#input.length > 0) continue;
       if (this.socket.readableEnded) this.end();
       else this.#resume();
       return false;
-    } while (this.#clock.now() < this.partEndMs);
+    } while (!this.isOverdue());
     return true;
   };
 
@@ -140,16 +143,22 @@ export class SocketDriver {
     if (piece.length === chunk.length) this.#input.shift();
     else this.#input[0] = chunk.subarray(PIECE_BYTES);
     this.inputBytes -= piece.length;
-    this.#process(piece);
+    const taken = this.#process(piece, this.isOverdue);
+    if (taken === piece.length) return;
+    if (piece.length === chunk.length) this.#input.unshift(chunk.subarray(taken));
+    else this.#input[0] = chunk.subarray(taken);
+    this.inputBytes += piece.length - taken;
   }
 
-  #process(chunk: Uint8Array): void {
+  /** Returns the number of bytes that it has processed. */
+  #process(chunk: Uint8Array, isOverdue?: () => boolean): number {
+    let taken = chunk.length;
     if (this.#ended) this.#countIgnored(chunk.length);
     const wasScheduled = this.#flushScheduled;
     // Handlers need not schedule the flush below.
     this.#flushScheduled = true;
     try {
-      this.connection.receive(chunk, this.receivedAtMs);
+      taken = this.connection.receive(chunk, this.receivedAtMs, isOverdue);
     } catch (error) {
       this.#handlerThrew(error);
     }
@@ -158,6 +167,7 @@ export class SocketDriver {
     if (!this.#canRead) this.socket.pause();
     else this.#limitReads(chunk.length);
     this.#events.onTurn();
+    return taken;
   }
 
   get #canRead(): boolean {
