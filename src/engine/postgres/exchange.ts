@@ -11,7 +11,7 @@ import { SEARCH_PATH } from '../../base/schema-owner.ts';
 import type { Header } from '../../model/transaction.ts';
 import type { Driver } from './driver.ts';
 import { type Json, literal } from './encode.ts';
-import { ExchangeError, faultOf, whileRestoring } from './faults.ts';
+import { concernsSchema, ExchangeError, faultOf, whileRestoring } from './faults.ts';
 import { PLANNER_SETTINGS } from './procedures.ts';
 
 /** The head of every answer. */
@@ -141,7 +141,7 @@ export class Exchange {
       return await driver.run(sql, attempt.signal, isOfFormerPrimary);
     } catch (error) {
       const fault = faultOf(error);
-      const hasVanished = this.#seen && fault.code === 'store-not-found';
+      const hasVanished = this.#seen && concernsSchema(fault);
       throw new ExchangeError(hasVanished ? whileRestoring(fault) : fault);
     } finally {
       attempt.unlink();

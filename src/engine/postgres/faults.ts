@@ -54,9 +54,13 @@ const PERMANENT: Readonly<Record<string, readonly [ErrorCode, string]>> = {
   '3F000': ['store-not-found', 'the schema is gone'],
   '3D000': ['store-not-found', 'the database does not exist'],
   '42883': ['store-not-found', 'the functions of the schema are gone'],
-  '42P10': ['store-not-found', 'the indexes of the schema are gone'],
   '42501': ['permission-denied', 'the database user may not do this'],
 };
+
+/** Whether a part of the schema is missing, or may not be used. A dump restores the rights last. */
+export function concernsSchema({ cause, mayBeApplied }: Fault): boolean {
+  return !mayBeApplied && /^(42|3F|3D)/.test(sqlState(cause) ?? '');
+}
 
 /** While a dump is restored, the parts of the schema disappear and come back one by one. */
 export function whileRestoring(fault: Omit<Fault, 'code' | 'canRetry'>): Fault {

@@ -7,10 +7,23 @@ import { installed } from '../../../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { type Client, connect } from '../../client.ts';
+import type { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
+import { openEngine } from '../../open-engine.ts';
 import { eventually } from '../../testing/waiting.ts';
 
 const run = promisify(execFile);
+
+/** Joins the successive pieces of a dump that have the same type, such as FUNCTION or INDEX. */
+function groupByKind(pieces: readonly string[]): string[][] {
+  const kindOf = (piece = ''): string | undefined => /Type: ([A-Z ]+);/.exec(piece)?.[1];
+  const groups: string[][] = [];
+  for (const piece of pieces) {
+    if (kindOf(groups.at(-1)?.[0]) === kindOf(piece)) groups.at(-1)!.push(piece);
+    else groups.push([piece]);
+  }
+  return groups;
+}
 
 describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreSQL', () => {
   let server: Postgres;
@@ -45,6 +58,10 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
 
   const restore = async (text: string): Promise<void> => {
     await sql('drop schema holdfast cascade');
+    await runScript(text);
+  };
+
+  const runScript = async (text: string): Promise<void> => {
     const restoring = run(locate('psql')!, ['-X', '-q', '-v', 'ON_ERROR_STOP=1', '-d', server.url]);
     restoring.child.stdin!.end(text);
     await restoring;
@@ -113,6 +130,27 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     await other.cell('config/a').compareAndSet(0, 'new');
     await eventually(() => view.get('config/a') !== undefined, 'the view');
     await Promise.all([holder.close(), other.close()]);
+  });
+
+  test('refuses no request for good while it is restored piece by piece, also to a role that does not own it', async () => {
+    await start();
+    await sql(`create role app login; grant usage on schema holdfast to app;
+      grant all on all tables in schema holdfast to app; grant execute on all routines in schema holdfast to app`);
+    const url = Object.assign(new URL(server.url), { username: 'app' });
+    await using engine = await openEngine(url, { callTimeoutMs: 100 });
+    const pieces = (await dump()).split(/^--\n-- (?=Name: |Data for Name: )/m);
+    await sql('drop schema holdfast cascade');
+    const codes = new Set<string>();
+    const note = (error: HoldfastError): unknown => codes.add(error.code);
+    for (const pieceGroup of groupByKind(pieces.slice(1))) {
+      await runScript(pieces[0] + pieceGroup.map((piece) => `-- ${piece}`).join(''));
+      await Promise.all([
+        engine.txn({ success: [{ type: 'put', key: utf8('a') }] }).catch(note),
+        engine.range({ key: utf8('a') }).catch(note),
+      ]);
+    }
+    expect([...codes].filter((code) => code !== 'unavailable')).toEqual(['deadline-exceeded']);
+    await grant();
   });
 
   test('grants no token twice after a snapshot that the operator has declared', async () => {
