@@ -166,11 +166,19 @@ test.each(['refusing', 'silent'] as const)(
         await nextTurn();
       }
     };
-    const survives = async (startMs: number, outageMs: number): Promise<boolean> => {
+    /** A command is ended a fifth of the TTL before the deadline. */
+    const survives = async (
+      startMs: number,
+      outageMs: number,
+      isCommand = false,
+    ): Promise<boolean> => {
       const random = seededRandom(startMs);
       const engine = new OutageEngine(await openMemoryEngine({ clock, random }));
-      const hf = await connect(engine, { clock, random });
+      const hf = await connect(engine, { clock, random, drift: isCommand ? 0.1 : undefined });
       const grant = await hf.lock('a').acquire();
+      if (isCommand) grant.session.renewOften();
+      let leastMs = Number.POSITIVE_INFINITY;
+      grant.session.onRenewal(({ leftMs }) => (leastMs = Math.min(leastMs, leftMs)));
       await advance(startMs);
       engine.outage = outage;
       await advance(outageMs);
@@ -179,8 +187,11 @@ test.each(['refusing', 'silent'] as const)(
       const { held } = grant;
       await hf.close();
       await engine.close();
-      return held;
+      return held && (!isCommand || leastMs > 2_000);
     };
+    for (let startMs = 2_000; startMs <= 3_000; startMs += 100) {
+      expect([startMs, await survives(startMs, 5_000, true)]).toEqual([startMs, true]);
+    }
     for (let startMs = 2_000; startMs <= 6_000; startMs += 200) {
       expect([startMs, await survives(startMs, 5_000)]).toEqual([startMs, true]);
     }

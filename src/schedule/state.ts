@@ -152,8 +152,7 @@ export function openTickNow(
   ensureSpace(state.open.length, 1);
   let atMs = Math.floor(wallMs);
   // The moments of an expression are whole seconds.
-  if (atMs % 1_000 === 0) atMs++;
-  while (state.open.some((tick) => tick.atMs === atMs)) atMs++;
+  while (atMs % 1_000 === 0 || state.open.some((tick) => tick.atMs === atMs)) atMs++;
   const tick = { atMs, attempts: 0, failures: 0, isRequested: true };
   return { state: { ...state, open: [...state.open, tick] }, atMs };
 }

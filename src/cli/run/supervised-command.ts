@@ -40,6 +40,7 @@ export function superviseCommand(
   { program, env }: CommandOptions,
 ): SupervisedCommand {
   const { session } = grant;
+  session.renewOften();
   const ownGraceMs = Math.min(session.ttlMs * GRACE_PART, GRACE_MS_MAX);
   const supervisor = startSupervisor(program);
   const result = resultOf(supervisor);

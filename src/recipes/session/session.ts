@@ -66,6 +66,9 @@ export const TTL_MS_DEFAULT: number = 10_000;
 const DRIFT_DEFAULT = 0.05;
 /** The number of renewals in flight. More would not help while the authority does not answer. */
 const RENEWALS_MAX = 4;
+/** The times between renewals, and between the retries of one, as parts of the TTL. */
+const USUAL = { renew: 1 / 3, retry: 1 / 10 };
+const FREQUENT = { renew: 1 / 10, retry: 1 / 20 };
 
 export class Session implements AsyncDisposable {
   readonly id: LeaseId;
@@ -97,6 +100,7 @@ export class Session implements AsyncDisposable {
   #deadlineMs = 0;
   #lost: HoldfastError | undefined;
   #renewals = 0;
+  #intervals = USUAL;
   #renewalDueMs = 0;
   #cancelRenewal = (): void => {};
   #cancelDeadline = (): void => {};
@@ -200,6 +204,15 @@ export class Session implements AsyncDisposable {
   onRenewal(listener: (renewal: Renewal) => void): () => void {
     this.#renewalListeners.add(listener);
     return () => this.#renewalListeners.delete(listener);
+  }
+
+  /** For work that is ended well before the deadline, such as a command. It then outlasts an outage of half the TTL, too. */
+  renewOften(): void {
+    if (this.#intervals === FREQUENT) return;
+    this.#intervals = FREQUENT;
+    const renewedAtMs = this.#renewalDueMs - this.ttlMs * USUAL.renew;
+    const atMs = renewedAtMs + this.#renewEveryMs();
+    this.#scheduleRenewal(Math.max(atMs, this.authority.clock.now()));
   }
 
   /** Begins an attempt; see `attempt.ts`. `shared`: many of them may begin in one event-loop turn. */
@@ -338,11 +351,11 @@ export class Session implements AsyncDisposable {
   }
 
   #renewEveryMs(): number {
-    return (this.ttlMs / 3) * (0.85 + this.authority.random.next() * 0.15);
+    return this.ttlMs * this.#intervals.renew * (0.85 + this.authority.random.next() * 0.15);
   }
 
   #retryEveryMs(): number {
-    return (this.ttlMs / 10) * (0.75 + this.authority.random.next() * 0.25);
+    return this.ttlMs * this.#intervals.retry * (0.75 + this.authority.random.next() * 0.25);
   }
 
   #scheduleRenewal(atMs: number): void {
