@@ -5,6 +5,7 @@ import { constants, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
+import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { MAIN, serving } from '../../test/servers/holdfast.ts';
@@ -222,6 +223,23 @@ describe('holdfast run', () => {
     process.kill(-Number(readFileSync(path('group'), 'utf8')), 'SIGTERM');
     await ran;
     expect(existsSync(path('cleaned'))).toBe(true);
+  });
+
+  test('the command gets one SIGTERM if `holdfast` gets it, too', async () => {
+    const script = `trap 'echo TERM' TERM; echo $PPID > group; touch begun; until [ -e end ]; do sleep 0.01; done`;
+    const { child, ran } = start('run', 'a', '--', 'sh', '-c', script);
+    await untilExists('begun');
+    // The supervisor learns of both signals at once, however busy the machine is.
+    const supervisor = Number(readFileSync(path('group'), 'utf8'));
+    process.kill(supervisor, 'SIGSTOP');
+    child.kill('SIGTERM');
+    process.kill(-supervisor, 'SIGTERM');
+    await once(child.stdout, 'data');
+    await pause(500);
+    process.kill(supervisor, 'SIGCONT');
+    await pause(500);
+    writeFileSync(path('end'), '');
+    expect((await ran).out).toBe('TERM\n');
   });
 
   test('a signal ends the wait', async () => {

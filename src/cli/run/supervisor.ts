@@ -44,6 +44,10 @@ export const FORWARDED: readonly NodeJS.Signals[] =
 /** These may mean something else than to end, such as to read the settings again. Only the command gets them, not its children. */
 export const OTHER_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
 const MEMBERS_CHECK_MS = 50;
+/** systemd signals the processes of a unit one after another, so this one may get its signal a moment after the order. */
+const FORWARD_DELAY_MS = 50;
+/** A signal that comes again within this time is the same request. A second one would end the clean-up of many programs. */
+const ECHO_MS = 500;
 
 export const command: Command = {
   about: undefined,
@@ -59,10 +63,14 @@ class Supervisor {
   #orderedKillMs = Number.POSITIVE_INFINITY;
   #isLost = false;
   #wasToldToEnd = false;
+  /** When the group last got each signal, from this process or from another one. */
+  readonly #signalledAtMs = new Map<NodeJS.Signals, number>();
   #cancelTimers = (): void => {};
 
   run(): Promise<number> {
     if (!process.connected) throw new HoldfastError('invalid-argument', command.usage);
+    // `pkill -f holdfast` and `killall node` must miss this process, or it would assume that the command got the signal.
+    process.title = 'lock-supervisor';
     // They also reach this process, as a member of the group.
     for (const signal of FORWARDED) process.on(signal, () => this.#onSignal(signal));
     process.on('message', (order: Order) => this.#follow(order));
@@ -73,12 +81,22 @@ class Supervisor {
 
   /** systemd signals all processes of a unit. Then a script may have ended before the order to end it arrives. */
   #onSignal(signal: NodeJS.Signals): void {
-    if (!OTHER_SIGNALS.includes(signal)) this.#wasToldToEnd = true;
+    if (OTHER_SIGNALS.includes(signal)) return;
+    this.#wasToldToEnd = true;
+    this.#signalledAtMs.set(signal, clock.now());
+  }
+
+  /** Passes a signal on, unless the group gets it at about the same time. */
+  #forward(signal: NodeJS.Signals): void {
+    const sinceMs = clock.now() - ECHO_MS;
+    clock.wakeAt(clock.now() + FORWARD_DELAY_MS, () => {
+      if ((this.#signalledAtMs.get(signal) ?? sinceMs) <= sinceMs) this.#signalGroup(signal);
+    });
   }
 
   #follow(order: Order): void {
     if (order.type === 'start') this.#start(order.command, order.env);
-    else if (order.type === 'signal') this.#signalGroup(order.signal);
+    else if (order.type === 'signal') this.#forward(order.signal);
     else if (order.type === 'extend') {
       const leftMs = Number(BigInt(order.atNs) - process.hrtime.bigint()) / 1e6;
       this.#deadlineMs = clock.now() + leftMs;
@@ -87,7 +105,8 @@ class Supervisor {
     } else {
       this.#orderedKillMs = Math.min(this.#orderedKillMs, clock.now() + order.graceMs);
       this.#setTimers();
-      this.#terminate();
+      if (!this.#isLost) this.#forward('SIGTERM');
+      this.#isLost = true;
     }
   }
 
@@ -144,7 +163,7 @@ class Supervisor {
       this.#child?.kill(signal);
       return;
     }
-    this.#wasToldToEnd = true;
+    this.#onSignal(signal);
     if (process.platform !== 'win32') {
       signalSession(process.pid, signal);
       return;
