@@ -203,13 +203,13 @@ describe('a process that gets a signal', () => {
   it.each(['SIGINT', 'SIGTERM'] as const)(
     'frees what it held at once when it closes its client, as the page shows (%s)',
     async (signal) => {
-      const [, handler] = /```ts\n(for \(const signal.*?)```/s.exec(page)!;
+      const [, handler] = /```ts\n(for \(const \[signal.*?)```/s.exec(page)!;
       const { url } = await startServer();
       const child = await holder(url, { before: handler! });
       const next = (await connected(url)).lock('a').acquire({ wait: '20s' });
       child.kill(signal);
       await (await next).release();
-      expect(await ended(child)).toBe(0);
+      expect(await ended(child)).toBe(signal === 'SIGINT' ? 130 : 143);
     },
   );
 

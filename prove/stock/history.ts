@@ -217,6 +217,8 @@ class Kiosk {
   }
 
   async #takeTicketBack(share: Share): Promise<void> {
+    // The box office must know the sale before its ticket comes back.
+    await Promise.all(this.#open);
     if (this.#journal === 0 || !(await this.#send(share, -1))) return;
     this.#journal--;
     share.add(1);

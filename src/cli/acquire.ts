@@ -41,7 +41,7 @@ export async function acquire(
   await refuseOwnLock(hf, name, values);
   try {
     const grant = await acquireKind({ wait: values.try ? 0 : values.wait, signal });
-    await refuseOtherKinds(hf, name, grant);
+    await refuseOtherKinds(hf, name, grant, signal);
     return grant;
   } catch (error) {
     if (!values.try || !HoldfastError.is(error, 'not-acquired')) throw error;
@@ -93,13 +93,21 @@ function chooseKind(
  * Locks of one name and of different kinds do not exclude each other. Each process looks for the others after it has
  * acquired its own, so of two that begin at once, at least one is refused.
  */
-async function refuseOtherKinds(hf: Client, name: string, grant: Grant): Promise<void> {
+async function refuseOtherKinds(
+  hf: Client,
+  name: string,
+  grant: Grant,
+  signal?: AbortSignal,
+): Promise<void> {
+  const limits = { signal, wait: grant.session.ttlMs };
   const isUsed = async (kind: string): Promise<boolean> => {
     const range = prefixRange(utf8(`${name}.holdfast/${kind}/`));
-    return (await hf.engine.range({ ...range, limit: 1, countOnly: true })).count > 0;
+    return (await hf.engine.range({ ...range, limit: 1, countOnly: true }, { signal })).count > 0;
   };
   const others = [
-    grant.kind !== 'lock' && (await hf.lock(name).inspect()).holder && 'without such an option',
+    grant.kind !== 'lock' &&
+      (await hf.lock(name).inspect(limits)).holder &&
+      'without such an option',
     grant.kind !== 'read-write-lock' &&
       (await isUsed('read-write')) &&
       'with --shared or --exclusive',

@@ -90,6 +90,8 @@ async function withDetached<T>(
         hasBegun = true;
         // The text may have been used in a lost history, and both holders would have the same token and order.
         if (tokenEra(BigInt(detached.token)) !== session.era) {
+          // A restored lock stays taken until its lease ends, because its holder may still run.
+          await ensureRenewable(session, claim.lease, detached, interruption);
           await interruption.race(deleterOf(session, claim)());
           throw endedError(detached);
         }

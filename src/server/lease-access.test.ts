@@ -184,7 +184,7 @@ describe.each(['this process', 'another process', 'another machine'])(
       ['its own lease', 'ann'],
       ['a lease without an owner', 'root'],
     ])(
-      'on %s, the check finds a forbidden key that follows attempt keys',
+      'the check finds a forbidden key that follows attempt keys, on %s',
       async (_lease, owner) => {
         const own = await grant('ann', 0n);
         const lease = owner === 'ann' ? own : await grant('root');

@@ -10,7 +10,7 @@ import type { StreamHandler } from '../../src/server/services/service.ts';
 import { watchService } from '../../src/server/services/watch.ts';
 import { EngineWrapper } from '../../src/testing/engine-wrapper.ts';
 import { eventually, turn } from '../../src/testing/waiting.ts';
-import { encodeFramed } from '../../src/wire/messages/codec.ts';
+import { decode, encode, encodeFramed } from '../../src/wire/messages/codec.ts';
 import { LeaseKeepAliveRequest, WatchRequest } from '../../src/wire/messages/gen/rpc.ts';
 import {
   AuthService,
@@ -71,7 +71,7 @@ describe('a client that does not read its answers has to wait with its requests'
     async function* requests(): AsyncGenerator<object> {
       for (; read < 20_000; read++) {
         if (read % 100 === 0) await turn();
-        yield REFUSED;
+        yield decode(WatchRequest, encode(WatchRequest, REFUSED));
       }
     }
     let heldBytes = 0;

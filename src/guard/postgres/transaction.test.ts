@@ -496,7 +496,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       next = admitNext(3_000);
       await next;
     };
-    const paused = guard.transaction(pool, held('r', 5n), wait, { idleMsMax: 50 });
+    const paused = guard.transaction(pool, held('r', 5n), wait, { idleMsMax: 400 });
     await expect(paused).rejects.toMatchObject({
       code: 'deadline-exceeded',
       message: expect.stringContaining('was idle'),

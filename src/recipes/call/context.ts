@@ -172,8 +172,9 @@ export async function withSession<T>(
       // The caller may end the process with this error, so the locks of the session must be free by then.
       if (session?.lossReason === 'closed') await session.close();
       const lost = HoldfastError.is(error, 'session-lost');
-      // Whatever has interrupted the work, it may have had an effect.
-      const ofWork = session && mayPass(error) ? error : undefined;
+      // Whatever has made the work fail, it may have had an effect. At the end of a call, the work finds that out itself.
+      const hasFailed = lost || !interruption?.interrupted;
+      const ofWork = session && hasFailed && mayPass(error) ? error : undefined;
       isInDoubt ||= ofWork?.outcome === 'unknown';
       if (interruption && isInDoubt) interruption.hasUnknownWrite = true;
       const isOver = interruption?.interrupted || !mayPass(error);
