@@ -16,6 +16,7 @@
  * The JSON contains only hex digits, decimal digits and fixed words, so it can be a quoted SQL literal.
  * `literal` verifies that.
  */
+
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { interval, type KeyRange } from '../../model/range.ts';
@@ -28,7 +29,7 @@ import type {
   TxnRequest,
 } from '../../model/transaction.ts';
 import { mayPut } from '../../model/txn-contents.ts';
-import { BEYOND_KEYS } from './schema.ts';
+import { BEYOND_KEYS, KEY_BYTES_MAX } from './schema.ts';
 
 export type Json = Readonly<Record<string, unknown>>;
 
@@ -51,10 +52,15 @@ export function unhex(text: string): Bytes {
   return new Uint8Array(from.buffer, from.byteOffset, from.byteLength);
 }
 
+/** A longer start or end of a range selects the same keys as its beginning, and would only make the message long. */
+export function boundToHex(bound: Bytes | undefined): string {
+  return bound === undefined ? BEYOND_KEYS : hex(bound.subarray(0, KEY_BYTES_MAX + 1));
+}
+
 /** The start and end of a range. An unbounded range gets an end above all possible keys. */
 function bounds(range: KeyRange): { readonly k: string; readonly e: string } {
   const { start, end } = interval(range);
-  return { k: hex(start), e: end === undefined ? BEYOND_KEYS : hex(end) };
+  return { k: boundToHex(start), e: boundToHex(end) };
 }
 
 export function encodeRange(request: RangeRequest): Json {

@@ -14,10 +14,9 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Header, KeyValue, Revision } from '../../model/transaction.ts';
 import type { Event, WatchRequest } from '../../model/watch.ts';
 import { QueueMemory } from '../../model/watch-queue.ts';
-import { decodeKv, hex, type Json, type KvJson, unhex } from './encode.ts';
+import { boundToHex, decodeKv, type Json, type KvJson, unhex } from './encode.ts';
 import type { Answer, Exchange } from './exchange.ts';
 import { ExchangeError } from './faults.ts';
-import { BEYOND_KEYS } from './schema.ts';
 import { Watcher, type WatchFeed } from './watcher.ts';
 
 /** `[revision, deleted, key, value, created, version, lease, previous?]` */
@@ -283,8 +282,8 @@ export class Follower implements WatchFeed {
 function rangesOf(watchers: readonly Watcher[]): Json {
   const ranges = new Map<string, readonly [string, string]>();
   for (const { range } of watchers) {
-    const low = hex(range.start);
-    const high = range.end === undefined ? BEYOND_KEYS : hex(range.end);
+    const low = boundToHex(range.start);
+    const high = boundToHex(range.end);
     ranges.set(`${low}-${high}`, [low, high]);
     if (ranges.size > RANGES_MAX) return {};
   }
