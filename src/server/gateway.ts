@@ -298,13 +298,10 @@ export class Gateway {
   }
 }
 
-/** Decoding thousands of values takes milliseconds, also if the request is short. Commas in strings count, too. */
+/** Decoding thousands of values takes milliseconds, also if the request is short. Commas and brackets in strings count, too. */
 function hasManyValues(text: string): boolean {
-  let at = 0;
-  for (let commas = 0; commas <= ANONYMOUS_VALUES_MAX; commas++) {
-    at = text.indexOf(',', at) + 1;
-    if (at === 0) return false;
-  }
+  const starts = /[,[{]/g;
+  for (let count = 0; count <= ANONYMOUS_VALUES_MAX; count++) if (!starts.test(text)) return false;
   return true;
 }
 

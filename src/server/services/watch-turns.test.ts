@@ -134,3 +134,27 @@ test('a withdrawn permission ends the watches in several turns, and none reports
   expect(events).toBe(0);
   await backend.close();
 });
+
+test('a response about progress is never older than an event that its watches have got', async () => {
+  await using engine = await openMemoryEngine();
+  const backend = await openBackend(engine);
+  const { status } = backend.reads;
+  // A write comes between the request and its response.
+  backend.reads.status = async () => {
+    const before = await status.call(backend.reads);
+    await engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
+    return before;
+  };
+  let newest = 0;
+  const informed = new Set<unknown>();
+  for await (const { created, events, header, watchId } of openWatches(backend, {
+    last: { progressRequest: {} },
+  })) {
+    const revision = Number(header?.revision);
+    if (events?.length) newest = revision;
+    if (created || events?.length) continue;
+    expect(revision).toBeGreaterThanOrEqual(newest);
+    if (watchId === -1 || informed.add(watchId).size === WATCHES) break;
+  }
+  expect(newest).toBeGreaterThan(0);
+});

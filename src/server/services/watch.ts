@@ -156,6 +156,8 @@ class WatchStream {
   readonly #streams: WatchStreams;
   /** Revision of the store when the client requested progress. */
   #progressRevision: Revision | undefined;
+  /** The newest revision with which events were sent. */
+  #eventRevision: Revision = 0;
   /** The watches that were asked for progress and have not reached that revision. */
   readonly #behind = new Set<RunningWatch>();
   /** Some watches may not have been asked yet. */
@@ -293,8 +295,10 @@ class WatchStream {
   deliver(running: RunningWatch, batch: WatchBatch): void {
     const isProgressDue = this.#progressRevision !== undefined;
     running.sentRevision = batch.header.revision;
-    if (batch.events.length > 0) this.#outlet.sendEvents(running, batch);
-    else if (running.notify && !isProgressDue) this.#send(this.#message(running, batch.header));
+    if (batch.events.length > 0) {
+      this.#eventRevision = Math.max(this.#eventRevision, batch.header.revision);
+      this.#outlet.sendEvents(running, batch);
+    } else if (running.notify && !isProgressDue) this.#send(this.#message(running, batch.header));
     if (isProgressDue && this.#hasReached(running) && this.#behind.delete(running)) {
       this.#sendProgress();
     }
@@ -383,8 +387,21 @@ class WatchStream {
     // Kept for a later watch, the revision would be older than its events.
     if (this.#running.size === 0) return;
     const { era } = this.#backend.lastHeader;
-    const header = this.#backend.header({ revision, era });
-    this.#send({ header, watchId: REFUSED_ID });
+    if (this.#eventRevision <= revision) {
+      this.#send({ header: this.#backend.header({ revision, era }), watchId: REFUSED_ID });
+      return;
+    }
+    // Clients resume all watches from the revision of that response, and would get the newer events again.
+    const steps = this.#sendProgressOfEach(revision, era);
+    const isOver = (): boolean => this.#closed;
+    void this.#streams.timeSlicer.run(steps, this.#call.queueKey, isOver, endOf(this.#call));
+  }
+
+  *#sendProgressOfEach(reached: Revision, era: number): Generator<void, void> {
+    for (const running of this.#running.values()) {
+      const revision = running.sentRevision;
+      if (revision >= reached) yield this.#send(this.#message(running, { revision, era }));
+    }
   }
 
   /** Stops all events until the steps of `recheck` have run. */
