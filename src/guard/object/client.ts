@@ -35,7 +35,7 @@ const BYTES_PER_MS_MIN = 100;
 /** S3 and the stores that are compatible with it send this code with `404` when an object does not exist. */
 const NO_SUCH_KEY = 'NoSuchKey';
 
-const ASKS_TO_REPEAT: ReadonlySet<number> = new Set([408, 429]);
+const ASKS_TO_REPEAT: ReadonlySet<number> = new Set([408, 409, 429]);
 
 interface Content {
   readonly headers?: Record<string, string>;
@@ -73,7 +73,7 @@ export class ObjectStore {
     const { status, code } = answer;
     if (status >= 200 && status < 300) return 'done';
     if (status === 412 || ('ifMatch' in condition && code === NO_SUCH_KEY)) return 'refused';
-    if (status === 409 || ASKS_TO_REPEAT.has(status)) return 'again';
+    if (ASKS_TO_REPEAT.has(status)) return 'again';
     // Any other 404 comes from a gateway or a bucket that is not ready, and says nothing about the object.
     const isRejected = status >= 400 && status < 500 && status !== 404;
     throw refused('PUT', answer, isRejected ? 'rejected' : 'unknown');

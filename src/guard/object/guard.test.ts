@@ -147,6 +147,15 @@ describe('the object store guard', () => {
     expect(await text(guard, 'f')).toBe('one');
   });
 
+  it('does not take a busy answer for the refusal of a wrong tag when it tests the store', async () => {
+    const send = async (request: Request): Promise<Response> =>
+      request.headers.get('if-match') === '"0"'
+        ? new Response('', { status: 429 })
+        : fetch(request);
+    const opening = ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    await expect(opening).rejects.toMatchObject({ code: 'unavailable' });
+  });
+
   it('asks gateways not to compress', async () => {
     const guard = await behindGateway(
       '',

@@ -340,7 +340,7 @@ export class ObjectGuard {
   async #probe(): Promise<void> {
     const key = `${this.#prefix}probe-${this.#nonce()}`;
     const put = (body: string, condition: PutCondition): Promise<PutOutcome> =>
-      this.#store.put(key, Buffer.from(body.repeat(PROBE_BYTES)), condition);
+      this.#putProbe(key, body.repeat(PROBE_BYTES), condition);
     try {
       if ((await put('0', { ifMatch: '"0"' })) === 'done') {
         throw unsuitable('it accepted If-Match for an object that does not exist');
@@ -349,12 +349,12 @@ export class ObjectGuard {
       if ((await put('2', ABSENT)) === 'done') {
         throw unsuitable('it ignores If-None-Match: a second create-only write passed');
       }
-      const isFirst = unchanged(await this.#store.get(key));
+      const firstTag = unchanged(await this.#store.get(key));
       if ((await put('3', { ifMatch: '"0123456789abcdef0123456789abcdef"' })) === 'done') {
         throw unsuitable('it ignores If-Match: a write with a wrong tag passed');
       }
-      if ((await put('4', isFirst)) !== 'done') throw unsuitable('it refused the right tag');
-      if ((await put('5', isFirst)) === 'done') throw unsuitable('an old tag still matches');
+      if ((await put('4', firstTag)) !== 'done') throw unsuitable('it refused the right tag');
+      if ((await put('5', firstTag)) === 'done') throw unsuitable('an old tag still matches');
       if ((await this.#store.get(key))?.body.toString() !== '4'.repeat(PROBE_BYTES))
         throw unsuitable('reads are not exact');
     } finally {
@@ -366,6 +366,13 @@ export class ObjectGuard {
     }
   }
 
+  /** A store that is busy has not checked the condition, so its answer must not count as a refusal. */
+  async #putProbe(key: string, body: string, condition: PutCondition): Promise<PutOutcome> {
+    const outcome = await this.#store.put(key, Buffer.from(body), condition);
+    if (outcome !== 'again') return outcome;
+    throw new HoldfastError('unavailable', 'the object store is too busy for its test: try again');
+  }
+
   /** Whether two concurrent writes with one condition pass. */
   async #race(isNew: boolean): Promise<boolean> {
     const key = `${this.#prefix}probe-${this.#nonce()}`;
@@ -374,7 +381,7 @@ export class ObjectGuard {
     let condition = ABSENT;
     try {
       if (!isNew) {
-        await put(condition);
+        await this.#putProbe(key, this.#nonce(), condition);
         condition = unchanged(await this.#store.get(key));
       }
       // Errors are ignored, because some stores limit the rate of writes to one object.
