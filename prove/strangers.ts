@@ -8,8 +8,6 @@
  * median of all turns counts, because a single slow sync determines the p99 of one turn. If the
  * result is too slow, twice as many further turns are measured, and all of them count.
  *
- * Option: `--attacks JSON` runs only the attacks whose names match.
- *
  * Control: the same server without its limit on the memory of unfinished requests.
  */
 import type { ChildProcess } from 'node:child_process';
@@ -78,10 +76,7 @@ async function measureAttacks(context: Context, ms: number): Promise<Results> {
   const [honest] = await startChild(context, programOf('honest'), targetArguments);
   const measure = (): Promise<Measurement> => ask<Measurement>(honest, String(ms));
   await measure();
-  const only = new RegExp(String(context.options.attacks ?? ''));
-  const attacks = Object.keys(new Attacker({ port: 0, token: '' }).attacks).filter((name) =>
-    only.test(name),
-  );
+  const attacks = Object.keys(new Attacker({ port: 0, token: '' }).attacks);
   let [worst, failures, slow, filledMib] = [0, 0, 0, 0];
   for (const name of attacks) {
     const turns: Turn[] = [];

@@ -96,7 +96,7 @@ export async function readClaimsAhead(
   return { holder: ahead > 0 ? claims[0] : undefined, ahead };
 }
 
-export function claimStatuses(
+function claimStatuses(
   { kvs, header }: ClaimsRead,
   counts: (kv: KeyValue) => boolean,
 ): ClaimStatus[] {
