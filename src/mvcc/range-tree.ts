@@ -50,13 +50,26 @@ export class RangeTree<T extends Ranged> {
     this.#root = remove(this.#root, range);
   }
 
+  /** Removes the items for which `isGone` holds. For many of them this is much faster than `delete`. */
+  deleteWhere(isGone: (item: T) => boolean): void {
+    const kept = this.toArray().filter((item) => !isGone(item));
+    this.#root = build(kept, 0, kept.length);
+  }
+
+  get size(): number {
+    return sizeOf(this.#root);
+  }
+
   /** Visits the items whose range contains the key. */
   visit(key: Bytes, visit: (item: T) => void): void {
     visitContaining(this.#root, key, visit);
   }
 
-  [Symbol.iterator](): Iterator<T> {
-    return items(this.#root);
+  /** All items, in order. */
+  toArray(): T[] {
+    const items: T[] = [];
+    collect(this.#root, items);
+    return items;
   }
 }
 
@@ -139,9 +152,15 @@ function visitContaining<T extends Ranged>(
   visitContaining(tree.right, key, visit);
 }
 
-function* items<T>(tree: Tree<T>): Generator<T> {
+function collect<T>(tree: Tree<T>, items: T[]): void {
   if (!tree) return;
-  yield* items(tree.left);
-  yield tree.item;
-  yield* items(tree.right);
+  collect(tree.left, items);
+  items.push(tree.item);
+  collect(tree.right, items);
+}
+
+function build<T extends Ranged>(sorted: readonly T[], from: number, to: number): Tree<T> {
+  if (from === to) return undefined;
+  const middle = (from + to) >>> 1;
+  return join(build(sorted, from, middle), sorted[middle]!, build(sorted, middle + 1, to));
 }

@@ -112,18 +112,22 @@ export class WatchHub implements WatchSource {
     const header = headerOf(state);
     const { all, byGroup } = this.#match(revisions);
     const shared = new CommitEvents(header, all);
+    const now: [WatchGroup, CommitEvents][] = [];
+    const later: WatchGroup[] = [];
     let served = 0;
     for (const [group, changes] of byGroup) {
       // The ranges that contain all changes also share the batches, and so their encoded form.
       const events = changes.length === all.length ? shared : new CommitEvents(header, changes);
       if (served + group.watchers.size > SERVED_MAX) {
         this.#dueEvents.set(group, events);
-        this.#serveLater(group, events.firstRevision);
+        later.push(group);
         continue;
       }
       served += group.watchers.size;
-      for (const watcher of group.watchers) watcher.offer(events);
+      now.push([group, events]);
     }
+    this.#serveLater(later, (group) => this.#dueEvents.get(group)!.firstRevision);
+    for (const [{ watchers }, events] of now) for (const watcher of watchers) watcher.offer(events);
   }
 
   /** Sends progress to watches that asked for it and had no events. */
@@ -190,10 +194,13 @@ export class WatchHub implements WatchSource {
     watcher.group = this.#live.add(watcher);
   }
 
-  #serveLater(group: WatchGroup, dueFrom: Revision): void {
-    this.#live.deleteGroup(group);
-    group.dueFrom = dueFrom;
-    this.#due.add(group);
+  #serveLater(groups: readonly WatchGroup[], dueFrom: (group: WatchGroup) => Revision): void {
+    if (groups.length === 0) return;
+    this.#live.deleteGroups(groups);
+    for (const group of groups) {
+      group.dueFrom = dueFrom(group);
+      this.#due.add(group);
+    }
     this.#serving ??= this.#serveDue();
   }
 
@@ -229,6 +236,7 @@ export class WatchHub implements WatchSource {
   #match(revisions: readonly RevisionChanges[]): Matching {
     const all: ChangeEvent[] = [];
     const byGroup = new Map<WatchGroup, ChangeEvent[]>();
+    const later: WatchGroup[] = [];
     let matches = 0;
     for (const { revision, changes } of revisions) {
       for (const change of changes) {
@@ -236,7 +244,7 @@ export class WatchHub implements WatchSource {
         this.#live.match(change.key, (group) => {
           if (event && !group.range.single && ++matches > MATCHES_MAX) {
             byGroup.delete(group);
-            this.#serveLater(group, revisions[0]!.revision);
+            later.push(group);
             return;
           }
           event ??= new ChangeEvent(change, revision);
@@ -245,6 +253,7 @@ export class WatchHub implements WatchSource {
           else byGroup.set(group, [event]);
         });
         if (event) all.push(event);
+        if (later.length > 0) this.#serveLater(later.splice(0), () => revisions[0]!.revision);
       }
     }
     return { all, byGroup };

@@ -80,3 +80,26 @@ test('watches of very long keys are found, and take no longer than those of slig
   // From 16,384 characters on, V8 hashes a string by its length.
   expect(addMs(16_400)).toBeLessThan(4 * addMs(16_000) + 100);
 });
+
+test('many groups are removed at once with few comparisons, and the others are still found', () => {
+  const index = new WatchIndex();
+  let reads = 0;
+  const groups = Array.from({ length: 5_000 }, (_, i) => {
+    const start = utf8(`a${10_000 + i}`);
+    const range = {
+      get start(): Bytes {
+        reads++;
+        return start;
+      },
+      end: utf8('z'),
+      single: false,
+    };
+    return index.add({ range } as unknown as Watcher);
+  });
+  reads = 0;
+  index.deleteGroups(groups.filter((_, i) => i % 1_000 > 0));
+  // One by one, each takes about twenty.
+  expect(reads).toBeLessThan(2 * groups.length);
+  expect(index.size).toBe(5);
+  expect(matching(index, utf8('a12500'))).toEqual([0, 1_000, 2_000].map((i) => groups[i]!.range));
+});

@@ -19,6 +19,9 @@ export interface WatchGroup {
 /** V8 hashes very long strings by their length alone, so a client could make every lookup compare all of its keys. */
 const LOOKUP_BYTES_MAX = 4_096;
 
+/** Deleting one range from the tree takes about as long as building it again for this many. */
+const DELETE_COST = 32;
+
 function isLookedUp({ single, start }: Interval): boolean {
   return single && start.length <= LOOKUP_BYTES_MAX;
 }
@@ -48,16 +51,22 @@ export class WatchIndex {
     const group = this.#find(range);
     if (!group?.watchers.delete(watcher)) return;
     this.#size--;
-    if (group.watchers.size === 0) this.deleteGroup(group);
+    if (group.watchers.size === 0) this.deleteGroups([group]);
   }
 
-  /** Removes a group with its watches, however many there are, at once. */
-  deleteGroup(group: WatchGroup): void {
-    const { range, watchers } = group;
-    group.isIndexed = false;
-    this.#size -= watchers.size;
-    if (!isLookedUp(range)) this.#ranges.delete(range);
-    else if (this.#keys.delete(binaryString(range.start))) this.#countLength(range.start, -1);
+  /** Removes groups with their watches, however many there are, at once. */
+  deleteGroups(groups: readonly WatchGroup[]): void {
+    const ranges: Interval[] = [];
+    for (const group of groups) {
+      const { range, watchers } = group;
+      group.isIndexed = false;
+      this.#size -= watchers.size;
+      if (!isLookedUp(range)) ranges.push(range);
+      else if (this.#keys.delete(binaryString(range.start))) this.#countLength(range.start, -1);
+    }
+    if (ranges.length * DELETE_COST > this.#ranges.size) {
+      this.#ranges.deleteWhere((group) => !group.isIndexed);
+    } else for (const range of ranges) this.#ranges.delete(range);
   }
 
   /** Visits each group whose range contains the key. */
@@ -68,7 +77,7 @@ export class WatchIndex {
   }
 
   *watchers(): Iterable<Watcher> {
-    for (const groups of [this.#keys.values(), this.#ranges]) {
+    for (const groups of [this.#keys.values(), this.#ranges.toArray()]) {
       for (const { watchers } of groups) yield* watchers;
     }
   }
