@@ -4,6 +4,7 @@
  */
 import { isIP } from 'node:net';
 import type { Clock } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
 import type { Metrics } from '../base/metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../model/seal-keys.ts';
@@ -43,6 +44,35 @@ interface PageRequest {
   readonly number: number;
 }
 
+/** A page that answers all requests that arrived before it was begun. */
+class SharedPage {
+  readonly requests: number;
+  readonly page: Promise<Page>;
+  isMade = false;
+  readonly #waiting = new Set<() => void>();
+
+  constructor(requests: number, page: Promise<Page> | Page) {
+    this.requests = requests;
+    this.page = Promise.resolve(page);
+    const wake = (): void => {
+      this.isMade = true;
+      for (const resolve of this.#waiting) resolve();
+    };
+    this.page.then(wake, wake);
+  }
+
+  /** Resolves also when the client leaves. Awaiting `page` would keep its request in memory while the store stalls. */
+  async madeOrLeft(exchange: Exchange): Promise<void> {
+    if (this.isMade) return;
+    const { promise, resolve } = deferred<void>();
+    this.#waiting.add(resolve);
+    const removeListener = exchange.onEnd(resolve);
+    await promise;
+    removeListener();
+    this.#waiting.delete(resolve);
+  }
+}
+
 /** For each connection. With thousands of waiting requests, each garbage collection would pause the server for long. */
 const WAITING_PAGES_MAX = 100;
 
@@ -61,8 +91,8 @@ export class Endpoints {
   readonly #waiting = new WeakMap<object, number>();
   /** The number of requests for pages so far. */
   #requests = 0;
-  /** The newest page of each address. It also answers all requests that arrived before it was made. */
-  readonly #newest = new Map<string, { readonly requests: number; readonly page: Promise<Page> }>();
+  /** The newest page of each address. */
+  readonly #newest = new Map<string, SharedPage>();
 
   constructor(options: EndpointOptions) {
     this.#options = options;
@@ -138,13 +168,19 @@ export class Endpoints {
     const ignored = new URLSearchParams(query).getAll('exclude').map((name) => name.toUpperCase());
     const excluded = EXCLUDABLE.filter((name) => ignored.includes(name));
     const address = `${path} ${excluded}`;
-    let made = this.#newest.get(address);
-    if (!made || made.requests < number) {
-      made = { requests: this.#requests, page: Promise.resolve(make(excluded)) };
-      this.#newest.set(address, made);
+    for (;;) {
+      let shared = this.#newest.get(address);
+      // One at a time, because each may send a request to the store.
+      if (!shared || (shared.isMade && shared.requests < number)) {
+        shared = new SharedPage(this.#requests, make(excluded));
+        this.#newest.set(address, shared);
+      }
+      await shared.madeOrLeft(exchange);
+      if (!shared.isMade) return;
+      if (shared.requests < number) continue;
+      const response = await shared.page;
+      return exchange.whenRoom(() => respond(exchange, response));
     }
-    const response = await made.page;
-    exchange.whenRoom(() => respond(exchange, response));
   }
 
   /** Refuses pages of other origins: browsers let them send requests, though not read responses. */

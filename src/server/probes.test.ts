@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { expect, test } from 'vitest';
+import { deferred } from '../base/deferred.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { eventually } from '../testing/waiting.ts';
 import { PROBE_CONNECTIONS_MAX } from './probes.ts';
@@ -29,6 +30,32 @@ test('idle connections do not block the probes', async () => {
     expect(closed).toEqual([0]);
   } finally {
     for (const socket of idle) socket.destroy();
+    await server.close();
+    await engine.close();
+  }
+});
+
+test('while the store stalls, health checks share one read, and later ones get a newer answer', async () => {
+  const engine = await openMemoryEngine();
+  const server = await serve({ engine, listen: { port: 0 } });
+  const stall = deferred<void>();
+  let reads = 0;
+  server.backend.tryRead = () => {
+    reads++;
+    return stall.promise;
+  };
+  const check = (signal?: AbortSignal): Promise<Response> =>
+    fetch(`http://127.0.0.1:${server.port}/health`, { signal: signal ?? null });
+  try {
+    const first = check();
+    await eventually(() => reads === 1, 'the first read');
+    for (let at = 0; at < 5; at++) await expect(check(AbortSignal.timeout(50))).rejects.toThrow();
+    const last = check();
+    expect(reads).toBe(1);
+    stall.resolve();
+    expect([(await first).status, (await last).status]).toEqual([200, 200]);
+    expect(reads).toBeGreaterThan(1);
+  } finally {
     await server.close();
     await engine.close();
   }
