@@ -60,19 +60,24 @@ function intervalsOf(ranges: readonly KeyRange[]): readonly Interval[] {
     const touched = interval(range);
     if (!isEmptyInterval(touched)) found.push(touched);
   }
-  return withoutOverlaps(found);
+  if (found.length < 2) return found;
+  const merged: Interval[] = [];
+  // In this order, each is inserted at the end.
+  for (const range of found.sort((a, b) => compareBytes(a.start, b.start))) insert(merged, range);
+  return merged;
 }
 
-function withoutOverlaps(ranges: Interval[]): Interval[] {
-  if (ranges.length < 2) return ranges;
-  ranges.sort((a, b) => compareBytes(a.start, b.start));
-  const merged: Interval[] = [];
-  for (const range of ranges) {
-    const last = merged.at(-1);
-    if (!last || isBefore(last, range.start)) merged.push(range);
-    else if (endsBefore(last, range)) merged[merged.length - 1] = { ...last, end: range.end };
+/** Adds `range` to `ranges`, which stay sorted and without overlaps. */
+function insert(ranges: Interval[], range: Interval): void {
+  const from = firstNotBefore(ranges, range.start);
+  let { start, end } = range;
+  let to = from;
+  for (; to < ranges.length && !isBefore(range, ranges[to]!.start); to++) {
+    const other = ranges[to]!;
+    if (compareBytes(other.start, start) < 0) start = other.start;
+    if (endsBefore(range, other)) end = other.end;
   }
-  return merged;
+  ranges.splice(from, to - from, to === from ? range : { start, end, single: false });
 }
 
 function isBefore(range: Interval, key: Bytes): boolean {
@@ -88,8 +93,8 @@ const BATCH_RANGES_MAX = 1_024;
 
 /** The keys of the transactions in one batch. */
 export class KeySet {
-  #read: Interval[] = [];
-  #written: Interval[] = [];
+  readonly #read: Interval[] = [];
+  readonly #written: Interval[] = [];
 
   /** Adds the keys of a transaction. Returns false, without adding them, if they conflict with others or the set is full. */
   add({ read, written }: Pick<Footprint, 'read' | 'written'>): boolean {
@@ -97,21 +102,26 @@ export class KeySet {
     if (written.some((range) => overlaps(this.#read, range))) return false;
     if (written.some((range) => overlaps(this.#written, range))) return false;
     if (read.some((range) => overlaps(this.#written, range))) return false;
-    this.#read = withoutOverlaps([...this.#read, ...read]);
-    this.#written = withoutOverlaps([...this.#written, ...written]);
+    for (const range of read) insert(this.#read, range);
+    for (const range of written) insert(this.#written, range);
     return true;
   }
 }
 
 /** Whether `range` overlaps one of `ranges`, which are sorted. */
 function overlaps(ranges: readonly Interval[], range: Interval): boolean {
+  const next = ranges[firstNotBefore(ranges, range.start)];
+  return next !== undefined && !isBefore(range, next.start);
+}
+
+/** The position of the first of the sorted `ranges` that does not end before `key`. */
+function firstNotBefore(ranges: readonly Interval[], key: Bytes): number {
   let low = 0;
   let high = ranges.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (isBefore(ranges[middle]!, range.start)) low = middle + 1;
+    if (isBefore(ranges[middle]!, key)) low = middle + 1;
     else high = middle;
   }
-  const next = ranges[low];
-  return next !== undefined && !isBefore(range, next.start);
+  return low;
 }
