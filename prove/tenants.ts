@@ -11,7 +11,7 @@
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
-import type { TenantLimits } from '../src/server/tenants/meter.ts';
+import type { TenantLimits } from '../src/server/tenants/quotas.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
 import { GrpcClient } from '../src/wire/net/grpc-client.ts';
 import { ask, quantile, startChild } from './support/child.ts';

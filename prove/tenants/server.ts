@@ -4,7 +4,7 @@
  */
 import { openFileEngine } from '../../src/engine/file/engine.ts';
 import { serve } from '../../src/server/serve.ts';
-import type { TenantLimits } from '../../src/server/tenants/meter.ts';
+import type { TenantLimits } from '../../src/server/tenants/quotas.ts';
 
 const [directory = '', limits = '{}'] = process.argv.slice(2);
 const BUSY_POLL_MS = 0.3;

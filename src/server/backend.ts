@@ -38,8 +38,8 @@ import { SealKeys } from './sealing/keys.ts';
 import { Reads, type ScheduledEngine } from './services/reads.ts';
 import { UserLeases } from './services/user-leases.ts';
 import { Shutdown } from './shutdown.ts';
-import type { TenantLimits } from './tenants/meter.ts';
 import { PUBLIC_START } from './tenants/namespace.ts';
+import type { TenantLimits } from './tenants/quotas.ts';
 import { leaseNotFound, Tenants } from './tenants/tenants.ts';
 
 /** The keys of tenants, and of their leases. */
@@ -253,7 +253,7 @@ export class Backend {
     if (!this.authorizer.isAuthorized(call.identity, requirements)) return false;
     if (view === this.#view(call)) return true;
     const tenant = this.authorizer.tenantOf(call.identity);
-    return tenant !== undefined && view === this.tenants.unmetered(tenant);
+    return tenant !== undefined && view === this.tenants.withoutQuotas(tenant);
   }
 
   /**

@@ -20,7 +20,7 @@ export interface LeaderKey {
 }
 
 /** When to stop waiting; see `ClaimRequest`. */
-export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'unmetered'>;
+export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'withoutQuotas'>;
 
 export function lock(
   engine: ScheduledEngine,

@@ -72,14 +72,14 @@ test('calls that wait in a long line do not hold back the other calls of their c
 test('a wait that a limit of the tenant ends leaves no claim', async () => {
   await lock(clientOf(), HOLDER);
   const limit = new HoldfastError('resource-exhausted', 'the limit of this tenant');
-  const metered = new EngineWrapper(engine);
-  metered.range = () => {
-    metered.txn = () => Promise.reject(limit);
+  const limited = new EngineWrapper(engine);
+  limited.range = () => {
+    limited.txn = () => Promise.reject(limit);
     return Promise.reject(limit);
   };
   const { signal } = new AbortController();
-  const wait = { expired: limit, signal, abandoned: signal, unmetered: engine };
-  await expect(claim(metered, { name: NAME, lease: WAITER, ...wait })).rejects.toBe(limit);
+  const wait = { expired: limit, signal, abandoned: signal, withoutQuotas: engine };
+  await expect(claim(limited, { name: NAME, lease: WAITER, ...wait })).rejects.toBe(limit);
   expect(await line()).toEqual(['7']);
 });
 
@@ -135,7 +135,7 @@ describe('a client that leaves while it waits', () => {
       expired: new HoldfastError('session-lost', 'expired'),
       signal: caller.signal,
       abandoned: caller.signal,
-      unmetered: engine,
+      withoutQuotas: engine,
     });
     const claimed = { key: utf8('line/8') };
     const isTakenOver = async (): Promise<boolean> =>
@@ -197,7 +197,7 @@ test('a waiting claim reads no values, which would stay in memory', async () => 
   };
   const { signal } = new AbortController();
   const expired = new HoldfastError('session-lost', 'expired');
-  const wait = { expired, signal, abandoned: signal, unmetered: engine };
+  const wait = { expired, signal, abandoned: signal, withoutQuotas: engine };
   const waiting = claim(spy, { name: NAME, lease: WAITER, value: utf8('w'), ...wait });
   await eventually(() => values.length > 0, 'the read of the line');
   await engine.revokeLease(HOLDER);

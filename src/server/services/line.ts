@@ -43,7 +43,7 @@ export interface ClaimRequest {
   /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
   readonly abandoned: AbortSignal;
   /** Deletes the claim after an error, which may be that the tenant has reached a limit. */
-  readonly unmetered: Pick<Engine, 'txn'>;
+  readonly withoutQuotas: Pick<Engine, 'txn'>;
 }
 
 /** A claim after it has joined the line. */
@@ -78,7 +78,7 @@ export async function claim(engine: ScheduledEngine, request: ClaimRequest): Pro
     return await waitForTurn(engine, prefix, joined.claim, request);
   } catch (error) {
     const isShutdown = request.signal.aborted && !request.abandoned.aborted;
-    if (!joined.mayBeHeld && !isShutdown) await deleteClaim(request.unmetered, joined.claim);
+    if (!joined.mayBeHeld && !isShutdown) await deleteClaim(request.withoutQuotas, joined.claim);
     throw error;
   }
 }

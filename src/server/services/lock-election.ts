@@ -179,7 +179,7 @@ async function waitInLine<T>(
     work(id, {
       signal: over.signal,
       abandoned: allowed.signal,
-      unmetered: backend.reads.unmetered(call),
+      withoutQuotas: backend.reads.withoutQuotas(call),
     });
   try {
     if (lease === 0n) return await leases.claim(call, claim);

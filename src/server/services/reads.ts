@@ -129,7 +129,7 @@ export class Reads {
     const queue = request.revision ? this.#past : this.#present;
     const tenant = authorizer.tenantOf(call.identity);
     if (tenant === undefined) return queue.range(view(call), request, call, signal);
-    const own = tenants.unmetered(tenant);
+    const own = tenants.withoutQuotas(tenant);
     // Wait for the tenant's turn before entering the queue. Inside, the wait would block all clients.
     const begin = (): RangeResult | Promise<RangeResult> => {
       authorizer.authorize(call.identity, [{ right: 'read', range: request }]);
@@ -179,10 +179,10 @@ export class Reads {
   }
 
   /** The caller's keys without the limits of its tenant, for the server's own clean-up. */
-  unmetered(call: Call): Pick<Engine, 'txn'> {
+  withoutQuotas(call: Call): Pick<Engine, 'txn'> {
     const { authorizer, tenants, view } = this.#options;
     const tenant = authorizer.tenantOf(call.identity);
-    const engine = tenant === undefined ? view(call) : tenants.unmetered(tenant);
+    const engine = tenant === undefined ? view(call) : tenants.withoutQuotas(tenant);
     return { txn: (request) => engine.txn(request, { client: call.queueKey }) };
   }
 

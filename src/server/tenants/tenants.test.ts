@@ -12,7 +12,7 @@ import type { Watch } from '../../model/watch.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { faultyEngine } from '../../testing/faults.ts';
 import { failWith, onMethod } from '../../testing/verdicts.ts';
-import type { TenantLimits } from './meter.ts';
+import type { TenantLimits } from './quotas.ts';
 import { Tenants } from './tenants.ts';
 
 let engine: EmbeddedEngine;

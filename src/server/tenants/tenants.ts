@@ -22,8 +22,8 @@ import type {
 } from '../../model/transaction.ts';
 import { flattenTxn } from '../../model/txn-contents.ts';
 import { FairQueue, type TenantQueue } from './fair-queue.ts';
-import { Meter, type TenantLimits } from './meter.ts';
 import { namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
+import { Quotas, type TenantLimits } from './quotas.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 
 export class Tenants {
@@ -52,7 +52,7 @@ export class Tenants {
 
   async close(): Promise<void> {
     this.#fairQueue.close();
-    for (const { meter } of this.#views.values()) await meter.close();
+    for (const { quotas } of this.#views.values()) await quotas.close();
   }
 
   view(tenant: string | undefined): Engine {
@@ -62,7 +62,7 @@ export class Tenants {
   /**
    * A view of a tenant's keys without its limits, for reads that have their turn, and estimates.
    */
-  unmetered(tenant: string): Engine {
+  withoutQuotas(tenant: string): Engine {
     return this.#partsOf(tenant).own;
   }
 
@@ -72,7 +72,7 @@ export class Tenants {
     read: () => RangeResult | Promise<RangeResult>,
     signal: AbortSignal,
   ): Promise<RangeResult> {
-    return this.#partsOf(tenant).meter.range(async () => read(), signal);
+    return this.#partsOf(tenant).quotas.range(async () => read(), signal);
   }
 
   #partsOf(tenant: string): TenantParts {
@@ -80,11 +80,11 @@ export class Tenants {
     if (known) return known;
     const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
     const [engine, queue] = [this.#engine, this.#fairQueue.addTenant()];
-    const meter = new Meter({ engine, keys, leases, clock: this.#clock, queue }, this.#limits);
+    const quotas = new Quotas({ engine, keys, leases, clock: this.#clock, queue }, this.#limits);
     const own = namespaced(engine, new TenantNamespace(keys), this.writes);
     const markActive = (): void => this.#fairQueue.markActive(queue);
-    const view = tenantView({ own, leases: new TenantLeases(engine, leases), meter, markActive });
-    const parts = { own, view, meter };
+    const view = tenantView({ own, leases: new TenantLeases(engine, leases), quotas, markActive });
+    const parts = { own, view, quotas };
     this.#views.set(tenant, parts);
     return parts;
   }
@@ -94,7 +94,7 @@ interface TenantParts {
   /** A view of the tenant's keys without its limits. */
   readonly own: Engine;
   readonly view: Engine;
-  readonly meter: Meter;
+  readonly quotas: Quotas;
 }
 
 function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {
@@ -132,16 +132,16 @@ function publicView(own: Engine, markActive: () => void): Engine {
 interface ViewOptions {
   readonly own: Engine;
   readonly leases: TenantLeases;
-  readonly meter: Meter;
+  readonly quotas: Quotas;
   /** Records that the tenant is active. */
   readonly markActive: () => void;
 }
 
-function tenantView({ own, leases, meter, markActive }: ViewOptions): Engine {
+function tenantView({ own, leases, quotas, markActive }: ViewOptions): Engine {
   const { operator: _operator, synchronous: _synchronous, ...view } = own;
   return {
     ...view,
-    range: (request, call) => meter.range(() => own.range(request, call), call?.signal),
+    range: (request, call) => quotas.range(() => own.range(request, call), call?.signal),
     txn: async (request, call = {}) => {
       for (const lease of leasesOf(request)) await leases.require(lease, call);
       const begin = (metering: TxnOptions): Promise<TxnResult> => {
@@ -149,11 +149,11 @@ function tenantView({ own, leases, meter, markActive }: ViewOptions): Engine {
         call.authorize?.();
         return own.txn(request, { ...call, ...metering });
       };
-      return meter.txn(request, begin, call.signal);
+      return quotas.txn(request, begin, call.signal);
     },
-    watch: (request, call) => meter.watch(() => own.watch(request, call)),
+    watch: (request, call) => quotas.watch(() => own.watch(request, call)),
     grantLease: (request, call = {}) =>
-      meter.grant(async () => {
+      quotas.grant(async () => {
         call.authorize?.();
         const grant = await own.grantLease(request, call);
         return { ...grant, header: await leases.add(grant.id, call) };

@@ -28,7 +28,7 @@ const DEFAULT_WRITES_IN_FLIGHT = 1_024;
 const GRANT_MS = 0.1;
 const WATCH_MS = 0.1;
 
-export interface MeterOptions {
+export interface QuotasOptions {
   readonly engine: Engine;
   /** Prefix of the tenant's keys. */
   readonly keys: Bytes;
@@ -38,7 +38,7 @@ export interface MeterOptions {
   readonly queue: TenantQueue;
 }
 
-export class Meter {
+export class Quotas {
   readonly #limits: TenantLimits;
   readonly #clock: Clock;
   readonly #queue: TenantQueue;
@@ -50,7 +50,7 @@ export class Meter {
   /** Cost of the tenant's last range, used as the estimate for its next one. */
   #rangeMs = 0;
 
-  constructor({ engine, keys, leases, clock, queue }: MeterOptions, limits: TenantLimits) {
+  constructor({ engine, keys, leases, clock, queue }: QuotasOptions, limits: TenantLimits) {
     this.#clock = clock;
     this.#queue = queue;
     this.#usage = new Usage(engine, keys);
