@@ -393,7 +393,7 @@ function descriptor(full, name, fields) {
     const parts = [
       `number: ${f.number}`,
       `name: '${f.name}'`,
-      `local: '${f.local}'`,
+      `property: '${f.local}'`,
       `kind: '${f.kind}'`,
     ];
     if (f.repeated) parts.push('repeated: true');

@@ -34,7 +34,7 @@ export function nodeCron(client: Client): NodeCronCoordinator {
   return {
     async shouldRun(key) {
       const { task, moment } = parse(key);
-      // A run that has lost its lock may go on. Beside another one, it would get the grant of that one.
+      // A run may outlive its lock. If a second run started here, the old run would get the new grant.
       if (runs.has(task)) return false;
       const run: Run = { key };
       runs.set(task, run);
@@ -69,16 +69,16 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
   let isFirst = false;
   try {
     isFirst = await client.transact(async (transaction) => {
-      const place = reservedKey('', 'node-cron', task);
+      const lastRunKey = reservedKey('', 'node-cron', task);
       transaction.require(grant);
-      const last = await transaction.get(place);
+      const last = await transaction.get(lastRunKey);
       // Moments in this form are in order as text.
       if (last && text(last.value) >= moment) {
         const { namespace } = grant.session.authority;
         checkClocks(text(last.value), moment, text(reservedKey(namespace, 'node-cron', task)));
         return false;
       }
-      transaction.put(place, moment);
+      transaction.put(lastRunKey, moment);
       return true;
     });
   } finally {
@@ -87,10 +87,10 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
   return isFirst ? grant : undefined;
 }
 
-/** `node-cron` logs the error. Otherwise a task would be silent for as long as a clock was ahead, without a reason. */
-function checkClocks(last: string, moment: string, place: string): void {
+/** Throws if the last run is far in the future, so that `node-cron` logs why it skips the task. */
+function checkClocks(last: string, moment: string, lastRunKey: string): void {
   if (Date.parse(last) <= Date.parse(moment) + AHEAD_MS_MAX) return;
-  const message = `the task does not run until ${last}: the clock of a process was ahead, or that of this machine is behind. Correct it, and then delete the moment of the last run: holdfast del '${place}'`;
+  const message = `the task does not run until ${last}: the clock of a process was ahead, or that of this machine is behind. Correct it, and then delete the moment of the last run: holdfast del '${lastRunKey}'`;
   throw new HoldfastError('invalid-argument', message);
 }
 

@@ -26,7 +26,7 @@ test('a long queue is carried out in order, and is not copied for every batch', 
   await Promise.all(expected.map((i) => committer.submit(() => order.push(i))));
   const { user, system } = process.cpuUsage(before);
   expect(order).toEqual(expected);
-  // Usually 0.2 s of processor time; with the copies it is many times more than the limit.
+  // Takes about 0.2 s of processor time. Copying the queue for each batch would far exceed the limit.
   expect((user + system) / 1e6).toBeLessThan(2);
 });
 

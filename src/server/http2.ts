@@ -22,7 +22,7 @@ export interface Http2Options {
 
 /** Shared, because thousands of exchanges can end with one connection. */
 const CLIENT_LEFT = new HoldfastError('cancelled', 'the client left');
-/** Estimated memory overhead of a body chunk. It counts, because a chunk may have a single byte. */
+/** Estimated memory overhead of a body chunk. Without it, chunks of one byte would evade the memory budget. */
 const PART_BYTES = 200;
 
 /** Handles the plain HTTP streams of one connection. */
@@ -85,13 +85,13 @@ class Http2Exchange implements Exchange {
   /** Created when it is used: most exchanges end without it. */
   #controller: AbortController | undefined;
   #room: Deferred<void> | undefined;
-  /** Thousands of exchanges may wait, and a signal for each would take much time and memory. */
+  /** The listeners of `onEnd`. They are cheaper than an `AbortSignal` for each waiting exchange. */
   #endListeners: Set<() => void> | undefined;
   #heldBytes = 0;
   #answerBytes = 0;
   /** The response is complete, but flow control may still hold back some of it. */
   #ended = false;
-  #over = false;
+  #closed = false;
 
   constructor(streams: PlainStreams, stream: Stream, headers: HeaderList) {
     this.#streams = streams;
@@ -126,12 +126,12 @@ class Http2Exchange implements Exchange {
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController();
-    if (this.#over) this.#controller.abort(CLIENT_LEFT);
+    if (this.#closed) this.#controller.abort(CLIENT_LEFT);
     return this.#controller.signal;
   }
 
   onEnd(listener: () => void): () => void {
-    if (this.#over) listener();
+    if (this.#closed) listener();
     else this.#endListeners = (this.#endListeners ?? new Set()).add(listener);
     return () => this.#endListeners?.delete(listener);
   }
@@ -166,14 +166,14 @@ class Http2Exchange implements Exchange {
 
   countRequestBytes(bytes: number): boolean {
     const { session } = this.#streams;
-    if (this.#over) return false;
+    if (this.#closed) return false;
     this.#heldBytes += bytes;
     session.countRequestBytes(bytes);
     return session.hasRoom(0);
   }
 
   countAnswerBytes(bytes: number): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     this.#streams.session.countAnswerBytes(bytes - this.#answerBytes);
     this.#answerBytes = bytes;
   }
@@ -206,7 +206,7 @@ class Http2Exchange implements Exchange {
   }
 
   get isOver(): boolean {
-    return this.#over || this.#ended;
+    return this.#closed || this.#ended;
   }
 
   head(status: number, fields: Fields): void {
@@ -226,11 +226,11 @@ class Http2Exchange implements Exchange {
     this.#ended = true;
     if (text !== '' && this.method !== 'HEAD') this.#stream.sendData(utf8(text));
     // `sendData` may have called `drained`, which finishes the stream.
-    if (!this.#over && !this.#stream.blocked) this.#finish();
+    if (!this.#closed && !this.#stream.blocked) this.#finish();
   }
 
   destroy(): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     this.#stream.reset(INTERNAL_ERROR);
     this.abort();
   }
@@ -238,7 +238,7 @@ class Http2Exchange implements Exchange {
   drained(): void {
     this.#room?.resolve();
     this.#room = undefined;
-    if (this.#ended && !this.#over) this.#finish();
+    if (this.#ended && !this.#closed) this.#finish();
   }
 
   abort(): void {
@@ -255,9 +255,9 @@ class Http2Exchange implements Exchange {
   }
 
   #close(): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     this.countAnswerBytes(0);
-    this.#over = true;
+    this.#closed = true;
     for (const listener of this.#endListeners ?? []) listener();
     this.#streams.session.countRequestBytes(-this.#heldBytes);
     this.#body.fail(CLIENT_LEFT);

@@ -20,7 +20,7 @@ let backend: Backend;
 /** Number of keys that the engine returned for each check. */
 let listed: number[];
 let duringCheck: () => Promise<void>;
-/** The engine returns all keys of a lease, also if only the first ones are wanted. */
+/** Whether the engine ignores `firstIn` and returns every key of the lease. */
 let listsAll: boolean;
 
 beforeEach(async () => {
@@ -95,7 +95,7 @@ async function listKeys(user: string, ID: bigint): Promise<unknown> {
   return handler.run({ ID, keys: true } as never, callOf(user));
 }
 
-/** Attaches a key after the next check of the lease's keys, and before the request that it is for. */
+/** Attaches a key between the next permission check and the request that is checked. */
 function attachDuringCheck(user: string, key: string): void {
   duringCheck = async () => {
     duringCheck = async () => {};
@@ -169,7 +169,7 @@ test('two users cannot attach keys to a lease at the same time', async () => {
   await expect(attach('ann', 'ann/a1')).rejects.toThrow('permission denied');
 });
 
-/** Sorts after the attempt keys of `ann` and before the keys that she may use, so it is in the same forbidden range. */
+/** Forbidden to `ann`. Her attempt keys come first in the same forbidden range, so the check must look past them. */
 const SECRET = 'ann/SECRET';
 
 describe.each(['this process', 'another process', 'another machine'])(

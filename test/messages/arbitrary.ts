@@ -81,14 +81,14 @@ function arbitraryField(field: Field, depth: number): fc.Arbitrary<unknown> {
 /** At most one member of each oneof is set. */
 export function messageOf(type: AnyMessage, depth = 0): fc.Arbitrary<Record<string, unknown>> {
   const fields = Object.fromEntries(
-    type.fields.map((field) => [field.local, arbitraryField(field, depth)]),
+    type.fields.map((field) => [field.property, arbitraryField(field, depth)]),
   );
   return fc.tuple(fc.record(fields), fc.nat()).map(([message, choice]) => {
     const groups = new Set(type.fields.flatMap((field) => field.oneof ?? []));
     for (const group of groups) {
       const members = type.fields.filter((field) => field.oneof === group);
       const kept = members[choice % members.length];
-      for (const member of members) if (member !== kept) message[member.local] = undefined;
+      for (const member of members) if (member !== kept) message[member.property] = undefined;
     }
     return message;
   });

@@ -159,7 +159,7 @@ export function randomMessage(type: MessageType<object>, random: Random, depth =
       if (taken.has(field.oneof)) continue;
       taken.add(field.oneof);
     }
-    message[field.local] = field.repeated
+    message[field.property] = field.repeated
       ? Array.from({ length: random.integer(0, 4) }, () => randomValue(field, random, depth))
       : randomValue(field, random, depth);
   }

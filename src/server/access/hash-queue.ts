@@ -22,7 +22,7 @@ export interface Login {
   readonly connection: object;
   readonly signal: AbortSignal;
   /** The client has shown the token of an earlier login as this user. Its password is checked, too. */
-  readonly isReturning?: boolean;
+  readonly hasEarlierToken?: boolean;
 }
 
 interface Waiting extends Deferred<void> {
@@ -82,7 +82,7 @@ export class HashQueue {
   }
 
   #queueOf(login: Login): RoundRobin<Waiting> {
-    if (login.isReturning || this.#successful.has(userOf(login))) return this.#users;
+    if (login.hasEarlierToken || this.#successful.has(userOf(login))) return this.#users;
     const isKnown = this.#successful.has(networkOf(login.address));
     return isKnown ? this.#knownNetworks : this.#otherNetworks;
   }

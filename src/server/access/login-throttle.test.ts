@@ -58,7 +58,7 @@ class Guessing {
   }
 }
 
-/** Returns how many guesses began before a login that came after them, while none of them ended. */
+/** Submits guesses that hang, and then a login. Returns how many guesses started before the login. */
 async function countBegunBefore(
   throttle: LoginThrottle,
   guesses: readonly Attempt[],
@@ -133,7 +133,7 @@ describe('guessing a password', () => {
     for (let i = 0; i < 100; i++) void guessing.try(false);
     await turns(200);
     let isIn = false;
-    const login = { ...ann, connection: {}, isReturning: true };
+    const login = { ...ann, connection: {}, hasEarlierToken: true };
     void guessing.throttle
       .attempt(login, async () => true)
       .then((right) => {
@@ -152,7 +152,7 @@ describe('guessing a password', () => {
     let checked = 0;
     const guess = async (): Promise<boolean> => ++checked < 0;
     for (let i = 0; i < 100; i++) {
-      void throttle.attempt({ ...ann, connection: {}, isReturning: true }, guess);
+      void throttle.attempt({ ...ann, connection: {}, hasEarlierToken: true }, guess);
     }
     await turns(200);
     expect(checked).toBe(FREE_FAILURES);
@@ -166,7 +166,7 @@ describe('guessing a password', () => {
     expect(await guessing.try(true, HERE, 'eve')).toBe(true);
   });
 
-  test('is as slow after correct passwords, which are not followed by a pause', async () => {
+  test('stays throttled after a correct password, which itself causes no pause', async () => {
     const guessing = new Guessing();
     await guessing.wrong(FREE_FAILURES);
     guessing.clock.advance(PAUSE_MS);
@@ -241,7 +241,7 @@ describe('guessing a password', () => {
     await Promise.all(guesses);
   });
 
-  test('from hundreds of networks of one site delays neither a known network nor a new one for long', async () => {
+  test('from hundreds of /64 networks in one /48 barely delays other networks, known or new', async () => {
     const { throttle } = new Guessing();
     const known = { ...ann, address: ELSEWHERE };
     await throttle.attempt(known, async () => true);
@@ -273,13 +273,13 @@ describe('guessing a password', () => {
     ['a client that shows an earlier token, after a restart', true],
   ])(
     'with invented names on hundreds of connections does not delay %s',
-    async (_who, isReturning) => {
+    async (_who, hasEarlierToken) => {
       const { throttle } = new Guessing();
-      if (!isReturning) await throttle.attempt(ann, async () => true);
+      if (!hasEarlierToken) await throttle.attempt(ann, async () => true);
       const guesses = Array.from({ length: 300 }, (_, i) => {
         return { ...ann, name: `invented-${i}`, isUser: false, connection: {} };
       });
-      const login = { ...ann, connection: {}, isReturning };
+      const login = { ...ann, connection: {}, hasEarlierToken };
       expect(await countBegunBefore(throttle, guesses, login)).toBeLessThan(10);
     },
   );
@@ -360,7 +360,6 @@ describe('a server', () => {
     };
     const first = Array.from({ length: FREE_FAILURES }, guess);
     const right = { name: 'ann', password: PASSWORDS.ann };
-    // All of 127.0.0.0/8 counts as one network.
     for (const address of ['127.0.0.1', '127.0.0.2', ELSEWHERE]) {
       expect(await logInFrom(address, stage, right)).toBe(200);
     }

@@ -156,8 +156,8 @@ function isIdle({ failures, running, waiting }: Entry): boolean {
 }
 
 /** A hash, because clients can send long names. */
-function keyOf({ name, address, isReturning = false }: Login): string {
+function keyOf({ name, address, hasEarlierToken = false }: Login): string {
   return createHash('sha256')
-    .update(`${networkOf(address)} ${isReturning} ${name}`)
+    .update(`${networkOf(address)} ${hasEarlierToken} ${name}`)
     .digest('base64');
 }

@@ -66,8 +66,8 @@ export function authService(backend: Backend): Handler[] {
     unary(AuthService.Authenticate, async ({ name, password }, call) => {
       if (!call.countUntilEnd(LOGIN_BYTES)) throw refusal('too many requests');
       const { address, connection, signal } = call;
-      const isReturning = hasLoggedInBefore(backend, name, call);
-      const attempt = { name, password, address, connection, signal, isReturning };
+      const hasEarlierToken = hasLoggedInBefore(backend, name, call);
+      const attempt = { name, password, address, connection, signal, hasEarlierToken };
       const token = await logIn(backend, attempt).catch((error: unknown) => {
         recordRefusedLogin(backend, { name, address }, error);
         throw error;

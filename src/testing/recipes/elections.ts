@@ -74,6 +74,7 @@ const ELECTIONS = [
         [undefined, 'A', 'A2', 'B'],
       );
       expectEqual(seen[3]?.token, second.value?.token);
+      expectTrue(seen[3]!.token > seen[2]!.token, 'the second leader has a higher token');
       stop();
       await done;
     },
@@ -90,7 +91,7 @@ const ELECTIONS = [
     },
   },
   {
-    name: 'a proclamation whose answer was lost is observed once, in the same term',
+    name: 'a proclamation whose answer was lost succeeds in the same term',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const leader = await client.election('e').campaign({ value: '1' });
@@ -112,7 +113,7 @@ const ELECTIONS = [
     },
   },
   {
-    name: 'the value of a leader may be anything, also text that looks like a claim record',
+    name: 'a waiting candidate whose value resembles a claim record is not taken for the leader',
     run: async (world: World) => {
       const value = '{"holder":"x","held":1,"holdfast-held":1}';
       const first = await world.client('a').election('e').campaign({ value });
@@ -125,7 +126,7 @@ const ELECTIONS = [
       expectEqual(third.settled, false);
       await first.resign();
       await world.until(() => third.settled, 'the third to lead');
-      expectTrue(second.error !== undefined || !second.settled, 'the second one is gone');
+      expectTrue(second.error !== undefined || !second.settled, 'the second one does not lead');
     },
   },
 ];

@@ -30,7 +30,7 @@ export interface Field {
   /** The name in the `.proto` file, which the JSON gateway writes. */
   readonly name: string;
   /** The property name in code. JSON input may use it, too. */
-  readonly local: string;
+  readonly property: string;
   readonly kind: FieldKind;
   readonly repeated?: true;
   /**

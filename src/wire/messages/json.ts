@@ -30,7 +30,7 @@ export function* toJsonParts(type: MessageType<object>, message: object): Genera
   }
   let before = '{';
   for (const field of type.fields) {
-    const value = (message as Loose)[field.local];
+    const value = (message as Loose)[field.property];
     if (value === undefined || (field.oneof === undefined && isZero(field, value))) continue;
     yield `${before}"${field.name}":`;
     before = ',';
@@ -67,7 +67,7 @@ function* listParts(field: Field, items: readonly unknown[]): Generator<string> 
 function messageOut(type: MessageType<object>, message: Loose): string {
   let out = '';
   for (const field of type.fields) {
-    const value = message[field.local];
+    const value = message[field.property];
     if (value === undefined || (field.oneof === undefined && isZero(field, value))) continue;
     if (out !== '') out += ',';
     out += `"${field.name}":`;
@@ -141,7 +141,7 @@ function fieldsOf(type: MessageType<object>): ReadonlyMap<string, Field> {
   let fields = FIELDS.get(type);
   if (fields === undefined) {
     const entries = type.fields.flatMap((field) => [
-      [field.local, field] as const,
+      [field.property, field] as const,
       [field.name, field] as const,
     ]);
     fields = new Map(entries);
@@ -168,7 +168,7 @@ function messageIn(type: MessageType<object>, value: JsonValue, path: string): o
       chosen.set(field.oneof, field);
     }
     const place = `${path}.${field.name}`;
-    message[field.local] = field.repeated
+    message[field.property] = field.repeated
       ? listIn(field, item, place)
       : valueIn(field, item, place);
   }
@@ -214,7 +214,7 @@ const INT64_MAX = 2n ** 63n - 1n;
 const UINT64_MAX = 2n ** 64n - 1n;
 const SAFE_MAX = BigInt(Number.MAX_SAFE_INTEGER);
 
-/** Clamps to safe integers, like `Reader`. */
+/** Clamps to safe integers, as the protobuf decoder does. */
 function clamped(value: bigint): number {
   return Number(value > SAFE_MAX ? SAFE_MAX : value < -SAFE_MAX ? -SAFE_MAX : value);
 }

@@ -43,7 +43,7 @@ export function isLong(type: MessageType<object>, message: object): boolean {
 function weigh(type: MessageType<object>, message: Loose, enough: number): number {
   let bytes = FIELD_OVERHEAD_BYTES;
   for (const field of type.fields) {
-    const value = message[field.local];
+    const value = message[field.property];
     if (value === undefined) continue;
     const items = field.repeated ? (value as unknown[]) : [value];
     for (const item of items) {
@@ -65,7 +65,7 @@ function weighItem(field: Field, item: unknown, enough: number): number {
 export function memoryOfLists(type: MessageType<object>, message: object): number {
   let bytes = 0;
   for (const field of type.fields) {
-    const value = (message as Loose)[field.local];
+    const value = (message as Loose)[field.property];
     const inner = field.message?.();
     if (value === undefined || (!inner && !field.repeated)) continue;
     const items = field.repeated ? (value as unknown[]) : [value];
@@ -113,14 +113,16 @@ function* cut(
   const rest: Loose = {};
   const splittable: Field[] = [];
   for (const field of type.fields) {
-    const value = message[field.local];
+    const value = message[field.property];
     const mayBeLong = field.repeated || field.kind === 'message';
     if (mayBeLong && value !== undefined) splittable.push(field);
-    else rest[field.local] = value;
+    else rest[field.property] = value;
   }
   add(type, rest);
   for (const field of splittable) {
-    const items = field.repeated ? (message[field.local] as unknown[]) : [message[field.local]];
+    const items = field.repeated
+      ? (message[field.property] as unknown[])
+      : [message[field.property]];
     for (let at = 0; at < items.length; ) {
       const end = endOfPart(field, items, at);
       const inner = end === at + 1 && field.kind === 'message' ? field.message!() : undefined;
@@ -131,7 +133,7 @@ function* cut(
         const length = parts.slice(before).reduce((sum, part) => sum + part.length, 0);
         parts.splice(before, 0, prefixOf(field, length));
       } else {
-        add(type, { [field.local]: field.repeated ? items.slice(at, end) : items[at] });
+        add(type, { [field.property]: field.repeated ? items.slice(at, end) : items[at] });
       }
       at = end;
       yield;

@@ -37,7 +37,7 @@ export function writeUserAddOptions(w: Writer, m: UserAddOptionsInit): void {
 export const UserAddOptions: MessageType<UserAddOptions, UserAddOptionsInit> = {
   name: 'authpb.UserAddOptions',
   fields: [
-    { number: 1, name: 'no_password', local: 'noPassword', kind: 'bool' },
+    { number: 1, name: 'no_password', property: 'noPassword', kind: 'bool' },
   ],
   make: makeUserAddOptions,
   read: readUserAddOptions,
@@ -89,9 +89,9 @@ export function writePermission(w: Writer, m: PermissionInit): void {
 export const Permission: MessageType<Permission, PermissionInit> = {
   name: 'authpb.Permission',
   fields: [
-    { number: 1, name: 'permType', local: 'permType', kind: 'enum', enumeration: PermissionType },
-    { number: 2, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 3, name: 'range_end', local: 'rangeEnd', kind: 'bytes' },
+    { number: 1, name: 'permType', property: 'permType', kind: 'enum', enumeration: PermissionType },
+    { number: 2, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 3, name: 'range_end', property: 'rangeEnd', kind: 'bytes' },
   ],
   make: makePermission,
   read: readPermission,
@@ -162,10 +162,10 @@ function writeUser(w: Writer, m: UserInit): void {
 export const User: MessageType<User, UserInit> = {
   name: 'authpb.User',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'bytes' },
-    { number: 2, name: 'password', local: 'password', kind: 'bytes' },
-    { number: 3, name: 'roles', local: 'roles', kind: 'string', repeated: true },
-    { number: 4, name: 'options', local: 'options', kind: 'message', message: () => UserAddOptions },
+    { number: 1, name: 'name', property: 'name', kind: 'bytes' },
+    { number: 2, name: 'password', property: 'password', kind: 'bytes' },
+    { number: 3, name: 'roles', property: 'roles', kind: 'string', repeated: true },
+    { number: 4, name: 'options', property: 'options', kind: 'message', message: () => UserAddOptions },
   ],
   make: makeUser,
   read: readUser,
@@ -220,8 +220,8 @@ function writeRole(w: Writer, m: RoleInit): void {
 export const Role: MessageType<Role, RoleInit> = {
   name: 'authpb.Role',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'bytes' },
-    { number: 2, name: 'keyPermission', local: 'keyPermission', kind: 'message', repeated: true, message: () => Permission },
+    { number: 1, name: 'name', property: 'name', kind: 'bytes' },
+    { number: 2, name: 'keyPermission', property: 'keyPermission', kind: 'message', repeated: true, message: () => Permission },
   ],
   make: makeRole,
   read: readRole,

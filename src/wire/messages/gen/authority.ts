@@ -36,7 +36,7 @@ function writeRaiseEraRequest(w: Writer, m: RaiseEraRequestInit): void {
 export const RaiseEraRequest: MessageType<RaiseEraRequest, RaiseEraRequestInit> = {
   name: 'holdfastpb.RaiseEraRequest',
   fields: [
-    { number: 1, name: 'era', local: 'era', kind: 'uint32' },
+    { number: 1, name: 'era', property: 'era', kind: 'uint32' },
   ],
   make: makeRaiseEraRequest,
   read: readRaiseEraRequest,
@@ -81,7 +81,7 @@ function writeRaiseEraResponse(w: Writer, m: RaiseEraResponseInit): void {
 export const RaiseEraResponse: MessageType<RaiseEraResponse, RaiseEraResponseInit> = {
   name: 'holdfastpb.RaiseEraResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeRaiseEraResponse,
   read: readRaiseEraResponse,
@@ -161,8 +161,8 @@ function writeIdentifyResponse(w: Writer, m: IdentifyResponseInit): void {
 export const IdentifyResponse: MessageType<IdentifyResponse, IdentifyResponseInit> = {
   name: 'holdfastpb.IdentifyResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'name', local: 'name', kind: 'string' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'name', property: 'name', kind: 'string' },
   ],
   make: makeIdentifyResponse,
   read: readIdentifyResponse,
@@ -214,9 +214,9 @@ function writeSealTokenRequest(w: Writer, m: SealTokenRequestInit): void {
 export const SealTokenRequest: MessageType<SealTokenRequest, SealTokenRequestInit> = {
   name: 'holdfastpb.SealTokenRequest',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 2, name: 'lease', local: 'lease', kind: 'big-int64' },
-    { number: 3, name: 'token', local: 'token', kind: 'big-int64' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 2, name: 'lease', property: 'lease', kind: 'big-int64' },
+    { number: 3, name: 'token', property: 'token', kind: 'big-int64' },
   ],
   make: makeSealTokenRequest,
   read: readSealTokenRequest,
@@ -310,14 +310,14 @@ function writeSealTokenResponse(w: Writer, m: SealTokenResponseInit): void {
 export const SealTokenResponse: MessageType<SealTokenResponse, SealTokenResponseInit> = {
   name: 'holdfastpb.SealTokenResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'seal', local: 'seal', kind: 'string' },
-    { number: 3, name: 'token', local: 'token', kind: 'big-int64' },
-    { number: 4, name: 'tenant', local: 'tenant', kind: 'string' },
-    { number: 5, name: 'resource', local: 'resource', kind: 'string' },
-    { number: 6, name: 'holder', local: 'holder', kind: 'string' },
-    { number: 7, name: 'expires_ms', local: 'expiresMs', kind: 'int64' },
-    { number: 8, name: 'valid_ms', local: 'validMs', kind: 'int64' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'seal', property: 'seal', kind: 'string' },
+    { number: 3, name: 'token', property: 'token', kind: 'big-int64' },
+    { number: 4, name: 'tenant', property: 'tenant', kind: 'string' },
+    { number: 5, name: 'resource', property: 'resource', kind: 'string' },
+    { number: 6, name: 'holder', property: 'holder', kind: 'string' },
+    { number: 7, name: 'expires_ms', property: 'expiresMs', kind: 'int64' },
+    { number: 8, name: 'valid_ms', property: 'validMs', kind: 'int64' },
   ],
   make: makeSealTokenResponse,
   read: readSealTokenResponse,
@@ -355,7 +355,7 @@ function writeRotateSealKeysRequest(w: Writer, m: RotateSealKeysRequestInit): vo
 export const RotateSealKeysRequest: MessageType<RotateSealKeysRequest, RotateSealKeysRequestInit> = {
   name: 'holdfastpb.RotateSealKeysRequest',
   fields: [
-    { number: 1, name: 'discard', local: 'discard', kind: 'bool' },
+    { number: 1, name: 'discard', property: 'discard', kind: 'bool' },
   ],
   make: makeRotateSealKeysRequest,
   read: readRotateSealKeysRequest,
@@ -419,9 +419,9 @@ function writeRotateSealKeysResponse(w: Writer, m: RotateSealKeysResponseInit): 
 export const RotateSealKeysResponse: MessageType<RotateSealKeysResponse, RotateSealKeysResponseInit> = {
   name: 'holdfastpb.RotateSealKeysResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'key_id', local: 'keyId', kind: 'string' },
-    { number: 3, name: 'published', local: 'published', kind: 'string', repeated: true },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'key_id', property: 'keyId', kind: 'string' },
+    { number: 3, name: 'published', property: 'published', kind: 'string', repeated: true },
   ],
   make: makeRotateSealKeysResponse,
   read: readRotateSealKeysResponse,

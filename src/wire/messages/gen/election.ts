@@ -51,9 +51,9 @@ function writeCampaignRequest(w: Writer, m: CampaignRequestInit): void {
 export const CampaignRequest: MessageType<CampaignRequest, CampaignRequestInit> = {
   name: 'v3electionpb.CampaignRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'bytes' },
-    { number: 2, name: 'lease', local: 'lease', kind: 'big-int64' },
-    { number: 3, name: 'value', local: 'value', kind: 'bytes' },
+    { number: 1, name: 'name', property: 'name', kind: 'bytes' },
+    { number: 2, name: 'lease', property: 'lease', kind: 'big-int64' },
+    { number: 3, name: 'value', property: 'value', kind: 'bytes' },
   ],
   make: makeCampaignRequest,
   read: readCampaignRequest,
@@ -112,8 +112,8 @@ function writeCampaignResponse(w: Writer, m: CampaignResponseInit): void {
 export const CampaignResponse: MessageType<CampaignResponse, CampaignResponseInit> = {
   name: 'v3electionpb.CampaignResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'leader', local: 'leader', kind: 'message', message: () => LeaderKey },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'leader', property: 'leader', kind: 'message', message: () => LeaderKey },
   ],
   make: makeCampaignResponse,
   read: readCampaignResponse,
@@ -172,10 +172,10 @@ function writeLeaderKey(w: Writer, m: LeaderKeyInit): void {
 export const LeaderKey: MessageType<LeaderKey, LeaderKeyInit> = {
   name: 'v3electionpb.LeaderKey',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'bytes' },
-    { number: 2, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 3, name: 'rev', local: 'rev', kind: 'int64' },
-    { number: 4, name: 'lease', local: 'lease', kind: 'big-int64' },
+    { number: 1, name: 'name', property: 'name', kind: 'bytes' },
+    { number: 2, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 3, name: 'rev', property: 'rev', kind: 'int64' },
+    { number: 4, name: 'lease', property: 'lease', kind: 'big-int64' },
   ],
   make: makeLeaderKey,
   read: readLeaderKey,
@@ -213,7 +213,7 @@ function writeLeaderRequest(w: Writer, m: LeaderRequestInit): void {
 export const LeaderRequest: MessageType<LeaderRequest, LeaderRequestInit> = {
   name: 'v3electionpb.LeaderRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'bytes' },
+    { number: 1, name: 'name', property: 'name', kind: 'bytes' },
   ],
   make: makeLeaderRequest,
   read: readLeaderRequest,
@@ -272,8 +272,8 @@ function writeLeaderResponse(w: Writer, m: LeaderResponseInit): void {
 export const LeaderResponse: MessageType<LeaderResponse, LeaderResponseInit> = {
   name: 'v3electionpb.LeaderResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'kv', local: 'kv', kind: 'message', message: () => KeyValue },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'kv', property: 'kv', kind: 'message', message: () => KeyValue },
   ],
   make: makeLeaderResponse,
   read: readLeaderResponse,
@@ -325,8 +325,8 @@ function writeProclaimRequest(w: Writer, m: ProclaimRequestInit): void {
 export const ProclaimRequest: MessageType<ProclaimRequest, ProclaimRequestInit> = {
   name: 'v3electionpb.ProclaimRequest',
   fields: [
-    { number: 1, name: 'leader', local: 'leader', kind: 'message', message: () => LeaderKey },
-    { number: 2, name: 'value', local: 'value', kind: 'bytes' },
+    { number: 1, name: 'leader', property: 'leader', kind: 'message', message: () => LeaderKey },
+    { number: 2, name: 'value', property: 'value', kind: 'bytes' },
   ],
   make: makeProclaimRequest,
   read: readProclaimRequest,
@@ -371,7 +371,7 @@ function writeResignRequest(w: Writer, m: ResignRequestInit): void {
 export const ResignRequest: MessageType<ResignRequest, ResignRequestInit> = {
   name: 'v3electionpb.ResignRequest',
   fields: [
-    { number: 1, name: 'leader', local: 'leader', kind: 'message', message: () => LeaderKey },
+    { number: 1, name: 'leader', property: 'leader', kind: 'message', message: () => LeaderKey },
   ],
   make: makeResignRequest,
   read: readResignRequest,
@@ -416,7 +416,7 @@ function writeProclaimResponse(w: Writer, m: ProclaimResponseInit): void {
 export const ProclaimResponse: MessageType<ProclaimResponse, ProclaimResponseInit> = {
   name: 'v3electionpb.ProclaimResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeProclaimResponse,
   read: readProclaimResponse,
@@ -461,7 +461,7 @@ function writeResignResponse(w: Writer, m: ResignResponseInit): void {
 export const ResignResponse: MessageType<ResignResponse, ResignResponseInit> = {
   name: 'v3electionpb.ResignResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeResignResponse,
   read: readResignResponse,

@@ -36,7 +36,7 @@ function writeHealthCheckRequest(w: Writer, m: HealthCheckRequestInit): void {
 export const HealthCheckRequest: MessageType<HealthCheckRequest, HealthCheckRequestInit> = {
   name: 'grpc.health.v1.HealthCheckRequest',
   fields: [
-    { number: 1, name: 'service', local: 'service', kind: 'string' },
+    { number: 1, name: 'service', property: 'service', kind: 'string' },
   ],
   make: makeHealthCheckRequest,
   read: readHealthCheckRequest,
@@ -74,7 +74,7 @@ function writeHealthCheckResponse(w: Writer, m: HealthCheckResponseInit): void {
 export const HealthCheckResponse: MessageType<HealthCheckResponse, HealthCheckResponseInit> = {
   name: 'grpc.health.v1.HealthCheckResponse',
   fields: [
-    { number: 1, name: 'status', local: 'status', kind: 'enum', enumeration: ServingStatus },
+    { number: 1, name: 'status', property: 'status', kind: 'enum', enumeration: ServingStatus },
   ],
   make: makeHealthCheckResponse,
   read: readHealthCheckResponse,

@@ -72,12 +72,12 @@ export function writeKeyValue(w: Writer, m: KeyValueInit): void {
 export const KeyValue: MessageType<KeyValue, KeyValueInit> = {
   name: 'mvccpb.KeyValue',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 2, name: 'create_revision', local: 'createRevision', kind: 'int64' },
-    { number: 3, name: 'mod_revision', local: 'modRevision', kind: 'int64' },
-    { number: 4, name: 'version', local: 'version', kind: 'int64' },
-    { number: 5, name: 'value', local: 'value', kind: 'bytes' },
-    { number: 6, name: 'lease', local: 'lease', kind: 'big-int64' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 2, name: 'create_revision', property: 'createRevision', kind: 'int64' },
+    { number: 3, name: 'mod_revision', property: 'modRevision', kind: 'int64' },
+    { number: 4, name: 'version', property: 'version', kind: 'int64' },
+    { number: 5, name: 'value', property: 'value', kind: 'bytes' },
+    { number: 6, name: 'lease', property: 'lease', kind: 'big-int64' },
   ],
   make: makeKeyValue,
   read: readKeyValue,
@@ -143,9 +143,9 @@ export function writeEvent(w: Writer, m: EventInit): void {
 export const Event: MessageType<Event, EventInit> = {
   name: 'mvccpb.Event',
   fields: [
-    { number: 1, name: 'type', local: 'type', kind: 'enum', enumeration: EventType },
-    { number: 2, name: 'kv', local: 'kv', kind: 'message', message: () => KeyValue },
-    { number: 3, name: 'prev_kv', local: 'prevKv', kind: 'message', message: () => KeyValue },
+    { number: 1, name: 'type', property: 'type', kind: 'enum', enumeration: EventType },
+    { number: 2, name: 'kv', property: 'kv', kind: 'message', message: () => KeyValue },
+    { number: 3, name: 'prev_kv', property: 'prevKv', kind: 'message', message: () => KeyValue },
   ],
   make: makeEvent,
   read: readEvent,

@@ -43,8 +43,8 @@ function writeLockRequest(w: Writer, m: LockRequestInit): void {
 export const LockRequest: MessageType<LockRequest, LockRequestInit> = {
   name: 'v3lockpb.LockRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'bytes' },
-    { number: 2, name: 'lease', local: 'lease', kind: 'big-int64' },
+    { number: 1, name: 'name', property: 'name', kind: 'bytes' },
+    { number: 2, name: 'lease', property: 'lease', kind: 'big-int64' },
   ],
   make: makeLockRequest,
   read: readLockRequest,
@@ -96,8 +96,8 @@ function writeLockResponse(w: Writer, m: LockResponseInit): void {
 export const LockResponse: MessageType<LockResponse, LockResponseInit> = {
   name: 'v3lockpb.LockResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'key', local: 'key', kind: 'bytes' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'key', property: 'key', kind: 'bytes' },
   ],
   make: makeLockResponse,
   read: readLockResponse,
@@ -135,7 +135,7 @@ function writeUnlockRequest(w: Writer, m: UnlockRequestInit): void {
 export const UnlockRequest: MessageType<UnlockRequest, UnlockRequestInit> = {
   name: 'v3lockpb.UnlockRequest',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
   ],
   make: makeUnlockRequest,
   read: readUnlockRequest,
@@ -180,7 +180,7 @@ function writeUnlockResponse(w: Writer, m: UnlockResponseInit): void {
 export const UnlockResponse: MessageType<UnlockResponse, UnlockResponseInit> = {
   name: 'v3lockpb.UnlockResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeUnlockResponse,
   read: readUnlockResponse,

@@ -74,10 +74,10 @@ export function writeResponseHeader(w: Writer, m: ResponseHeaderInit): void {
 export const ResponseHeader: MessageType<ResponseHeader, ResponseHeaderInit> = {
   name: 'etcdserverpb.ResponseHeader',
   fields: [
-    { number: 1, name: 'cluster_id', local: 'clusterId', kind: 'big-uint64' },
-    { number: 2, name: 'member_id', local: 'memberId', kind: 'big-uint64' },
-    { number: 3, name: 'revision', local: 'revision', kind: 'int64' },
-    { number: 4, name: 'raft_term', local: 'raftTerm', kind: 'uint64' },
+    { number: 1, name: 'cluster_id', property: 'clusterId', kind: 'big-uint64' },
+    { number: 2, name: 'member_id', property: 'memberId', kind: 'big-uint64' },
+    { number: 3, name: 'revision', property: 'revision', kind: 'int64' },
+    { number: 4, name: 'raft_term', property: 'raftTerm', kind: 'uint64' },
   ],
   make: makeResponseHeader,
   read: readResponseHeader,
@@ -199,19 +199,19 @@ function writeRangeRequest(w: Writer, m: RangeRequestInit): void {
 export const RangeRequest: MessageType<RangeRequest, RangeRequestInit> = {
   name: 'etcdserverpb.RangeRequest',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 2, name: 'range_end', local: 'rangeEnd', kind: 'bytes' },
-    { number: 3, name: 'limit', local: 'limit', kind: 'int64' },
-    { number: 4, name: 'revision', local: 'revision', kind: 'int64' },
-    { number: 5, name: 'sort_order', local: 'sortOrder', kind: 'enum', enumeration: SortOrder },
-    { number: 6, name: 'sort_target', local: 'sortTarget', kind: 'enum', enumeration: SortTarget },
-    { number: 7, name: 'serializable', local: 'serializable', kind: 'bool' },
-    { number: 8, name: 'keys_only', local: 'keysOnly', kind: 'bool' },
-    { number: 9, name: 'count_only', local: 'countOnly', kind: 'bool' },
-    { number: 10, name: 'min_mod_revision', local: 'minModRevision', kind: 'int64' },
-    { number: 11, name: 'max_mod_revision', local: 'maxModRevision', kind: 'int64' },
-    { number: 12, name: 'min_create_revision', local: 'minCreateRevision', kind: 'int64' },
-    { number: 13, name: 'max_create_revision', local: 'maxCreateRevision', kind: 'int64' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 2, name: 'range_end', property: 'rangeEnd', kind: 'bytes' },
+    { number: 3, name: 'limit', property: 'limit', kind: 'int64' },
+    { number: 4, name: 'revision', property: 'revision', kind: 'int64' },
+    { number: 5, name: 'sort_order', property: 'sortOrder', kind: 'enum', enumeration: SortOrder },
+    { number: 6, name: 'sort_target', property: 'sortTarget', kind: 'enum', enumeration: SortTarget },
+    { number: 7, name: 'serializable', property: 'serializable', kind: 'bool' },
+    { number: 8, name: 'keys_only', property: 'keysOnly', kind: 'bool' },
+    { number: 9, name: 'count_only', property: 'countOnly', kind: 'bool' },
+    { number: 10, name: 'min_mod_revision', property: 'minModRevision', kind: 'int64' },
+    { number: 11, name: 'max_mod_revision', property: 'maxModRevision', kind: 'int64' },
+    { number: 12, name: 'min_create_revision', property: 'minCreateRevision', kind: 'int64' },
+    { number: 13, name: 'max_create_revision', property: 'maxCreateRevision', kind: 'int64' },
   ],
   make: makeRangeRequest,
   read: readRangeRequest,
@@ -287,10 +287,10 @@ function writeRangeResponse(w: Writer, m: RangeResponseInit): void {
 export const RangeResponse: MessageType<RangeResponse, RangeResponseInit> = {
   name: 'etcdserverpb.RangeResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'kvs', local: 'kvs', kind: 'message', repeated: true, message: () => KeyValue },
-    { number: 3, name: 'more', local: 'more', kind: 'bool' },
-    { number: 4, name: 'count', local: 'count', kind: 'int64' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'kvs', property: 'kvs', kind: 'message', repeated: true, message: () => KeyValue },
+    { number: 3, name: 'more', property: 'more', kind: 'bool' },
+    { number: 4, name: 'count', property: 'count', kind: 'int64' },
   ],
   make: makeRangeResponse,
   read: readRangeResponse,
@@ -335,7 +335,7 @@ function writeRangeStreamResponse(w: Writer, m: RangeStreamResponseInit): void {
 export const RangeStreamResponse: MessageType<RangeStreamResponse, RangeStreamResponseInit> = {
   name: 'etcdserverpb.RangeStreamResponse',
   fields: [
-    { number: 1, name: 'range_response', local: 'rangeResponse', kind: 'message', message: () => RangeResponse },
+    { number: 1, name: 'range_response', property: 'rangeResponse', kind: 'message', message: () => RangeResponse },
   ],
   make: makeRangeStreamResponse,
   read: readRangeStreamResponse,
@@ -408,12 +408,12 @@ function writePutRequest(w: Writer, m: PutRequestInit): void {
 export const PutRequest: MessageType<PutRequest, PutRequestInit> = {
   name: 'etcdserverpb.PutRequest',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 2, name: 'value', local: 'value', kind: 'bytes' },
-    { number: 3, name: 'lease', local: 'lease', kind: 'big-int64' },
-    { number: 4, name: 'prev_kv', local: 'prevKv', kind: 'bool' },
-    { number: 5, name: 'ignore_value', local: 'ignoreValue', kind: 'bool' },
-    { number: 6, name: 'ignore_lease', local: 'ignoreLease', kind: 'bool' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 2, name: 'value', property: 'value', kind: 'bytes' },
+    { number: 3, name: 'lease', property: 'lease', kind: 'big-int64' },
+    { number: 4, name: 'prev_kv', property: 'prevKv', kind: 'bool' },
+    { number: 5, name: 'ignore_value', property: 'ignoreValue', kind: 'bool' },
+    { number: 6, name: 'ignore_lease', property: 'ignoreLease', kind: 'bool' },
   ],
   make: makePutRequest,
   read: readPutRequest,
@@ -472,8 +472,8 @@ function writePutResponse(w: Writer, m: PutResponseInit): void {
 export const PutResponse: MessageType<PutResponse, PutResponseInit> = {
   name: 'etcdserverpb.PutResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'prev_kv', local: 'prevKv', kind: 'message', message: () => KeyValue },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'prev_kv', property: 'prevKv', kind: 'message', message: () => KeyValue },
   ],
   make: makePutResponse,
   read: readPutResponse,
@@ -525,9 +525,9 @@ function writeDeleteRangeRequest(w: Writer, m: DeleteRangeRequestInit): void {
 export const DeleteRangeRequest: MessageType<DeleteRangeRequest, DeleteRangeRequestInit> = {
   name: 'etcdserverpb.DeleteRangeRequest',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 2, name: 'range_end', local: 'rangeEnd', kind: 'bytes' },
-    { number: 3, name: 'prev_kv', local: 'prevKv', kind: 'bool' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 2, name: 'range_end', property: 'rangeEnd', kind: 'bytes' },
+    { number: 3, name: 'prev_kv', property: 'prevKv', kind: 'bool' },
   ],
   make: makeDeleteRangeRequest,
   read: readDeleteRangeRequest,
@@ -596,9 +596,9 @@ function writeDeleteRangeResponse(w: Writer, m: DeleteRangeResponseInit): void {
 export const DeleteRangeResponse: MessageType<DeleteRangeResponse, DeleteRangeResponseInit> = {
   name: 'etcdserverpb.DeleteRangeResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'deleted', local: 'deleted', kind: 'int64' },
-    { number: 3, name: 'prev_kvs', local: 'prevKvs', kind: 'message', repeated: true, message: () => KeyValue },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'deleted', property: 'deleted', kind: 'int64' },
+    { number: 3, name: 'prev_kvs', property: 'prevKvs', kind: 'message', repeated: true, message: () => KeyValue },
   ],
   make: makeDeleteRangeResponse,
   read: readDeleteRangeResponse,
@@ -685,10 +685,10 @@ function writeRequestOp(w: Writer, m: RequestOpInit): void {
 export const RequestOp: MessageType<RequestOp, RequestOpInit> = {
   name: 'etcdserverpb.RequestOp',
   fields: [
-    { number: 1, name: 'request_range', local: 'requestRange', kind: 'message', oneof: 'request', message: () => RangeRequest },
-    { number: 2, name: 'request_put', local: 'requestPut', kind: 'message', oneof: 'request', message: () => PutRequest },
-    { number: 3, name: 'request_delete_range', local: 'requestDeleteRange', kind: 'message', oneof: 'request', message: () => DeleteRangeRequest },
-    { number: 4, name: 'request_txn', local: 'requestTxn', kind: 'message', oneof: 'request', message: () => TxnRequest },
+    { number: 1, name: 'request_range', property: 'requestRange', kind: 'message', oneof: 'request', message: () => RangeRequest },
+    { number: 2, name: 'request_put', property: 'requestPut', kind: 'message', oneof: 'request', message: () => PutRequest },
+    { number: 3, name: 'request_delete_range', property: 'requestDeleteRange', kind: 'message', oneof: 'request', message: () => DeleteRangeRequest },
+    { number: 4, name: 'request_txn', property: 'requestTxn', kind: 'message', oneof: 'request', message: () => TxnRequest },
   ],
   make: makeRequestOp,
   read: readRequestOp,
@@ -775,10 +775,10 @@ function writeResponseOp(w: Writer, m: ResponseOpInit): void {
 export const ResponseOp: MessageType<ResponseOp, ResponseOpInit> = {
   name: 'etcdserverpb.ResponseOp',
   fields: [
-    { number: 1, name: 'response_range', local: 'responseRange', kind: 'message', oneof: 'response', message: () => RangeResponse },
-    { number: 2, name: 'response_put', local: 'responsePut', kind: 'message', oneof: 'response', message: () => PutResponse },
-    { number: 3, name: 'response_delete_range', local: 'responseDeleteRange', kind: 'message', oneof: 'response', message: () => DeleteRangeResponse },
-    { number: 4, name: 'response_txn', local: 'responseTxn', kind: 'message', oneof: 'response', message: () => TxnResponse },
+    { number: 1, name: 'response_range', property: 'responseRange', kind: 'message', oneof: 'response', message: () => RangeResponse },
+    { number: 2, name: 'response_put', property: 'responsePut', kind: 'message', oneof: 'response', message: () => PutResponse },
+    { number: 3, name: 'response_delete_range', property: 'responseDeleteRange', kind: 'message', oneof: 'response', message: () => DeleteRangeResponse },
+    { number: 4, name: 'response_txn', property: 'responseTxn', kind: 'message', oneof: 'response', message: () => TxnResponse },
   ],
   make: makeResponseOp,
   read: readResponseOp,
@@ -872,15 +872,15 @@ function writeCompare(w: Writer, m: CompareInit): void {
 export const Compare: MessageType<Compare, CompareInit> = {
   name: 'etcdserverpb.Compare',
   fields: [
-    { number: 1, name: 'result', local: 'result', kind: 'enum', enumeration: CompareResult },
-    { number: 2, name: 'target', local: 'target', kind: 'enum', enumeration: CompareTarget },
-    { number: 3, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 4, name: 'version', local: 'version', kind: 'int64', oneof: 'target_union' },
-    { number: 5, name: 'create_revision', local: 'createRevision', kind: 'int64', oneof: 'target_union' },
-    { number: 6, name: 'mod_revision', local: 'modRevision', kind: 'int64', oneof: 'target_union' },
-    { number: 7, name: 'value', local: 'value', kind: 'bytes', oneof: 'target_union' },
-    { number: 8, name: 'lease', local: 'lease', kind: 'big-int64', oneof: 'target_union' },
-    { number: 64, name: 'range_end', local: 'rangeEnd', kind: 'bytes' },
+    { number: 1, name: 'result', property: 'result', kind: 'enum', enumeration: CompareResult },
+    { number: 2, name: 'target', property: 'target', kind: 'enum', enumeration: CompareTarget },
+    { number: 3, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 4, name: 'version', property: 'version', kind: 'int64', oneof: 'target_union' },
+    { number: 5, name: 'create_revision', property: 'createRevision', kind: 'int64', oneof: 'target_union' },
+    { number: 6, name: 'mod_revision', property: 'modRevision', kind: 'int64', oneof: 'target_union' },
+    { number: 7, name: 'value', property: 'value', kind: 'bytes', oneof: 'target_union' },
+    { number: 8, name: 'lease', property: 'lease', kind: 'big-int64', oneof: 'target_union' },
+    { number: 64, name: 'range_end', property: 'rangeEnd', kind: 'bytes' },
   ],
   make: makeCompare,
   read: readCompare,
@@ -962,9 +962,9 @@ function writeTxnRequest(w: Writer, m: TxnRequestInit): void {
 export const TxnRequest: MessageType<TxnRequest, TxnRequestInit> = {
   name: 'etcdserverpb.TxnRequest',
   fields: [
-    { number: 1, name: 'compare', local: 'compare', kind: 'message', repeated: true, message: () => Compare },
-    { number: 2, name: 'success', local: 'success', kind: 'message', repeated: true, message: () => RequestOp },
-    { number: 3, name: 'failure', local: 'failure', kind: 'message', repeated: true, message: () => RequestOp },
+    { number: 1, name: 'compare', property: 'compare', kind: 'message', repeated: true, message: () => Compare },
+    { number: 2, name: 'success', property: 'success', kind: 'message', repeated: true, message: () => RequestOp },
+    { number: 3, name: 'failure', property: 'failure', kind: 'message', repeated: true, message: () => RequestOp },
   ],
   make: makeTxnRequest,
   read: readTxnRequest,
@@ -1033,9 +1033,9 @@ function writeTxnResponse(w: Writer, m: TxnResponseInit): void {
 export const TxnResponse: MessageType<TxnResponse, TxnResponseInit> = {
   name: 'etcdserverpb.TxnResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'succeeded', local: 'succeeded', kind: 'bool' },
-    { number: 3, name: 'responses', local: 'responses', kind: 'message', repeated: true, message: () => ResponseOp },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'succeeded', property: 'succeeded', kind: 'bool' },
+    { number: 3, name: 'responses', property: 'responses', kind: 'message', repeated: true, message: () => ResponseOp },
   ],
   make: makeTxnResponse,
   read: readTxnResponse,
@@ -1080,8 +1080,8 @@ function writeCompactionRequest(w: Writer, m: CompactionRequestInit): void {
 export const CompactionRequest: MessageType<CompactionRequest, CompactionRequestInit> = {
   name: 'etcdserverpb.CompactionRequest',
   fields: [
-    { number: 1, name: 'revision', local: 'revision', kind: 'int64' },
-    { number: 2, name: 'physical', local: 'physical', kind: 'bool' },
+    { number: 1, name: 'revision', property: 'revision', kind: 'int64' },
+    { number: 2, name: 'physical', property: 'physical', kind: 'bool' },
   ],
   make: makeCompactionRequest,
   read: readCompactionRequest,
@@ -1126,7 +1126,7 @@ function writeCompactionResponse(w: Writer, m: CompactionResponseInit): void {
 export const CompactionResponse: MessageType<CompactionResponse, CompactionResponseInit> = {
   name: 'etcdserverpb.CompactionResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeCompactionResponse,
   read: readCompactionResponse,
@@ -1199,9 +1199,9 @@ function writeWatchRequest(w: Writer, m: WatchRequestInit): void {
 export const WatchRequest: MessageType<WatchRequest, WatchRequestInit> = {
   name: 'etcdserverpb.WatchRequest',
   fields: [
-    { number: 1, name: 'create_request', local: 'createRequest', kind: 'message', oneof: 'request_union', message: () => WatchCreateRequest },
-    { number: 2, name: 'cancel_request', local: 'cancelRequest', kind: 'message', oneof: 'request_union', message: () => WatchCancelRequest },
-    { number: 3, name: 'progress_request', local: 'progressRequest', kind: 'message', oneof: 'request_union', message: () => WatchProgressRequest },
+    { number: 1, name: 'create_request', property: 'createRequest', kind: 'message', oneof: 'request_union', message: () => WatchCreateRequest },
+    { number: 2, name: 'cancel_request', property: 'cancelRequest', kind: 'message', oneof: 'request_union', message: () => WatchCancelRequest },
+    { number: 3, name: 'progress_request', property: 'progressRequest', kind: 'message', oneof: 'request_union', message: () => WatchProgressRequest },
   ],
   make: makeWatchRequest,
   read: readWatchRequest,
@@ -1304,14 +1304,14 @@ function writeWatchCreateRequest(w: Writer, m: WatchCreateRequestInit): void {
 export const WatchCreateRequest: MessageType<WatchCreateRequest, WatchCreateRequestInit> = {
   name: 'etcdserverpb.WatchCreateRequest',
   fields: [
-    { number: 1, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 2, name: 'range_end', local: 'rangeEnd', kind: 'bytes' },
-    { number: 3, name: 'start_revision', local: 'startRevision', kind: 'int64' },
-    { number: 4, name: 'progress_notify', local: 'progressNotify', kind: 'bool' },
-    { number: 5, name: 'filters', local: 'filters', kind: 'enum', repeated: true, enumeration: FilterType },
-    { number: 6, name: 'prev_kv', local: 'prevKv', kind: 'bool' },
-    { number: 7, name: 'watch_id', local: 'watchId', kind: 'int64' },
-    { number: 8, name: 'fragment', local: 'fragment', kind: 'bool' },
+    { number: 1, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 2, name: 'range_end', property: 'rangeEnd', kind: 'bytes' },
+    { number: 3, name: 'start_revision', property: 'startRevision', kind: 'int64' },
+    { number: 4, name: 'progress_notify', property: 'progressNotify', kind: 'bool' },
+    { number: 5, name: 'filters', property: 'filters', kind: 'enum', repeated: true, enumeration: FilterType },
+    { number: 6, name: 'prev_kv', property: 'prevKv', kind: 'bool' },
+    { number: 7, name: 'watch_id', property: 'watchId', kind: 'int64' },
+    { number: 8, name: 'fragment', property: 'fragment', kind: 'bool' },
   ],
   make: makeWatchCreateRequest,
   read: readWatchCreateRequest,
@@ -1349,7 +1349,7 @@ function writeWatchCancelRequest(w: Writer, m: WatchCancelRequestInit): void {
 export const WatchCancelRequest: MessageType<WatchCancelRequest, WatchCancelRequestInit> = {
   name: 'etcdserverpb.WatchCancelRequest',
   fields: [
-    { number: 1, name: 'watch_id', local: 'watchId', kind: 'int64' },
+    { number: 1, name: 'watch_id', property: 'watchId', kind: 'int64' },
   ],
   make: makeWatchCancelRequest,
   read: readWatchCancelRequest,
@@ -1453,14 +1453,14 @@ function writeWatchResponse(w: Writer, m: WatchResponseInit): void {
 export const WatchResponse: MessageType<WatchResponse, WatchResponseInit> = {
   name: 'etcdserverpb.WatchResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'watch_id', local: 'watchId', kind: 'int64' },
-    { number: 3, name: 'created', local: 'created', kind: 'bool' },
-    { number: 4, name: 'canceled', local: 'canceled', kind: 'bool' },
-    { number: 5, name: 'compact_revision', local: 'compactRevision', kind: 'int64' },
-    { number: 6, name: 'cancel_reason', local: 'cancelReason', kind: 'string' },
-    { number: 7, name: 'fragment', local: 'fragment', kind: 'bool' },
-    { number: 11, name: 'events', local: 'events', kind: 'message', repeated: true, message: () => Event },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'watch_id', property: 'watchId', kind: 'int64' },
+    { number: 3, name: 'created', property: 'created', kind: 'bool' },
+    { number: 4, name: 'canceled', property: 'canceled', kind: 'bool' },
+    { number: 5, name: 'compact_revision', property: 'compactRevision', kind: 'int64' },
+    { number: 6, name: 'cancel_reason', property: 'cancelReason', kind: 'string' },
+    { number: 7, name: 'fragment', property: 'fragment', kind: 'bool' },
+    { number: 11, name: 'events', property: 'events', kind: 'message', repeated: true, message: () => Event },
   ],
   make: makeWatchResponse,
   read: readWatchResponse,
@@ -1533,8 +1533,8 @@ function writeLeaseGrantRequest(w: Writer, m: LeaseGrantRequestInit): void {
 export const LeaseGrantRequest: MessageType<LeaseGrantRequest, LeaseGrantRequestInit> = {
   name: 'etcdserverpb.LeaseGrantRequest',
   fields: [
-    { number: 1, name: 'TTL', local: 'TTL', kind: 'int64' },
-    { number: 2, name: 'ID', local: 'ID', kind: 'big-int64' },
+    { number: 1, name: 'TTL', property: 'TTL', kind: 'int64' },
+    { number: 2, name: 'ID', property: 'ID', kind: 'big-int64' },
   ],
   make: makeLeaseGrantRequest,
   read: readLeaseGrantRequest,
@@ -1600,10 +1600,10 @@ function writeLeaseGrantResponse(w: Writer, m: LeaseGrantResponseInit): void {
 export const LeaseGrantResponse: MessageType<LeaseGrantResponse, LeaseGrantResponseInit> = {
   name: 'etcdserverpb.LeaseGrantResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'ID', local: 'ID', kind: 'big-int64' },
-    { number: 3, name: 'TTL', local: 'TTL', kind: 'int64' },
-    { number: 4, name: 'error', local: 'error', kind: 'string' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'ID', property: 'ID', kind: 'big-int64' },
+    { number: 3, name: 'TTL', property: 'TTL', kind: 'int64' },
+    { number: 4, name: 'error', property: 'error', kind: 'string' },
   ],
   make: makeLeaseGrantResponse,
   read: readLeaseGrantResponse,
@@ -1641,7 +1641,7 @@ function writeLeaseRevokeRequest(w: Writer, m: LeaseRevokeRequestInit): void {
 export const LeaseRevokeRequest: MessageType<LeaseRevokeRequest, LeaseRevokeRequestInit> = {
   name: 'etcdserverpb.LeaseRevokeRequest',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-int64' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-int64' },
   ],
   make: makeLeaseRevokeRequest,
   read: readLeaseRevokeRequest,
@@ -1679,7 +1679,7 @@ function writeLeaseKeepAliveRequest(w: Writer, m: LeaseKeepAliveRequestInit): vo
 export const LeaseKeepAliveRequest: MessageType<LeaseKeepAliveRequest, LeaseKeepAliveRequestInit> = {
   name: 'etcdserverpb.LeaseKeepAliveRequest',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-int64' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-int64' },
   ],
   make: makeLeaseKeepAliveRequest,
   read: readLeaseKeepAliveRequest,
@@ -1738,9 +1738,9 @@ function writeLeaseKeepAliveResponse(w: Writer, m: LeaseKeepAliveResponseInit): 
 export const LeaseKeepAliveResponse: MessageType<LeaseKeepAliveResponse, LeaseKeepAliveResponseInit> = {
   name: 'etcdserverpb.LeaseKeepAliveResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'ID', local: 'ID', kind: 'big-int64' },
-    { number: 3, name: 'TTL', local: 'TTL', kind: 'int64' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'ID', property: 'ID', kind: 'big-int64' },
+    { number: 3, name: 'TTL', property: 'TTL', kind: 'int64' },
   ],
   make: makeLeaseKeepAliveResponse,
   read: readLeaseKeepAliveResponse,
@@ -1785,8 +1785,8 @@ function writeLeaseTimeToLiveRequest(w: Writer, m: LeaseTimeToLiveRequestInit): 
 export const LeaseTimeToLiveRequest: MessageType<LeaseTimeToLiveRequest, LeaseTimeToLiveRequestInit> = {
   name: 'etcdserverpb.LeaseTimeToLiveRequest',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-int64' },
-    { number: 2, name: 'keys', local: 'keys', kind: 'bool' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-int64' },
+    { number: 2, name: 'keys', property: 'keys', kind: 'bool' },
   ],
   make: makeLeaseTimeToLiveRequest,
   read: readLeaseTimeToLiveRequest,
@@ -1864,11 +1864,11 @@ function writeLeaseTimeToLiveResponse(w: Writer, m: LeaseTimeToLiveResponseInit)
 export const LeaseTimeToLiveResponse: MessageType<LeaseTimeToLiveResponse, LeaseTimeToLiveResponseInit> = {
   name: 'etcdserverpb.LeaseTimeToLiveResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'ID', local: 'ID', kind: 'big-int64' },
-    { number: 3, name: 'TTL', local: 'TTL', kind: 'int64' },
-    { number: 4, name: 'grantedTTL', local: 'grantedTTL', kind: 'int64' },
-    { number: 5, name: 'keys', local: 'keys', kind: 'bytes', repeated: true },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'ID', property: 'ID', kind: 'big-int64' },
+    { number: 3, name: 'TTL', property: 'TTL', kind: 'int64' },
+    { number: 4, name: 'grantedTTL', property: 'grantedTTL', kind: 'int64' },
+    { number: 5, name: 'keys', property: 'keys', kind: 'bytes', repeated: true },
   ],
   make: makeLeaseTimeToLiveResponse,
   read: readLeaseTimeToLiveResponse,
@@ -1906,7 +1906,7 @@ function writeLeaseStatus(w: Writer, m: LeaseStatusInit): void {
 export const LeaseStatus: MessageType<LeaseStatus, LeaseStatusInit> = {
   name: 'etcdserverpb.LeaseStatus',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-int64' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-int64' },
   ],
   make: makeLeaseStatus,
   read: readLeaseStatus,
@@ -1968,8 +1968,8 @@ function writeLeaseLeasesResponse(w: Writer, m: LeaseLeasesResponseInit): void {
 export const LeaseLeasesResponse: MessageType<LeaseLeasesResponse, LeaseLeasesResponseInit> = {
   name: 'etcdserverpb.LeaseLeasesResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'leases', local: 'leases', kind: 'message', repeated: true, message: () => LeaseStatus },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'leases', property: 'leases', kind: 'message', repeated: true, message: () => LeaseStatus },
   ],
   make: makeLeaseLeasesResponse,
   read: readLeaseLeasesResponse,
@@ -2014,8 +2014,8 @@ function writeLeaseCheckpoint(w: Writer, m: LeaseCheckpointInit): void {
 export const LeaseCheckpoint: MessageType<LeaseCheckpoint, LeaseCheckpointInit> = {
   name: 'etcdserverpb.LeaseCheckpoint',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-int64' },
-    { number: 2, name: 'remaining_TTL', local: 'remainingTTL', kind: 'int64' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-int64' },
+    { number: 2, name: 'remaining_TTL', property: 'remainingTTL', kind: 'int64' },
   ],
   make: makeLeaseCheckpoint,
   read: readLeaseCheckpoint,
@@ -2063,7 +2063,7 @@ function writeLeaseCheckpointRequest(w: Writer, m: LeaseCheckpointRequestInit): 
 export const LeaseCheckpointRequest: MessageType<LeaseCheckpointRequest, LeaseCheckpointRequestInit> = {
   name: 'etcdserverpb.LeaseCheckpointRequest',
   fields: [
-    { number: 1, name: 'checkpoints', local: 'checkpoints', kind: 'message', repeated: true, message: () => LeaseCheckpoint },
+    { number: 1, name: 'checkpoints', property: 'checkpoints', kind: 'message', repeated: true, message: () => LeaseCheckpoint },
   ],
   make: makeLeaseCheckpointRequest,
   read: readLeaseCheckpointRequest,
@@ -2108,7 +2108,7 @@ function writeLeaseRevokeResponse(w: Writer, m: LeaseRevokeResponseInit): void {
 export const LeaseRevokeResponse: MessageType<LeaseRevokeResponse, LeaseRevokeResponseInit> = {
   name: 'etcdserverpb.LeaseRevokeResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeLeaseRevokeResponse,
   read: readLeaseRevokeResponse,
@@ -2153,7 +2153,7 @@ function writeLeaseCheckpointResponse(w: Writer, m: LeaseCheckpointResponseInit)
 export const LeaseCheckpointResponse: MessageType<LeaseCheckpointResponse, LeaseCheckpointResponseInit> = {
   name: 'etcdserverpb.LeaseCheckpointResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeLeaseCheckpointResponse,
   read: readLeaseCheckpointResponse,
@@ -2257,11 +2257,11 @@ function writeMember(w: Writer, m: MemberInit): void {
 export const Member: MessageType<Member, MemberInit> = {
   name: 'etcdserverpb.Member',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-uint64' },
-    { number: 2, name: 'name', local: 'name', kind: 'string' },
-    { number: 3, name: 'peerURLs', local: 'peerURLs', kind: 'string', repeated: true },
-    { number: 4, name: 'clientURLs', local: 'clientURLs', kind: 'string', repeated: true },
-    { number: 5, name: 'isLearner', local: 'isLearner', kind: 'bool' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-uint64' },
+    { number: 2, name: 'name', property: 'name', kind: 'string' },
+    { number: 3, name: 'peerURLs', property: 'peerURLs', kind: 'string', repeated: true },
+    { number: 4, name: 'clientURLs', property: 'clientURLs', kind: 'string', repeated: true },
+    { number: 5, name: 'isLearner', property: 'isLearner', kind: 'bool' },
   ],
   make: makeMember,
   read: readMember,
@@ -2311,8 +2311,8 @@ function writeMemberAddRequest(w: Writer, m: MemberAddRequestInit): void {
 export const MemberAddRequest: MessageType<MemberAddRequest, MemberAddRequestInit> = {
   name: 'etcdserverpb.MemberAddRequest',
   fields: [
-    { number: 1, name: 'peerURLs', local: 'peerURLs', kind: 'string', repeated: true },
-    { number: 2, name: 'isLearner', local: 'isLearner', kind: 'bool' },
+    { number: 1, name: 'peerURLs', property: 'peerURLs', kind: 'string', repeated: true },
+    { number: 2, name: 'isLearner', property: 'isLearner', kind: 'bool' },
   ],
   make: makeMemberAddRequest,
   read: readMemberAddRequest,
@@ -2388,9 +2388,9 @@ function writeMemberAddResponse(w: Writer, m: MemberAddResponseInit): void {
 export const MemberAddResponse: MessageType<MemberAddResponse, MemberAddResponseInit> = {
   name: 'etcdserverpb.MemberAddResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'member', local: 'member', kind: 'message', message: () => Member },
-    { number: 3, name: 'members', local: 'members', kind: 'message', repeated: true, message: () => Member },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'member', property: 'member', kind: 'message', message: () => Member },
+    { number: 3, name: 'members', property: 'members', kind: 'message', repeated: true, message: () => Member },
   ],
   make: makeMemberAddResponse,
   read: readMemberAddResponse,
@@ -2428,7 +2428,7 @@ function writeMemberRemoveRequest(w: Writer, m: MemberRemoveRequestInit): void {
 export const MemberRemoveRequest: MessageType<MemberRemoveRequest, MemberRemoveRequestInit> = {
   name: 'etcdserverpb.MemberRemoveRequest',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-uint64' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-uint64' },
   ],
   make: makeMemberRemoveRequest,
   read: readMemberRemoveRequest,
@@ -2490,8 +2490,8 @@ function writeMemberRemoveResponse(w: Writer, m: MemberRemoveResponseInit): void
 export const MemberRemoveResponse: MessageType<MemberRemoveResponse, MemberRemoveResponseInit> = {
   name: 'etcdserverpb.MemberRemoveResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'members', local: 'members', kind: 'message', repeated: true, message: () => Member },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'members', property: 'members', kind: 'message', repeated: true, message: () => Member },
   ],
   make: makeMemberRemoveResponse,
   read: readMemberRemoveResponse,
@@ -2541,8 +2541,8 @@ function writeMemberUpdateRequest(w: Writer, m: MemberUpdateRequestInit): void {
 export const MemberUpdateRequest: MessageType<MemberUpdateRequest, MemberUpdateRequestInit> = {
   name: 'etcdserverpb.MemberUpdateRequest',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-uint64' },
-    { number: 2, name: 'peerURLs', local: 'peerURLs', kind: 'string', repeated: true },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-uint64' },
+    { number: 2, name: 'peerURLs', property: 'peerURLs', kind: 'string', repeated: true },
   ],
   make: makeMemberUpdateRequest,
   read: readMemberUpdateRequest,
@@ -2604,8 +2604,8 @@ function writeMemberUpdateResponse(w: Writer, m: MemberUpdateResponseInit): void
 export const MemberUpdateResponse: MessageType<MemberUpdateResponse, MemberUpdateResponseInit> = {
   name: 'etcdserverpb.MemberUpdateResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'members', local: 'members', kind: 'message', repeated: true, message: () => Member },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'members', property: 'members', kind: 'message', repeated: true, message: () => Member },
   ],
   make: makeMemberUpdateResponse,
   read: readMemberUpdateResponse,
@@ -2643,7 +2643,7 @@ function writeMemberListRequest(w: Writer, m: MemberListRequestInit): void {
 export const MemberListRequest: MessageType<MemberListRequest, MemberListRequestInit> = {
   name: 'etcdserverpb.MemberListRequest',
   fields: [
-    { number: 1, name: 'linearizable', local: 'linearizable', kind: 'bool' },
+    { number: 1, name: 'linearizable', property: 'linearizable', kind: 'bool' },
   ],
   make: makeMemberListRequest,
   read: readMemberListRequest,
@@ -2705,8 +2705,8 @@ function writeMemberListResponse(w: Writer, m: MemberListResponseInit): void {
 export const MemberListResponse: MessageType<MemberListResponse, MemberListResponseInit> = {
   name: 'etcdserverpb.MemberListResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'members', local: 'members', kind: 'message', repeated: true, message: () => Member },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'members', property: 'members', kind: 'message', repeated: true, message: () => Member },
   ],
   make: makeMemberListResponse,
   read: readMemberListResponse,
@@ -2744,7 +2744,7 @@ function writeMemberPromoteRequest(w: Writer, m: MemberPromoteRequestInit): void
 export const MemberPromoteRequest: MessageType<MemberPromoteRequest, MemberPromoteRequestInit> = {
   name: 'etcdserverpb.MemberPromoteRequest',
   fields: [
-    { number: 1, name: 'ID', local: 'ID', kind: 'big-uint64' },
+    { number: 1, name: 'ID', property: 'ID', kind: 'big-uint64' },
   ],
   make: makeMemberPromoteRequest,
   read: readMemberPromoteRequest,
@@ -2806,8 +2806,8 @@ function writeMemberPromoteResponse(w: Writer, m: MemberPromoteResponseInit): vo
 export const MemberPromoteResponse: MessageType<MemberPromoteResponse, MemberPromoteResponseInit> = {
   name: 'etcdserverpb.MemberPromoteResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'members', local: 'members', kind: 'message', repeated: true, message: () => Member },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'members', property: 'members', kind: 'message', repeated: true, message: () => Member },
   ],
   make: makeMemberPromoteResponse,
   read: readMemberPromoteResponse,
@@ -2859,9 +2859,9 @@ function writeAlarmRequest(w: Writer, m: AlarmRequestInit): void {
 export const AlarmRequest: MessageType<AlarmRequest, AlarmRequestInit> = {
   name: 'etcdserverpb.AlarmRequest',
   fields: [
-    { number: 1, name: 'action', local: 'action', kind: 'enum', enumeration: AlarmAction },
-    { number: 2, name: 'memberID', local: 'memberID', kind: 'big-uint64' },
-    { number: 3, name: 'alarm', local: 'alarm', kind: 'enum', enumeration: AlarmType },
+    { number: 1, name: 'action', property: 'action', kind: 'enum', enumeration: AlarmAction },
+    { number: 2, name: 'memberID', property: 'memberID', kind: 'big-uint64' },
+    { number: 3, name: 'alarm', property: 'alarm', kind: 'enum', enumeration: AlarmType },
   ],
   make: makeAlarmRequest,
   read: readAlarmRequest,
@@ -2906,8 +2906,8 @@ function writeAlarmMember(w: Writer, m: AlarmMemberInit): void {
 export const AlarmMember: MessageType<AlarmMember, AlarmMemberInit> = {
   name: 'etcdserverpb.AlarmMember',
   fields: [
-    { number: 1, name: 'memberID', local: 'memberID', kind: 'big-uint64' },
-    { number: 2, name: 'alarm', local: 'alarm', kind: 'enum', enumeration: AlarmType },
+    { number: 1, name: 'memberID', property: 'memberID', kind: 'big-uint64' },
+    { number: 2, name: 'alarm', property: 'alarm', kind: 'enum', enumeration: AlarmType },
   ],
   make: makeAlarmMember,
   read: readAlarmMember,
@@ -2969,8 +2969,8 @@ function writeAlarmResponse(w: Writer, m: AlarmResponseInit): void {
 export const AlarmResponse: MessageType<AlarmResponse, AlarmResponseInit> = {
   name: 'etcdserverpb.AlarmResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'alarms', local: 'alarms', kind: 'message', repeated: true, message: () => AlarmMember },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'alarms', property: 'alarms', kind: 'message', repeated: true, message: () => AlarmMember },
   ],
   make: makeAlarmResponse,
   read: readAlarmResponse,
@@ -3111,19 +3111,19 @@ function writeStatusResponse(w: Writer, m: StatusResponseInit): void {
 export const StatusResponse: MessageType<StatusResponse, StatusResponseInit> = {
   name: 'etcdserverpb.StatusResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'version', local: 'version', kind: 'string' },
-    { number: 3, name: 'dbSize', local: 'dbSize', kind: 'int64' },
-    { number: 4, name: 'leader', local: 'leader', kind: 'big-uint64' },
-    { number: 5, name: 'raftIndex', local: 'raftIndex', kind: 'uint64' },
-    { number: 6, name: 'raftTerm', local: 'raftTerm', kind: 'uint64' },
-    { number: 7, name: 'raftAppliedIndex', local: 'raftAppliedIndex', kind: 'uint64' },
-    { number: 8, name: 'errors', local: 'errors', kind: 'string', repeated: true },
-    { number: 9, name: 'dbSizeInUse', local: 'dbSizeInUse', kind: 'int64' },
-    { number: 10, name: 'isLearner', local: 'isLearner', kind: 'bool' },
-    { number: 11, name: 'storageVersion', local: 'storageVersion', kind: 'string' },
-    { number: 12, name: 'dbSizeQuota', local: 'dbSizeQuota', kind: 'int64' },
-    { number: 13, name: 'downgradeInfo', local: 'downgradeInfo', kind: 'message', message: () => DowngradeInfo },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'version', property: 'version', kind: 'string' },
+    { number: 3, name: 'dbSize', property: 'dbSize', kind: 'int64' },
+    { number: 4, name: 'leader', property: 'leader', kind: 'big-uint64' },
+    { number: 5, name: 'raftIndex', property: 'raftIndex', kind: 'uint64' },
+    { number: 6, name: 'raftTerm', property: 'raftTerm', kind: 'uint64' },
+    { number: 7, name: 'raftAppliedIndex', property: 'raftAppliedIndex', kind: 'uint64' },
+    { number: 8, name: 'errors', property: 'errors', kind: 'string', repeated: true },
+    { number: 9, name: 'dbSizeInUse', property: 'dbSizeInUse', kind: 'int64' },
+    { number: 10, name: 'isLearner', property: 'isLearner', kind: 'bool' },
+    { number: 11, name: 'storageVersion', property: 'storageVersion', kind: 'string' },
+    { number: 12, name: 'dbSizeQuota', property: 'dbSizeQuota', kind: 'int64' },
+    { number: 13, name: 'downgradeInfo', property: 'downgradeInfo', kind: 'message', message: () => DowngradeInfo },
   ],
   make: makeStatusResponse,
   read: readStatusResponse,
@@ -3168,8 +3168,8 @@ function writeDowngradeInfo(w: Writer, m: DowngradeInfoInit): void {
 export const DowngradeInfo: MessageType<DowngradeInfo, DowngradeInfoInit> = {
   name: 'etcdserverpb.DowngradeInfo',
   fields: [
-    { number: 1, name: 'enabled', local: 'enabled', kind: 'bool' },
-    { number: 2, name: 'targetVersion', local: 'targetVersion', kind: 'string' },
+    { number: 1, name: 'enabled', property: 'enabled', kind: 'bool' },
+    { number: 2, name: 'targetVersion', property: 'targetVersion', kind: 'string' },
   ],
   make: makeDowngradeInfo,
   read: readDowngradeInfo,
@@ -3221,8 +3221,8 @@ function writeHashResponse(w: Writer, m: HashResponseInit): void {
 export const HashResponse: MessageType<HashResponse, HashResponseInit> = {
   name: 'etcdserverpb.HashResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'hash', local: 'hash', kind: 'uint32' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'hash', property: 'hash', kind: 'uint32' },
   ],
   make: makeHashResponse,
   read: readHashResponse,
@@ -3260,7 +3260,7 @@ function writeHashKVRequest(w: Writer, m: HashKVRequestInit): void {
 export const HashKVRequest: MessageType<HashKVRequest, HashKVRequestInit> = {
   name: 'etcdserverpb.HashKVRequest',
   fields: [
-    { number: 1, name: 'revision', local: 'revision', kind: 'int64' },
+    { number: 1, name: 'revision', property: 'revision', kind: 'int64' },
   ],
   make: makeHashKVRequest,
   read: readHashKVRequest,
@@ -3326,10 +3326,10 @@ function writeHashKVResponse(w: Writer, m: HashKVResponseInit): void {
 export const HashKVResponse: MessageType<HashKVResponse, HashKVResponseInit> = {
   name: 'etcdserverpb.HashKVResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'hash', local: 'hash', kind: 'uint32' },
-    { number: 3, name: 'compact_revision', local: 'compactRevision', kind: 'int64' },
-    { number: 4, name: 'hash_revision', local: 'hashRevision', kind: 'int64' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'hash', property: 'hash', kind: 'uint32' },
+    { number: 3, name: 'compact_revision', property: 'compactRevision', kind: 'int64' },
+    { number: 4, name: 'hash_revision', property: 'hashRevision', kind: 'int64' },
   ],
   make: makeHashKVResponse,
   read: readHashKVResponse,
@@ -3395,10 +3395,10 @@ function writeSnapshotResponse(w: Writer, m: SnapshotResponseInit): void {
 export const SnapshotResponse: MessageType<SnapshotResponse, SnapshotResponseInit> = {
   name: 'etcdserverpb.SnapshotResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'remaining_bytes', local: 'remainingBytes', kind: 'uint64' },
-    { number: 3, name: 'blob', local: 'blob', kind: 'bytes' },
-    { number: 4, name: 'version', local: 'version', kind: 'string' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'remaining_bytes', property: 'remainingBytes', kind: 'uint64' },
+    { number: 3, name: 'blob', property: 'blob', kind: 'bytes' },
+    { number: 4, name: 'version', property: 'version', kind: 'string' },
   ],
   make: makeSnapshotResponse,
   read: readSnapshotResponse,
@@ -3436,7 +3436,7 @@ function writeMoveLeaderRequest(w: Writer, m: MoveLeaderRequestInit): void {
 export const MoveLeaderRequest: MessageType<MoveLeaderRequest, MoveLeaderRequestInit> = {
   name: 'etcdserverpb.MoveLeaderRequest',
   fields: [
-    { number: 1, name: 'targetID', local: 'targetID', kind: 'big-uint64' },
+    { number: 1, name: 'targetID', property: 'targetID', kind: 'big-uint64' },
   ],
   make: makeMoveLeaderRequest,
   read: readMoveLeaderRequest,
@@ -3481,8 +3481,8 @@ function writeDowngradeRequest(w: Writer, m: DowngradeRequestInit): void {
 export const DowngradeRequest: MessageType<DowngradeRequest, DowngradeRequestInit> = {
   name: 'etcdserverpb.DowngradeRequest',
   fields: [
-    { number: 1, name: 'action', local: 'action', kind: 'enum', enumeration: DowngradeAction },
-    { number: 2, name: 'version', local: 'version', kind: 'string' },
+    { number: 1, name: 'action', property: 'action', kind: 'enum', enumeration: DowngradeAction },
+    { number: 2, name: 'version', property: 'version', kind: 'string' },
   ],
   make: makeDowngradeRequest,
   read: readDowngradeRequest,
@@ -3534,8 +3534,8 @@ function writeDowngradeResponse(w: Writer, m: DowngradeResponseInit): void {
 export const DowngradeResponse: MessageType<DowngradeResponse, DowngradeResponseInit> = {
   name: 'etcdserverpb.DowngradeResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'version', local: 'version', kind: 'string' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'version', property: 'version', kind: 'string' },
   ],
   make: makeDowngradeResponse,
   read: readDowngradeResponse,
@@ -3573,7 +3573,7 @@ function writeDowngradeVersionTestRequest(w: Writer, m: DowngradeVersionTestRequ
 export const DowngradeVersionTestRequest: MessageType<DowngradeVersionTestRequest, DowngradeVersionTestRequestInit> = {
   name: 'etcdserverpb.DowngradeVersionTestRequest',
   fields: [
-    { number: 1, name: 'ver', local: 'ver', kind: 'string' },
+    { number: 1, name: 'ver', property: 'ver', kind: 'string' },
   ],
   make: makeDowngradeVersionTestRequest,
   read: readDowngradeVersionTestRequest,
@@ -3618,7 +3618,7 @@ function writeDefragmentResponse(w: Writer, m: DefragmentResponseInit): void {
 export const DefragmentResponse: MessageType<DefragmentResponse, DefragmentResponseInit> = {
   name: 'etcdserverpb.DefragmentResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeDefragmentResponse,
   read: readDefragmentResponse,
@@ -3663,7 +3663,7 @@ function writeMoveLeaderResponse(w: Writer, m: MoveLeaderResponseInit): void {
 export const MoveLeaderResponse: MessageType<MoveLeaderResponse, MoveLeaderResponseInit> = {
   name: 'etcdserverpb.MoveLeaderResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeMoveLeaderResponse,
   read: readMoveLeaderResponse,
@@ -3834,9 +3834,9 @@ function writeAuthStatusResponse(w: Writer, m: AuthStatusResponseInit): void {
 export const AuthStatusResponse: MessageType<AuthStatusResponse, AuthStatusResponseInit> = {
   name: 'etcdserverpb.AuthStatusResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'enabled', local: 'enabled', kind: 'bool' },
-    { number: 3, name: 'authRevision', local: 'authRevision', kind: 'uint64' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'enabled', property: 'enabled', kind: 'bool' },
+    { number: 3, name: 'authRevision', property: 'authRevision', kind: 'uint64' },
   ],
   make: makeAuthStatusResponse,
   read: readAuthStatusResponse,
@@ -3881,8 +3881,8 @@ function writeAuthenticateRequest(w: Writer, m: AuthenticateRequestInit): void {
 export const AuthenticateRequest: MessageType<AuthenticateRequest, AuthenticateRequestInit> = {
   name: 'etcdserverpb.AuthenticateRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
-    { number: 2, name: 'password', local: 'password', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
+    { number: 2, name: 'password', property: 'password', kind: 'string' },
   ],
   make: makeAuthenticateRequest,
   read: readAuthenticateRequest,
@@ -3934,8 +3934,8 @@ function writeAuthenticateResponse(w: Writer, m: AuthenticateResponseInit): void
 export const AuthenticateResponse: MessageType<AuthenticateResponse, AuthenticateResponseInit> = {
   name: 'etcdserverpb.AuthenticateResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'token', local: 'token', kind: 'string' },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'token', property: 'token', kind: 'string' },
   ],
   make: makeAuthenticateResponse,
   read: readAuthenticateResponse,
@@ -4001,10 +4001,10 @@ function writeAuthUserAddRequest(w: Writer, m: AuthUserAddRequestInit): void {
 export const AuthUserAddRequest: MessageType<AuthUserAddRequest, AuthUserAddRequestInit> = {
   name: 'etcdserverpb.AuthUserAddRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
-    { number: 2, name: 'password', local: 'password', kind: 'string' },
-    { number: 3, name: 'options', local: 'options', kind: 'message', message: () => UserAddOptions },
-    { number: 4, name: 'hashedPassword', local: 'hashedPassword', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
+    { number: 2, name: 'password', property: 'password', kind: 'string' },
+    { number: 3, name: 'options', property: 'options', kind: 'message', message: () => UserAddOptions },
+    { number: 4, name: 'hashedPassword', property: 'hashedPassword', kind: 'string' },
   ],
   make: makeAuthUserAddRequest,
   read: readAuthUserAddRequest,
@@ -4042,7 +4042,7 @@ function writeAuthUserGetRequest(w: Writer, m: AuthUserGetRequestInit): void {
 export const AuthUserGetRequest: MessageType<AuthUserGetRequest, AuthUserGetRequestInit> = {
   name: 'etcdserverpb.AuthUserGetRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
   ],
   make: makeAuthUserGetRequest,
   read: readAuthUserGetRequest,
@@ -4099,8 +4099,8 @@ function writeAuthUserGetResponse(w: Writer, m: AuthUserGetResponseInit): void {
 export const AuthUserGetResponse: MessageType<AuthUserGetResponse, AuthUserGetResponseInit> = {
   name: 'etcdserverpb.AuthUserGetResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'roles', local: 'roles', kind: 'string', repeated: true },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'roles', property: 'roles', kind: 'string', repeated: true },
   ],
   make: makeAuthUserGetResponse,
   read: readAuthUserGetResponse,
@@ -4157,8 +4157,8 @@ function writeAuthUserListResponse(w: Writer, m: AuthUserListResponseInit): void
 export const AuthUserListResponse: MessageType<AuthUserListResponse, AuthUserListResponseInit> = {
   name: 'etcdserverpb.AuthUserListResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'users', local: 'users', kind: 'string', repeated: true },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'users', property: 'users', kind: 'string', repeated: true },
   ],
   make: makeAuthUserListResponse,
   read: readAuthUserListResponse,
@@ -4196,7 +4196,7 @@ function writeAuthUserDeleteRequest(w: Writer, m: AuthUserDeleteRequestInit): vo
 export const AuthUserDeleteRequest: MessageType<AuthUserDeleteRequest, AuthUserDeleteRequestInit> = {
   name: 'etcdserverpb.AuthUserDeleteRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
   ],
   make: makeAuthUserDeleteRequest,
   read: readAuthUserDeleteRequest,
@@ -4248,9 +4248,9 @@ function writeAuthUserChangePasswordRequest(w: Writer, m: AuthUserChangePassword
 export const AuthUserChangePasswordRequest: MessageType<AuthUserChangePasswordRequest, AuthUserChangePasswordRequestInit> = {
   name: 'etcdserverpb.AuthUserChangePasswordRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
-    { number: 2, name: 'password', local: 'password', kind: 'string' },
-    { number: 3, name: 'hashedPassword', local: 'hashedPassword', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
+    { number: 2, name: 'password', property: 'password', kind: 'string' },
+    { number: 3, name: 'hashedPassword', property: 'hashedPassword', kind: 'string' },
   ],
   make: makeAuthUserChangePasswordRequest,
   read: readAuthUserChangePasswordRequest,
@@ -4295,8 +4295,8 @@ function writeAuthUserGrantRoleRequest(w: Writer, m: AuthUserGrantRoleRequestIni
 export const AuthUserGrantRoleRequest: MessageType<AuthUserGrantRoleRequest, AuthUserGrantRoleRequestInit> = {
   name: 'etcdserverpb.AuthUserGrantRoleRequest',
   fields: [
-    { number: 1, name: 'user', local: 'user', kind: 'string' },
-    { number: 2, name: 'role', local: 'role', kind: 'string' },
+    { number: 1, name: 'user', property: 'user', kind: 'string' },
+    { number: 2, name: 'role', property: 'role', kind: 'string' },
   ],
   make: makeAuthUserGrantRoleRequest,
   read: readAuthUserGrantRoleRequest,
@@ -4341,8 +4341,8 @@ function writeAuthUserRevokeRoleRequest(w: Writer, m: AuthUserRevokeRoleRequestI
 export const AuthUserRevokeRoleRequest: MessageType<AuthUserRevokeRoleRequest, AuthUserRevokeRoleRequestInit> = {
   name: 'etcdserverpb.AuthUserRevokeRoleRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
-    { number: 2, name: 'role', local: 'role', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
+    { number: 2, name: 'role', property: 'role', kind: 'string' },
   ],
   make: makeAuthUserRevokeRoleRequest,
   read: readAuthUserRevokeRoleRequest,
@@ -4380,7 +4380,7 @@ function writeAuthRoleAddRequest(w: Writer, m: AuthRoleAddRequestInit): void {
 export const AuthRoleAddRequest: MessageType<AuthRoleAddRequest, AuthRoleAddRequestInit> = {
   name: 'etcdserverpb.AuthRoleAddRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
   ],
   make: makeAuthRoleAddRequest,
   read: readAuthRoleAddRequest,
@@ -4418,7 +4418,7 @@ function writeAuthRoleGetRequest(w: Writer, m: AuthRoleGetRequestInit): void {
 export const AuthRoleGetRequest: MessageType<AuthRoleGetRequest, AuthRoleGetRequestInit> = {
   name: 'etcdserverpb.AuthRoleGetRequest',
   fields: [
-    { number: 1, name: 'role', local: 'role', kind: 'string' },
+    { number: 1, name: 'role', property: 'role', kind: 'string' },
   ],
   make: makeAuthRoleGetRequest,
   read: readAuthRoleGetRequest,
@@ -4480,8 +4480,8 @@ function writeAuthRoleGetResponse(w: Writer, m: AuthRoleGetResponseInit): void {
 export const AuthRoleGetResponse: MessageType<AuthRoleGetResponse, AuthRoleGetResponseInit> = {
   name: 'etcdserverpb.AuthRoleGetResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'perm', local: 'perm', kind: 'message', repeated: true, message: () => Permission },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'perm', property: 'perm', kind: 'message', repeated: true, message: () => Permission },
   ],
   make: makeAuthRoleGetResponse,
   read: readAuthRoleGetResponse,
@@ -4538,8 +4538,8 @@ function writeAuthRoleListResponse(w: Writer, m: AuthRoleListResponseInit): void
 export const AuthRoleListResponse: MessageType<AuthRoleListResponse, AuthRoleListResponseInit> = {
   name: 'etcdserverpb.AuthRoleListResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'roles', local: 'roles', kind: 'string', repeated: true },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 2, name: 'roles', property: 'roles', kind: 'string', repeated: true },
   ],
   make: makeAuthRoleListResponse,
   read: readAuthRoleListResponse,
@@ -4577,7 +4577,7 @@ function writeAuthRoleDeleteRequest(w: Writer, m: AuthRoleDeleteRequestInit): vo
 export const AuthRoleDeleteRequest: MessageType<AuthRoleDeleteRequest, AuthRoleDeleteRequestInit> = {
   name: 'etcdserverpb.AuthRoleDeleteRequest',
   fields: [
-    { number: 1, name: 'role', local: 'role', kind: 'string' },
+    { number: 1, name: 'role', property: 'role', kind: 'string' },
   ],
   make: makeAuthRoleDeleteRequest,
   read: readAuthRoleDeleteRequest,
@@ -4629,8 +4629,8 @@ function writeAuthRoleGrantPermissionRequest(w: Writer, m: AuthRoleGrantPermissi
 export const AuthRoleGrantPermissionRequest: MessageType<AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionRequestInit> = {
   name: 'etcdserverpb.AuthRoleGrantPermissionRequest',
   fields: [
-    { number: 1, name: 'name', local: 'name', kind: 'string' },
-    { number: 2, name: 'perm', local: 'perm', kind: 'message', message: () => Permission },
+    { number: 1, name: 'name', property: 'name', kind: 'string' },
+    { number: 2, name: 'perm', property: 'perm', kind: 'message', message: () => Permission },
   ],
   make: makeAuthRoleGrantPermissionRequest,
   read: readAuthRoleGrantPermissionRequest,
@@ -4682,9 +4682,9 @@ function writeAuthRoleRevokePermissionRequest(w: Writer, m: AuthRoleRevokePermis
 export const AuthRoleRevokePermissionRequest: MessageType<AuthRoleRevokePermissionRequest, AuthRoleRevokePermissionRequestInit> = {
   name: 'etcdserverpb.AuthRoleRevokePermissionRequest',
   fields: [
-    { number: 1, name: 'role', local: 'role', kind: 'string' },
-    { number: 2, name: 'key', local: 'key', kind: 'bytes' },
-    { number: 3, name: 'range_end', local: 'rangeEnd', kind: 'bytes' },
+    { number: 1, name: 'role', property: 'role', kind: 'string' },
+    { number: 2, name: 'key', property: 'key', kind: 'bytes' },
+    { number: 3, name: 'range_end', property: 'rangeEnd', kind: 'bytes' },
   ],
   make: makeAuthRoleRevokePermissionRequest,
   read: readAuthRoleRevokePermissionRequest,
@@ -4729,7 +4729,7 @@ function writeAuthEnableResponse(w: Writer, m: AuthEnableResponseInit): void {
 export const AuthEnableResponse: MessageType<AuthEnableResponse, AuthEnableResponseInit> = {
   name: 'etcdserverpb.AuthEnableResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthEnableResponse,
   read: readAuthEnableResponse,
@@ -4774,7 +4774,7 @@ function writeAuthDisableResponse(w: Writer, m: AuthDisableResponseInit): void {
 export const AuthDisableResponse: MessageType<AuthDisableResponse, AuthDisableResponseInit> = {
   name: 'etcdserverpb.AuthDisableResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthDisableResponse,
   read: readAuthDisableResponse,
@@ -4819,7 +4819,7 @@ function writeAuthUserAddResponse(w: Writer, m: AuthUserAddResponseInit): void {
 export const AuthUserAddResponse: MessageType<AuthUserAddResponse, AuthUserAddResponseInit> = {
   name: 'etcdserverpb.AuthUserAddResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthUserAddResponse,
   read: readAuthUserAddResponse,
@@ -4864,7 +4864,7 @@ function writeAuthUserDeleteResponse(w: Writer, m: AuthUserDeleteResponseInit): 
 export const AuthUserDeleteResponse: MessageType<AuthUserDeleteResponse, AuthUserDeleteResponseInit> = {
   name: 'etcdserverpb.AuthUserDeleteResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthUserDeleteResponse,
   read: readAuthUserDeleteResponse,
@@ -4909,7 +4909,7 @@ function writeAuthUserChangePasswordResponse(w: Writer, m: AuthUserChangePasswor
 export const AuthUserChangePasswordResponse: MessageType<AuthUserChangePasswordResponse, AuthUserChangePasswordResponseInit> = {
   name: 'etcdserverpb.AuthUserChangePasswordResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthUserChangePasswordResponse,
   read: readAuthUserChangePasswordResponse,
@@ -4954,7 +4954,7 @@ function writeAuthUserGrantRoleResponse(w: Writer, m: AuthUserGrantRoleResponseI
 export const AuthUserGrantRoleResponse: MessageType<AuthUserGrantRoleResponse, AuthUserGrantRoleResponseInit> = {
   name: 'etcdserverpb.AuthUserGrantRoleResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthUserGrantRoleResponse,
   read: readAuthUserGrantRoleResponse,
@@ -4999,7 +4999,7 @@ function writeAuthUserRevokeRoleResponse(w: Writer, m: AuthUserRevokeRoleRespons
 export const AuthUserRevokeRoleResponse: MessageType<AuthUserRevokeRoleResponse, AuthUserRevokeRoleResponseInit> = {
   name: 'etcdserverpb.AuthUserRevokeRoleResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthUserRevokeRoleResponse,
   read: readAuthUserRevokeRoleResponse,
@@ -5044,7 +5044,7 @@ function writeAuthRoleAddResponse(w: Writer, m: AuthRoleAddResponseInit): void {
 export const AuthRoleAddResponse: MessageType<AuthRoleAddResponse, AuthRoleAddResponseInit> = {
   name: 'etcdserverpb.AuthRoleAddResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthRoleAddResponse,
   read: readAuthRoleAddResponse,
@@ -5089,7 +5089,7 @@ function writeAuthRoleDeleteResponse(w: Writer, m: AuthRoleDeleteResponseInit): 
 export const AuthRoleDeleteResponse: MessageType<AuthRoleDeleteResponse, AuthRoleDeleteResponseInit> = {
   name: 'etcdserverpb.AuthRoleDeleteResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthRoleDeleteResponse,
   read: readAuthRoleDeleteResponse,
@@ -5134,7 +5134,7 @@ function writeAuthRoleGrantPermissionResponse(w: Writer, m: AuthRoleGrantPermiss
 export const AuthRoleGrantPermissionResponse: MessageType<AuthRoleGrantPermissionResponse, AuthRoleGrantPermissionResponseInit> = {
   name: 'etcdserverpb.AuthRoleGrantPermissionResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthRoleGrantPermissionResponse,
   read: readAuthRoleGrantPermissionResponse,
@@ -5179,7 +5179,7 @@ function writeAuthRoleRevokePermissionResponse(w: Writer, m: AuthRoleRevokePermi
 export const AuthRoleRevokePermissionResponse: MessageType<AuthRoleRevokePermissionResponse, AuthRoleRevokePermissionResponseInit> = {
   name: 'etcdserverpb.AuthRoleRevokePermissionResponse',
   fields: [
-    { number: 1, name: 'header', local: 'header', kind: 'message', message: () => ResponseHeader },
+    { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
   make: makeAuthRoleRevokePermissionResponse,
   read: readAuthRoleRevokePermissionResponse,

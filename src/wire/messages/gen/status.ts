@@ -59,9 +59,9 @@ function writeStatus(w: Writer, m: StatusInit): void {
 export const Status: MessageType<Status, StatusInit> = {
   name: 'google.rpc.Status',
   fields: [
-    { number: 1, name: 'code', local: 'code', kind: 'int32' },
-    { number: 2, name: 'message', local: 'message', kind: 'string' },
-    { number: 3, name: 'details', local: 'details', kind: 'message', repeated: true, message: () => Any },
+    { number: 1, name: 'code', property: 'code', kind: 'int32' },
+    { number: 2, name: 'message', property: 'message', kind: 'string' },
+    { number: 3, name: 'details', property: 'details', kind: 'message', repeated: true, message: () => Any },
   ],
   make: makeStatus,
   read: readStatus,
@@ -106,8 +106,8 @@ function writeAny(w: Writer, m: AnyInit): void {
 export const Any: MessageType<Any, AnyInit> = {
   name: 'google.rpc.Any',
   fields: [
-    { number: 1, name: 'type_url', local: 'typeUrl', kind: 'string' },
-    { number: 2, name: 'value', local: 'value', kind: 'bytes' },
+    { number: 1, name: 'type_url', property: 'typeUrl', kind: 'string' },
+    { number: 2, name: 'value', property: 'value', kind: 'bytes' },
   ],
   make: makeAny,
   read: readAny,
