@@ -165,10 +165,22 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await once(socket, 'secureConnect');
     const outcome = await new Promise((resolve) => {
       socket.on('error', ({ code }: NodeJS.ErrnoException) => resolve(code));
+      socket.on('end', () => resolve('closed'));
       socket.renegotiate({}, () => resolve('accepted'));
     });
     socket.destroy();
-    expect(outcome).toBe('ERR_SSL_NO_RENEGOTIATION');
+    // An alert would leave the connection open for further attempts, which cost time and memory.
+    expect(outcome).toBe('closed');
+  });
+
+  test.each<[string, ConnectionOptions]>([
+    ['TLS 1.3 with a second ClientHello', { ecdhCurve: 'X25519:P-256' }],
+    ['TLS 1.2', { maxVersion: 'TLSv1.2' }],
+    ['TLS 1.2 with the longest Finished', { maxVersion: 'TLSv1.2', ciphers: 'ECDHE+AES+SHA384' }],
+  ])('%s is not taken for a renegotiation', async (_, options) => {
+    const tls = { ...mutual(), ecdhCurve: 'P-256', ciphers: 'HIGH' };
+    await using stage = await Stage.open({ tls });
+    expect(await health(stage.server.port, { ...ann, ...options })).toBe(true);
   });
 
   test('a certificate with the wrong name is refused', async () => {

@@ -5,6 +5,7 @@
  */
 import { Socket } from 'node:net';
 import { EMPTY } from '../../base/bytes.ts';
+import { RenegotiationFilter } from './renegotiation-filter.ts';
 
 /**
  * How many bytes a client may send until its handshake ends. Of these, certificates take most. OpenSSL checks the
@@ -26,6 +27,7 @@ export interface TlsScheduling {
 export class TlsTransport extends Socket {
   readonly raw: Socket;
   readonly #scheduling: TlsScheduling;
+  readonly #filter = new RenegotiationFilter();
   /** How many bytes may still arrive in the handshake. Infinite after it. */
   #allowedBytes = HANDSHAKE_BYTES_MAX;
   /** Bytes that TLS has not received yet. The socket is paused meanwhile. */
@@ -37,6 +39,10 @@ export class TlsTransport extends Socket {
     this.raw = raw;
     this.#scheduling = scheduling;
     raw.on('data', (bytes) => {
+      if (!this.#filter.admits(bytes)) {
+        this.destroy(new Error('the client does not speak TLS, or tries to renegotiate'));
+        return;
+      }
       raw.pause();
       this.#input = bytes;
       this.#continue();
@@ -92,11 +98,12 @@ export class TlsTransport extends Socket {
   }
 
   override _write(bytes: Buffer, _encoding: string, done: (error?: Error | null) => void): void {
+    this.#filter.noteSent(bytes);
     this.raw.write(bytes, done);
   }
 
   override _writev(parts: { chunk: Buffer }[], done: (error?: Error | null) => void): void {
-    this.raw.write(Buffer.concat(parts.map(({ chunk }) => chunk)), done);
+    this._write(Buffer.concat(parts.map(({ chunk }) => chunk)), 'buffer', done);
   }
 
   override _final(done: () => void): void {
