@@ -184,7 +184,7 @@ export class Backend {
     );
     this.clientMemory = new ClientMemoryBudget(options.clientMemoryBytesMax, options.clock);
     this.logins = new LoginThrottle(options.clock);
-    this.passwords = new PasswordHasher(options.clock, options.passwordCost);
+    this.passwords = new PasswordHasher(options.passwordCost);
     this.tenants = new Tenants(options.engine, options.clock, options.tenantLimits);
     this.userLeases = new UserLeases(options.engine);
     // An embedded engine authorizes writes again, but the last ones may not be durable yet.

@@ -219,7 +219,7 @@ describe('tokens', () => {
   });
 
   test('a password matches only its own hash', async () => {
-    const passwords = new PasswordHasher(systemClock);
+    const passwords = new PasswordHasher();
     const hash = await passwords.hash('correct horse');
     expect(hash).not.toContain('correct');
     expect(await passwords.matches('correct horse', hash)).toBe(true);
@@ -229,7 +229,7 @@ describe('tokens', () => {
   });
 
   test('hundreds of logins of unknown users delay neither file operations nor a real login', async () => {
-    const passwords = new PasswordHasher(systemClock);
+    const passwords = new PasswordHasher();
     const throttle = new LoginThrottle(systemClock);
     const hash = await passwords.hash('correct horse');
     const leaving = new AbortController();
@@ -257,7 +257,7 @@ describe('tokens', () => {
   });
 
   test('logins of unknown users take as long as others, one after another, but no processor time', async () => {
-    const passwords = new PasswordHasher(systemClock);
+    const passwords = new PasswordHasher();
     const hash = await passwords.hash('correct horse');
     const attempt = async (times: number, known?: string) => {
       const [sinceMs, since] = [performance.now(), process.cpuUsage()];
@@ -273,8 +273,20 @@ describe('tokens', () => {
     await passwords.close();
   });
 
+  test('one slow hash, as during a pause of the process, does not slow down later logins', async () => {
+    const [costly, passwords] = [new PasswordHasher(), new PasswordHasher(2)];
+    const slow = await costly.hash('correct horse');
+    for (let i = 0; i < 3; i++) await passwords.hash('correct horse');
+    const startMs = performance.now();
+    await passwords.matches('a guess', slow);
+    const slowMs = performance.now() - startMs;
+    await Promise.all(Array.from({ length: 100 }, () => passwords.matches('a guess', undefined)));
+    expect(performance.now() - startMs).toBeLessThan(50 * slowMs);
+    await Promise.all([costly.close(), passwords.close()]);
+  });
+
   test('logins of known users do not use the thread pool either', async () => {
-    const passwords = new PasswordHasher(systemClock);
+    const passwords = new PasswordHasher();
     const hash = await passwords.hash('correct horse');
     let hashed = 0;
     const attempts = Array.from({ length: 20 }, async () => {

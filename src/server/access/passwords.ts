@@ -3,11 +3,10 @@
  *
  * A separate thread with low priority computes the hashes. libuv's thread pool also syncs the
  * store's files, so many logins there would delay every durable write. If the user does not exist, the
- * thread only sleeps, for as long as the last hash took. So timing does not reveal which users exist.
+ * thread only sleeps, for as long as a hash usually takes. So timing does not reveal which users exist.
  */
 import { randomBytes, timingSafeEqual } from 'node:crypto';
 import { Worker } from 'node:worker_threads';
-import type { Clock } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
@@ -20,7 +19,13 @@ export const PASSWORD_COST = 16_384;
 /** Hashes that may wait for the thread. Further logins are refused. */
 const WAITING_MAX = 1_000;
 
-/** Plain JavaScript as text, so that it works both from the sources and from a build. */
+/** The longest sleep for a user that does not exist. */
+const SLEEP_MS_MAX = 1_000;
+
+/**
+ * Plain JavaScript as text, so that it works both from the sources and from a build. The usual time is the median of
+ * the last three hashes, because one may include a pause of the whole process.
+ */
 const HASHER = `
 const { scryptSync } = require('node:crypto');
 const { readlinkSync } = require('node:fs');
@@ -30,11 +35,16 @@ try {
   setPriority(Number(readlinkSync('/proc/thread-self').split('/').pop()), 10);
 } catch {}
 const never = new Int32Array(new SharedArrayBuffer(4));
-parentPort.on('message', ({ password, salt, cost, sleepMs }) => {
-  if (sleepMs > 0) {
-    Atomics.wait(never, 0, 0, sleepMs);
-    parentPort.postMessage(new Uint8Array(0));
-  } else parentPort.postMessage(scryptSync(password, salt, 32, { N: cost, r: 8, p: 1 }));
+let times = [];
+parentPort.on('message', ({ password, salt, cost, isUnknown }) => {
+  if (isUnknown && times.length === 3) {
+    Atomics.wait(never, 0, 0, Math.min(times.toSorted((a, b) => a - b)[1], ${SLEEP_MS_MAX}));
+    return parentPort.postMessage(new Uint8Array(0));
+  }
+  const startMs = performance.now();
+  const key = scryptSync(password, salt, 32, { N: cost, r: 8, p: 1 });
+  times = [...times.slice(-2), performance.now() - startMs];
+  parentPort.postMessage(key);
 });
 `;
 
@@ -42,27 +52,17 @@ interface HashRequest {
   readonly password: string;
   readonly salt: Uint8Array;
   readonly cost: number;
-  /** The thread sleeps for this time instead of computing a hash. */
-  readonly sleepMs?: number;
-}
-
-interface Waiting extends Deferred<Uint8Array> {
-  readonly askedAtMs: number;
-  readonly isSimulated: boolean;
+  /** The user does not exist, so the thread may sleep instead of computing a hash. */
+  readonly isUnknown?: boolean;
 }
 
 export class PasswordHasher {
-  readonly #clock: Clock;
   readonly #cost: number;
   #worker: Worker | undefined;
   /** In the order in which the thread returns the hashes. */
-  #waiting: Waiting[] = [];
-  /** How long the last hash took; 0 before the first one. */
-  #hashMs = 0;
-  #finishedAtMs = 0;
+  readonly #waiting: Deferred<Uint8Array>[] = [];
 
-  constructor(clock: Clock, cost: number = PASSWORD_COST) {
-    this.#clock = clock;
+  constructor(cost: number = PASSWORD_COST) {
     this.#cost = cost;
   }
 
@@ -76,9 +76,7 @@ export class PasswordHasher {
   /** Without a hash, returns false after the time that a wrong password takes. */
   async matches(password: string, hash: string | undefined): Promise<boolean> {
     if (hash === undefined) {
-      const cost = this.#cost;
-      // Before the first hash, `sleepMs` is 0, and the thread computes a real one.
-      await this.#derive({ password, salt: randomBytes(16), cost, sleepMs: this.#hashMs });
+      await this.#derive({ password, salt: randomBytes(16), cost: this.#cost, isUnknown: true });
       return false;
     }
     const [, salt = '', key = '', cost] = hash.split('$');
@@ -98,8 +96,7 @@ export class PasswordHasher {
     if (this.#waiting.length >= WAITING_MAX) {
       throw new HoldfastError('resource-exhausted', 'too many logins at once; try again later');
     }
-    const isSimulated = (request.sleepMs ?? 0) > 0;
-    const waiting = { ...deferred<Uint8Array>(), askedAtMs: this.#clock.now(), isSimulated };
+    const waiting = deferred<Uint8Array>();
     this.#waiting.push(waiting);
     this.#worker ??= this.#startWorker();
     this.#worker.postMessage(request);
@@ -110,18 +107,7 @@ export class PasswordHasher {
     // Without `execArgv`, because module loaders would make this thread wait for the main thread.
     const worker = new Worker(HASHER, { eval: true, execArgv: [] });
     worker.unref();
-    worker.on('message', (key: Uint8Array) => {
-      const waiting = this.#waiting.shift();
-      if (!waiting) return;
-      const now = this.#clock.now();
-      if (!waiting.isSimulated) {
-        const hashMs = now - Math.max(waiting.askedAtMs, this.#finishedAtMs);
-        // After a busy turn of the event loop, several hashes arrive together, and the later ones seem to take no time.
-        this.#hashMs = Math.max(hashMs, this.#hashMs / 2);
-      }
-      this.#finishedAtMs = now;
-      waiting.resolve(key);
-    });
+    worker.on('message', (key: Uint8Array) => this.#waiting.shift()?.resolve(key));
     worker.on('error', (cause) => {
       if (worker !== this.#worker) return;
       this.#rejectAll(new HoldfastError('internal', 'the password thread failed', { cause }));
