@@ -42,13 +42,22 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
     if (hasRemoteEngine) refuseServers(call);
     return new GrpcCall(call, callers);
   };
+  // A stream keeps the identity from its start, also when the token expires.
+  const streams = new WeakMap<ServerCall, GrpcCall>();
+  const startStream = (call: ServerCall): GrpcCall => {
+    options.onStreamStart(call.method.path);
+    const started = createCall(call);
+    streams.set(call, started);
+    return started;
+  };
   const server = new GrpcServer({
     clock,
     messageBytesMax: options.messageBytesMax,
     fieldsMax: options.operationsMax * FIELDS_PER_OPERATION,
     onHandlerError: options.onFault,
     // Refuses anonymous callers before their long request fills the memory.
-    onLongRequest: (call) => callers.requireUser(new GrpcCall(call, callers).identity),
+    onLongRequest: (call) =>
+      callers.requireUser((streams.get(call) ?? new GrpcCall(call, callers)).identity),
     createPlainHandler: options.createPlainHandler,
     onCallEnd: (call, code) =>
       options.onCallEnd(call.method.path, code, (clock.now() - call.startedAtMs) / 1_000),
@@ -60,15 +69,11 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
       server.unary(handler.method, run, handler.cacheVersion);
     } else if (handler.runOnFrames) {
       const { runOnFrames } = handler;
-      server.stream(handler.method, (call) => {
-        options.onStreamStart(handler.method.path);
-        return runOnFrames(call, createCall(call));
-      });
+      server.stream(handler.method, (call) => runOnFrames(call, startStream(call)));
     } else {
-      server.bidiStream(handler.method, (requests, call) => {
-        options.onStreamStart(handler.method.path);
-        return handler.run(requests as AsyncIterable<never>, createCall(call));
-      });
+      server.bidiStream(handler.method, (requests, call) =>
+        handler.run(requests as AsyncIterable<never>, startStream(call)),
+      );
     }
   }
   return server;

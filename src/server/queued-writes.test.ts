@@ -1,4 +1,4 @@
-/** Tests that a write which waits for its commit is refused when its permission is withdrawn. */
+/** Tests that a write which waits for its commit is refused when its permission is withdrawn, or its call ends. */
 import { expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
@@ -56,5 +56,22 @@ test.each([
   await refused;
   await changed;
   expect((await engine.range({ key: KEY })).kvs).toEqual([]);
+  await backend.close();
+});
+
+test('a queued put that would rewrite a value is dropped when its client leaves', async () => {
+  const clock = new ManualClock();
+  await using engine = await openMemoryEngine({ clock });
+  await engine.txn({ success: [{ type: 'put', key: KEY }] });
+  const tokens = new StoredTokens(engine, clock);
+  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const backend = await Backend.open({ engine, clock, ...options });
+  const leaving = new AbortController();
+  const call = { identity: {}, signal: leaving.signal, queueKey: { group: '', member: {} } };
+  const put = { type: 'put', key: KEY, ignoreValue: true } as const;
+  const queued = backend.txn({ success: [put] }, call as unknown as Call);
+  leaving.abort();
+  await expect(queued).rejects.toMatchObject({ outcome: 'rejected' });
+  expect((await engine.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
   await backend.close();
 });

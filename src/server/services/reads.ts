@@ -14,11 +14,13 @@ import { isSingle } from '../../model/range.ts';
 import type { Status } from '../../model/status.ts';
 import type {
   LeaseId,
+  PlainOperation,
   RangeRequest,
   RangeResult,
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
+import { someOperation } from '../../model/txn-contents.ts';
 import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
@@ -141,7 +143,9 @@ export class Reads {
   /** Runs a transaction on `view`. Authorize it first; `authorize` runs again if it has to wait. */
   txn(view: Engine, request: TxnRequest, call: Call, given?: TxnOptions): Promise<TxnResult> {
     // Without a client, it would share a queue with the expiry of leases and other work of the server.
-    const options = given?.client ? given : { ...given, client: call.queueKey };
+    let options = given?.client ? given : { ...given, client: call.queueKey };
+    // A short request can rewrite a long value. Thousands of them would keep the store busy long after their client left.
+    if (someOperation(request, keepsValue)) options = { signal: call.signal, ...options };
     return this.#writes.run(options.client!.group, request, () => {
       if (!readsSeveralKeys(request)) return view.txn(request, options);
       // The owner of a shared directory limits the size of its answers itself.
@@ -204,6 +208,8 @@ export class Reads {
     };
   }
 }
+
+const keepsValue = (one: PlainOperation): boolean => one.type === 'put' && one.ignoreValue === true;
 
 function readsTooOften(): HoldfastError {
   const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;
