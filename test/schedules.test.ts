@@ -78,6 +78,10 @@ test('the example of docs/schedules.md runs a tick, and `holdfast cron` shows an
   expect(await cron('backfill', 'billing', '2026-01-01', '2026-01-31T12:00Z')).toBe(
     'billing/2026-01-01T01:00:00.000Z is due\n',
   );
+  expect(await cron('backfill', 'billing', '2026-02-01', '2026-02-01')).toBe(
+    'billing/2026-02-01T01:00:00.000Z is due\n',
+  );
+  await cronUntil(/2026-02-01T01:00:00.000Z {2}done/, 'history', 'billing');
   await cronUntil(/2026-01-01T01:00:00.000Z {2}done/, 'history', 'billing');
   expect(await cron('rm', 'billing')).toMatch(/^billing is removed/);
   await expect(cron('run', 'other')).rejects.toThrow(/there is no schedule "other"/);

@@ -58,6 +58,13 @@ export function urlOf({ url = process.env.HOLDFAST_URL }: ClientValues): string 
   return url ?? userDirectory();
 }
 
+/** For commands that are meant for several machines. With the default directory, each machine would run the job. */
+export function warnIfLocal({ url = process.env.HOLDFAST_URL }: ClientValues): void {
+  if (url !== undefined) return;
+  const text = 'only the processes of this user on this machine take turns';
+  console.error(`holdfast: ${text}; for several machines set --url or HOLDFAST_URL`);
+}
+
 /** Lets the commands that this process starts use the same locks, also in another working directory. */
 export function passUrlOn({ url = process.env.HOLDFAST_URL }: ClientValues): void {
   if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : url;

@@ -45,7 +45,7 @@ const ACTIONS: Readonly<Record<string, Action>> = {
     return { text: table([reportRow(report)]), json: report };
   },
   async backfill({ schedules }, name, { dates: [from = '', until = ''] }) {
-    const added = await schedules.backfill(name, parseDate(from), parseDate(until));
+    const added = await schedules.backfill(name, parseDate(from), endOfDate(until));
     const lines = added.map((at) => `${name}/${at.toISOString()} is due`);
     return { text: lines.join('\n') || 'no tick of this period is left to run', json: added };
   },
@@ -68,14 +68,14 @@ export const command: Command = {
   about: 'run commands on schedules, once for all machines; show, run and pause schedules',
   usage: `holdfast cron: run commands on schedules, and control the schedules of programs
 
-  holdfast cron '0 3 * * *' -- ./job.sh        until it is stopped; one of all machines with this line runs each tick
+  holdfast cron '0 3 * * *' -- ./job.sh        until it is stopped; of all processes with this line and URL, one runs each tick
   holdfast cron --file schedules.json
 
   holdfast cron ls                 all schedules, and the processes that run them
   holdfast cron history billing    what became of the last ticks
   holdfast cron run billing        run it now, once, and wait for its end; Ctrl-C ends only the wait
   holdfast cron backfill billing 2027-01-01 2027-01-31T12:00Z
-                                   run the ticks of this time that were skipped, or had no schedule yet
+                                   run the ticks of this time that were skipped, or had no schedule yet; days are in UTC
   holdfast cron pause billing      skip its ticks until \`resume\`
   holdfast cron resume billing
   holdfast cron rm billing         remove a schedule that no program has any more
@@ -134,6 +134,12 @@ function parseDate(text: string): Date {
   const day = text.slice(0, 10);
   if (isClear && date.toJSON() && new Date(day).toJSON().startsWith(day)) return date;
   throw refusal(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
+}
+
+/** A date without a time includes its whole day. */
+function endOfDate(text: string): Date {
+  const date = parseDate(text);
+  return text.includes('T') ? date : new Date(date.setUTCHours(23, 59, 59, 999));
 }
 
 function scheduleRow({ name, cron, timeZone, next, state, open }: ScheduleStatus): string[] {

@@ -9,6 +9,7 @@ import {
   passUrlOn,
   singleArgument,
   splitCommand,
+  warnIfLocal,
 } from './client-options.ts';
 import type { Command } from './command.ts';
 import { CommandRunner } from './command-runner.ts';
@@ -24,6 +25,8 @@ const USAGE = `holdfast lead: run a command on one machine of several, and on an
   --address ADDRESS an IP address that only the leader has; may be repeated. The command is then optional (Linux, root)
   --value TEXT      what other processes see when they ask for the leader, such as an address
 ${CLIENT_USAGE}
+
+All machines need the same server in --url or HOLDFAST_URL.
 
 Waits until it is the leader, then runs the command. If the leadership is lost, the command is ended as with holdfast run, and
 started again in the next term. When the command ends by itself, holdfast ends with its exit code.`;
@@ -56,12 +59,14 @@ export const command: Command = {
       if (hasEnded) return;
       runner.clear();
       // The command is told to end before the deadline, so the leadership may still be held.
-      await leadership.release();
+      // If the release fails, the claim ends with its session.
+      await leadership.release().catch(() => {});
     };
     const signal = runner.stopping;
     try {
       await using hf = await openClient(values, { engine: { signal } });
       passUrlOn(values);
+      warnIfLocal(values);
       await refuseOwnLock(hf, name);
       while (!hasEnded && !signal.aborted) await hf.election(name).lead(work, { value, signal });
     } catch (error) {

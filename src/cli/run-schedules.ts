@@ -7,7 +7,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { checkExpression } from '../schedule/expression.ts';
 import { readSettings, type ScheduleOptions } from '../schedule/scheduler.ts';
 import type { Job } from '../schedule/tick.ts';
-import { CLIENT_OPTIONS, openClient, passUrlOn } from './client-options.ts';
+import { CLIENT_OPTIONS, openClient, passUrlOn, warnIfLocal } from './client-options.ts';
 import { listening, metricsServer } from './metrics-server.ts';
 import { checkCommand } from './run/start-problem.ts';
 import { runTickCommand } from './run/tick-command.ts';
@@ -74,6 +74,7 @@ export async function runSchedules(
   const engine = { signal: stopping.signal };
   await using hf = await openClient(values, { namespace, observer, engine });
   passUrlOn(values);
+  warnIfLocal(values);
   const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
   const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>

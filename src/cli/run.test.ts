@@ -365,3 +365,35 @@ test('`holdfast lead` starts its command again after an outage', async () => {
   server.child.kill('SIGCONT');
   expect((await ran).code).toBe(7);
 });
+
+test('`holdfast lead` keeps trying when another store answers at its address', async () => {
+  const first = await serving(['--engine', path('first')]);
+  onTestFinished(() => void first.child.kill('SIGKILL'));
+  const options = ['--url', `etcd://127.0.0.1:${first.port}`, '--ttl', '6s'];
+  const script = 'trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
+  const { child, ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
+  await untilExists('up');
+  first.child.kill('SIGKILL');
+  await once(first.child, 'close');
+  const second = await serving(['--engine', path('second'), '--listen', String(first.port)]);
+  onTestFinished(() => void second.child.kill('SIGKILL'));
+  await untilExists('ended');
+  expect(await Promise.race([ran, pause(3_000)])).toBeUndefined();
+  child.kill('SIGTERM');
+  expect((await ran).code).toBe(143);
+});
+
+test.each([
+  ['lead', 'e'],
+  ['cron', '0 3 * * *'],
+])('`holdfast %s` says that without a URL it covers only this machine', async (...args) => {
+  const env = { ...process.env, HOLDFAST_URL: undefined, XDG_STATE_HOME: directory };
+  const child = spawn(process.execPath, [MAIN, ...args, '--', 'true'], {
+    env,
+    stdio: ['ignore', 'pipe', 'pipe'],
+  });
+  children.push(child);
+  expect(
+    await Promise.race([once(child.stderr, 'data'), once(child, 'close')]).then(String),
+  ).toMatch(/for several machines set --url/);
+});
