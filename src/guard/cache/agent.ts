@@ -252,8 +252,11 @@ export class CacheAgent {
       return isCut;
     };
     if (!(await isCutWithin(CUT_MS))) {
-      const [isCut] = await Promise.all([isCutWithin(purgeMs), this.#purgeCaches(path, token)]);
+      const purging = this.#purgeCaches(path, token);
+      const [isCut] = await Promise.all([isCutWithin(purgeMs), purging.catch(() => {})]);
+      // This error first, because it names all caches.
       if (!isCut) throw stillStoring(path, caches);
+      await purging;
     }
     await this.#purgeCaches(path, token);
   }

@@ -47,6 +47,9 @@ export function cutOffWhenStalled(
   signal.addEventListener('abort', watch, { once: true });
 }
 
+/** How long the rest of a refused request is read and dropped. */
+const LINGER_MS = 1_000;
+
 export function answer(
   request: IncomingMessage,
   response: ServerResponse,
@@ -56,6 +59,14 @@ export function answer(
   const close = request.complete ? {} : { connection: 'close' };
   const length = { 'content-length': String(Buffer.byteLength(body)) };
   response.writeHead(status, { ...headers, ...length, ...close });
-  response.end(body);
   request.resume();
+  if (request.complete) {
+    response.end(body);
+    return;
+  }
+  // Closing during an upload resets the connection, and the client may lose the answer.
+  response.write(body);
+  const cancel = systemClock.wakeAt(systemClock.now() + LINGER_MS, () => response.end());
+  request.once('end', () => response.end());
+  response.once('close', cancel);
 }

@@ -52,6 +52,17 @@ describe('the reverse proxy', () => {
     return await listen(createGuardProxy(guard, { upstream, resource: 'r' }));
   };
 
+  it('reads on after it has refused an upload, so that the client gets the answer', async () => {
+    const { port } = new URL(await start(guardWith(), []));
+    const socket = connect({ port: Number(port), host: '127.0.0.1', allowHalfOpen: true });
+    closing.push(() => socket.destroy());
+    const body = new Uint8Array(2 ** 23);
+    socket.on('error', () => {});
+    socket.write(`POST / HTTP/1.1\r\nhost: a\r\ncontent-length: ${body.length}\r\n\r\n`);
+    expect(String(await once(socket, 'data'))).toMatch(/^HTTP\/1.1 428/);
+    expect(await new Promise((resolve) => socket.write(body, resolve))).toBeFalsy();
+  });
+
   it('answers 409 to a stale token, 428 to a missing one, and 400 to an invalid one', async () => {
     const effects: string[] = [];
     const url = await start(guardWith(), effects);

@@ -105,8 +105,16 @@ describe('the routes of a proxy', () => {
     expect(() => copy('/db/a', 'b')).toThrow(AMBIGUOUS);
   });
 
+  it('exempt a path only if it also matches as it was sent', () => {
+    const routes = new RouteTable([{ path: /^\/(login|@me|logout\/?)$/, resource: false }], 'r');
+    const find = (url: string): string | undefined =>
+      routes.find({ method: 'POST', url, headers: {} } as IncomingMessage)?.resource;
+    for (const url of ['/login?a=b', 'http://host/@me', '/logout/'])
+      expect(find(url)).toBeUndefined();
+    for (const url of ['/login/', '/%40me']) expect(find(url)).toBe('r');
+  });
+
   it('cannot be bypassed with another spelling of a path', () => {
-    expect(place('PUT', '/%6frders/42')).toBe('orders/42');
     for (const host of ['host', 'a-b.example:8080', '[::1]:80']) {
       expect(place('PUT', `http://${host}/orders/42`)).toBe('orders/42');
     }
@@ -125,6 +133,9 @@ describe('the routes of a proxy', () => {
       ['PUT', '/Orders/42/'],
       ['GET', '/Export'],
       ['POST', '/LOGIN'],
+      // Express does not decode fixed segments.
+      ['POST', '/%6Cogin'],
+      ['PUT', '/%6frders/42'],
       // `new URL(target, base)` interprets `x` as a host.
       ['PUT', '//x/orders/42'],
       ['PUT', '///x/orders;y/42'],

@@ -10,7 +10,7 @@ import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { checkResource } from './guard.ts';
 import { SAFE_METHODS } from './headers.ts';
-import { pathReadings } from './target.ts';
+import { pathAsSent, pathReadings } from './target.ts';
 
 export interface HttpRoute {
   /** `GET` includes `HEAD`, which servers answer with the same handler. @default all methods */
@@ -20,7 +20,7 @@ export interface HttpRoute {
    * are refused if services could read their path in several ways. @default all paths
    */
   readonly path?: RegExp | undefined;
-  /** The resource, or a function that derives it from the match. `false`: the request is not guarded. */
+  /** The resource, or a function that derives it from the match. `false`: the request is not guarded, if its path also matches as it was sent. */
   readonly resource: string | ((match: RegExpExecArray) => string) | false;
   readonly rule?: TokenRule | undefined;
 }
@@ -73,8 +73,9 @@ export class RouteTable {
     const tables = this.#tables.map((routes) => routes.filter((one) => isFor(one, method)));
     // If the first route is for all paths, it decides about each spelling in the same way.
     const paths = tables.some(([first]) => first?.path) ? pathReadings(url) : [''];
+    const sent = pathAsSent(url);
     const [target, ...others] = tables.flatMap((routes) =>
-      paths.map((path) => match(routes, path)),
+      paths.map((path) => match(routes, path, sent)),
     );
     // A service that does not split at an encoded slash decodes it in the name.
     const nameIn = (one?: Target): string | undefined =>
@@ -103,10 +104,12 @@ function isFor({ methods }: HttpRoute, method: string): boolean {
   return method === 'HEAD' && methods.includes('GET');
 }
 
-function match(routes: readonly HttpRoute[], path: string): Target | undefined {
+function match(routes: readonly HttpRoute[], path: string, sent: string): Target | undefined {
   for (const { path: pattern = /^/, resource, rule = 'reusable' } of routes) {
     const found = pattern.exec(path);
     if (!found) continue;
+    // For `/login/` or `/%40me`, the service may run another handler than for `/login` or `/@me`.
+    if (resource === false && !pattern.test(sent)) continue;
     if (resource === false) return undefined;
     return { resource: typeof resource === 'string' ? resource : resource(found), rule };
   }

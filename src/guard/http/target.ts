@@ -11,6 +11,8 @@ import { HoldfastError } from '../../model/errors.ts';
 const ORIGIN = /^https?:\/\/([\w.-]+|\[[\da-f:.]+\])(:\d+)?(?=\/)/i;
 /** Services disagree on the encoding of other characters that are sent as they are. */
 const SENT = /^\/[!-~]*$/;
+/** An escaped letter or digit of ASCII. Express does not decode it when it compares a fixed segment, and others do. */
+const NEEDLESS_ESCAPE = /%(3\d|[46][1-9a-f]|[57][\da])/i;
 /**
  * Segments of harmless characters. `+` may mean a space, OData reads `/orders(42)` as `/orders/42`, and Python reads digits of all
  * scripts. Some services ignore dots and spaces at the ends of a segment.
@@ -32,6 +34,10 @@ export function originForm(target: string): string {
   return target.replace(ORIGIN, '');
 }
 
+export function pathAsSent(target: string): string {
+  return originForm(target).split('?', 1)[0]!;
+}
+
 /** Whether all services read a decoded path alike. Some replace characters such as `ﬁ` by their normal form. */
 export function isPlain(path: string): boolean {
   return PLAIN.test(path) && path === path.normalize('NFKC');
@@ -42,15 +48,15 @@ export function isPlain(path: string): boolean {
  * reading keeps them, because services disagree on whether they separate segments. Errors: `invalid-argument`.
  */
 export function pathReadings(target: string): readonly string[] {
-  const [sent = ''] = originForm(target).split('?', 1);
+  const sent = pathAsSent(target);
   const path = decode(sent);
-  if (SENT.test(sent) && isPlain(path)) {
+  if (SENT.test(sent) && !NEEDLESS_ESCAPE.test(sent) && isPlain(path)) {
     const slashesKept = decode(sent.replace(/%2f/gi, '%252F'));
     return [...new Set([path, slashesKept].map(withoutLastSlash))];
   }
   throw new HoldfastError(
     'invalid-argument',
-    `the path ${JSON.stringify(sent.slice(0, 200))} can be read in several ways: use only letters, digits and _ - . : @ ~ between its slashes, or spaces, and no dot or space at an end`,
+    `the path ${JSON.stringify(sent.slice(0, 200))} can be read in several ways: use only letters, digits and _ - . : @ ~ between its slashes, or spaces, no dot or space at an end, and no escapes for A-Z or 0-9`,
   );
 }
 
