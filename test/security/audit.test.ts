@@ -177,6 +177,14 @@ describe('the audit log records', () => {
     expect(own.reduce((sum, { times }) => sum + times, 0)).toBe(70);
   });
 
+  test('a forced release with a huge note, which is not parsed', async () => {
+    await using hf = await connect(`etcd://127.0.0.1:${stage.server.port}`);
+    await hf.lock('a').acquire();
+    await hf.lock('a').forceRelease({ reason: 'x'.repeat(100_000) });
+    await expect.poll(acts).toContain('lock.break');
+    expect((await log()).at(-1)?.reason).toBe('client: (the reason is too long)');
+  });
+
   test('no release of a lock that a client only pretends', async () => {
     const note = { key: 'payments/7', reason: 'maintenance', by: 'root' };
     const success = [

@@ -2,7 +2,7 @@
  * The value of a claim: its holder, its time, and whether it is held or waits. Clients of etcd store an
  * empty value, so only the lease of their claims is known.
  */
-import { type Bytes, binaryString, utf8 } from '../../base/bytes.ts';
+import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
 import { makeToken, type Token } from '../../model/token.ts';
 import type { Header, KeyValue, LeaseId } from '../../model/transaction.ts';
 import { type Identity, parseRecord } from '../authority/authority.ts';
@@ -40,6 +40,8 @@ export interface ClaimState {
 /** JSON fields that the value of a user in an election does not contain by chance. */
 const HELD = 'holdfast-held';
 const DELAYED = 'holdfast-delayed';
+const HELD_FIELD = new RegExp(`[{,]"${HELD}":-?\\d`);
+const OPENING_BRACE = 0x7b;
 const TILDE = 0x7e;
 
 /** Caches the last values of an identity, because each acquire needs two and formatting them is slow. */
@@ -119,8 +121,9 @@ export function isClaim(prefix: Bytes, kv: KeyValue): boolean {
   if (kv.lease === 0n || !hasClaimForm(prefix, kv)) return false;
   const isNamedByLease = leaseOfClaim(prefix, kv.key) === kv.lease;
   if (isNamedByLease && !isDelayKey(prefix, kv)) return true;
-  // A detached claim has another lease than the one in its key.
-  return decodeClaim(kv.value).heldSinceMs !== undefined;
+  // A detached claim has another lease than the one in its key. Not parsed: a server asks this, too, and a client can
+  // store JSON that takes a second.
+  return kv.value[0] === OPENING_BRACE && HELD_FIELD.test(text(kv.value));
 }
 
 /** Whether a claim could have this key. */

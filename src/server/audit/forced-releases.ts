@@ -3,29 +3,30 @@
  * transaction that deletes the claim also puts a note under the holder's lease, with the reason and
  * the user.
  */
-import { fromBinaryString, printable, text } from '../../base/bytes.ts';
+import { EMPTY, printable, text } from '../../base/bytes.ts';
 import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { parseRecord } from '../../recipes/authority/authority.ts';
 import type { AuditActInit } from './log.ts';
 
 /** See `forcedReleaseKey`. */
 const NOTE_KEY = /\.holdfast\/attempt\/[^/]+\/broken\//;
+/** Longer notes are not parsed, because deeply nested JSON would block the event loop. */
+const NOTE_BYTES_MAX = 2_048;
 
-/** A cheap filter before `forcedReleaseIn`, because it runs for every transaction. */
+/** A cheap filter before `confirmedRelease`, because it runs for every transaction. */
 export function mayForceRelease({ success }: TxnRequest): boolean {
   return success !== undefined && success.length > 1 && success[0]!.type === 'delete';
 }
 
-function forcedReleaseIn({ success = [] }: TxnRequest): AuditActInit | undefined {
-  for (const operation of success) {
-    if (operation.type !== 'put' || !NOTE_KEY.test(text(operation.key))) continue;
-    const { key, reason, by } = parseRecord(operation.value ?? new Uint8Array(0)) ?? {};
-    if (typeof key !== 'string') continue;
-    const why = typeof reason === 'string' ? reason : '';
-    const who = typeof by === 'string' ? ` (by ${by})` : '';
-    return { act: 'lock.break', subject: printable(fromBinaryString(key)), reason: why + who };
-  }
-  return undefined;
+/** Returns the reason and its author, or `undefined` if the transaction has no note. */
+function reasonIn({ success = [] }: TxnRequest): string | undefined {
+  const note = success.find((one) => one.type === 'put' && NOTE_KEY.test(text(one.key)));
+  if (note?.type !== 'put') return undefined;
+  const { value = EMPTY } = note;
+  if (value.length > NOTE_BYTES_MAX) return '(the reason is too long)';
+  const { reason, by } = parseRecord(value) ?? {};
+  const why = typeof reason === 'string' ? reason : '';
+  return typeof by === 'string' ? `${why} (by ${by})` : why;
 }
 
 /**
@@ -39,6 +40,7 @@ export function confirmedRelease(
   const claim = request.success?.[0];
   if (!succeeded || claim?.type !== 'delete' || claim.end?.length) return undefined;
   if (result?.type !== 'delete' || result.deleted === 0) return undefined;
-  const note = forcedReleaseIn(request);
-  return note && { ...note, subject: printable(claim.key), reason: `client: ${note.reason}` };
+  const reason = reasonIn(request);
+  if (reason === undefined) return undefined;
+  return { act: 'lock.break', subject: printable(claim.key), reason: `client: ${reason}` };
 }
