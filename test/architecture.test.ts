@@ -141,10 +141,16 @@ const PURE_BANS: readonly Ban[] = [
 /** Bans in all of `src/`, except in its tests. */
 const SOURCE_BANS: readonly Ban[] = [
   {
-    // The watchdog reads the time in its own thread, which must not depend on the main thread.
+    // The watchdog and the hasher of passwords read the time in their own threads, which cannot share a Clock.
     pattern: /\bDate\.now\(|\bnew Date\(\)|\bperformance\.now\(|\bprocess\.(hrtime|uptime)\b/,
     instead: 'a Clock (base/clock.ts)',
-    except: ['base/system.ts', 'recipes/session/watchdog.ts', 'cli', 'cli/run'],
+    except: [
+      'base/system.ts',
+      'recipes/session/watchdog.ts',
+      'server/access/passwords.ts',
+      'cli',
+      'cli/run',
+    ],
   },
   {
     pattern: /\bMath\.random\(|\brandomUUID\(/,

@@ -75,3 +75,38 @@ test('a queued put that would rewrite a value is dropped when its client leaves'
   expect((await engine.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
   await backend.close();
 });
+
+test.each([
+  ['a put that keeps its value', undefined, true],
+  ['the put of a tenant', 'acme/ann', false],
+])(
+  '%s reports its outcome if its client leaves during the commit',
+  async (_, user, ignoreValue) => {
+    const clock = new ManualClock();
+    await using engine = await openMemoryEngine({ clock });
+    await engine.txn({ success: [{ type: 'put', key: KEY }] });
+    const leaving = new AbortController();
+    const txn: Engine['txn'] = (request, options) => {
+      if (!options?.authorize) return engine.txn(request, options);
+      const authorize = (): void => {
+        options.authorize!();
+        leaving.abort();
+      };
+      return engine.txn(request, { ...options, authorize });
+    };
+    const tokens = new StoredTokens(engine, clock);
+    const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+    const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
+    if (user)
+      await backend.access.change((state) => users.enable(addRoot(addRoot(state, 'root'), user)));
+    const call = {
+      identity: { user },
+      signal: leaving.signal,
+      queueKey: { group: '', member: {} },
+    };
+    const put = { type: 'put', key: KEY, ignoreValue } as const;
+    const { succeeded } = await backend.txn({ success: [put] }, call as unknown as Call);
+    expect([leaving.signal.aborted, succeeded]).toEqual([true, true]);
+    await backend.close();
+  },
+);

@@ -25,6 +25,7 @@ import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts'
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
 import type { Tenants } from '../tenants/tenants.ts';
+import { unlessAborted } from '../unless-aborted.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
 import { GUEST_CALLS_MAX, REMOTE_CALLS_MAX, RemoteCalls } from './remote-calls.ts';
@@ -145,7 +146,7 @@ export class Reads {
     // Without a client, it would share a queue with the expiry of leases and other work of the server.
     let options = given?.client ? given : { ...given, client: call.queueKey };
     // A short request can rewrite a long value. Thousands of them would keep the store busy long after their client left.
-    if (someOperation(request, keepsValue)) options = { signal: call.signal, ...options };
+    if (someOperation(request, keepsValue)) options = unlessAborted(call.signal, options);
     return this.#writes.run(options.client!.group, request, () => {
       if (!readsSeveralKeys(request)) return view.txn(request, options);
       // The owner of a shared directory limits the size of its answers itself.

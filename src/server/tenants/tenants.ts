@@ -20,7 +20,8 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import { flattenTxn } from '../../model/txn-contents.ts';
+import { flattenTxn, mayWrite } from '../../model/txn-contents.ts';
+import { unlessAborted } from '../unless-aborted.ts';
 import { FairQueue, type TenantQueue } from './fair-queue.ts';
 import { namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
 import { Quotas, type TenantLimits } from './quotas.ts';
@@ -145,9 +146,10 @@ function tenantView({ own, leases, quotas, markActive }: ViewOptions): Engine {
     txn: async (request, call = {}) => {
       for (const lease of leasesOf(request)) await leases.require(lease, call);
       const begin = (metering: TxnOptions): Promise<TxnResult> => {
+        const options = call.signal && mayWrite(request) ? unlessAborted(call.signal, call) : call;
         // Its permission may have been revoked while it waited.
-        call.authorize?.();
-        return own.txn(request, { ...call, ...metering });
+        options.authorize?.();
+        return own.txn(request, { ...options, ...metering });
       };
       return quotas.txn(request, begin, call.signal);
     },
