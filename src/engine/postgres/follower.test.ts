@@ -1,50 +1,78 @@
 import pg from 'pg';
-import { expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { openPostgresEngine } from './open.ts';
 
-const WATCHES = 100;
+const WATCHES = 90;
 
-test.skipIf(!installed(...postgresCommands))(
-  'watches that are behind do not hold up the events of others',
-  async () => {
-    await using server = await startPostgres();
-    let polls = 0;
-    let onPoll = (): void => {};
-    class CountingClient extends pg.Client {
-      override query = ((sql: string) => {
-        if (sql.includes('.poll_v3(')) {
-          polls++;
-          onPoll();
-        }
-        return super.query(sql);
-      }) as pg.Client['query'];
+/** An engine whose polls of the log are counted. */
+async function openCounting() {
+  const server = await startPostgres();
+  const polls = { count: 0, onPoll: (): void => {} };
+  class CountingClient extends pg.Client {
+    override query = ((sql: string) => {
+      if (sql.includes('.poll_v3(')) {
+        polls.count++;
+        polls.onPoll();
+      }
+      return super.query(sql);
+    }) as pg.Client['query'];
+  }
+  const options = { connectionString: server.url, connectionTimeoutMillis: 10_000 };
+  const pool = new pg.Pool({ ...options, Client: CountingClient });
+  const engine = await openPostgresEngine({ pool });
+  onTestFinished(async () => {
+    await engine.close();
+    await pool.end();
+    await server.stop();
+  });
+  const put = async (key: string): Promise<number> =>
+    (await engine.txn({ success: [{ type: 'put', key: utf8(key) }] })).header.revision;
+  /** The revisions in the first batch of a watch. */
+  const firstBatch = async (key: string, startRevision: number): Promise<number[]> => {
+    for await (const { events } of engine.watch({ key: utf8(key), startRevision })) {
+      return events.map(({ kv }) => kv.modRevision);
     }
-    const options = { connectionString: server.url, connectionTimeoutMillis: 10_000 };
-    const pool = new pg.Pool({ ...options, Client: CountingClient });
-    const engine = await openPostgresEngine({ pool });
-    const put = (key: string) => engine.txn({ success: [{ type: 'put', key: utf8(key) }] });
-    for (let i = 0; i < 10; i++) await put('old');
+    return [];
+  };
+  return { engine, pool, polls, put, firstBatch };
+}
+
+describe.skipIf(!installed(...postgresCommands))('watches that are behind', () => {
+  test('do not hold up the events of others', async () => {
+    const { engine, pool, polls, put, firstBatch } = await openCounting();
+    const revisions: number[] = [];
+    const client = await pool.connect();
+    for (let i = 0; i < WATCHES; i++) {
+      revisions.push(await put('old'));
+      // So far apart that each watch reads the log by itself.
+      await client.query('update holdfast.meta set revision = revision + 1000');
+    }
+    client.release();
     const live = engine.watch({ key: utf8('live') });
     await live.created;
 
     const pollsWhenWritten = new Promise<number>((resolve) => {
-      const atPoll = polls + 10;
-      onPoll = () => {
-        if (polls === atPoll) void put('live').then(() => resolve(polls));
+      const atPoll = polls.count + 10;
+      polls.onPoll = () => {
+        if (polls.count === atPoll) void put('live').then(() => resolve(polls.count));
       };
     });
-    const old = Array.from({ length: WATCHES }, () => {
-      const watch = engine.watch({ key: utf8('old'), startRevision: 2 });
-      return watch[Symbol.asyncIterator]().next();
-    });
+    const old = revisions.map((revision) => firstBatch('old', revision));
     await live[Symbol.asyncIterator]().next();
-    expect(polls - (await pollsWhenWritten)).toBeLessThan(WATCHES / 3);
+    expect(polls.count - (await pollsWhenWritten)).toBeLessThan(WATCHES / 3);
     // The others get their events, too.
-    for (const { value } of await Promise.all(old)) expect(value.events.length).toBe(10);
-    await engine.close();
-    await pool.end();
-  },
-);
+    expect(await Promise.all(old)).toEqual(revisions.map((_, i) => revisions.slice(i)));
+  });
+
+  test('catch up together if they are close to each other, as the waiters of many locks are', async () => {
+    const { polls, put, firstBatch } = await openCounting();
+    const revisions: number[] = [];
+    for (let i = 0; i < WATCHES; i++) revisions.push(await put('old'));
+    const batches = await Promise.all(revisions.map((revision) => firstBatch('old', revision)));
+    expect(batches).toEqual(revisions.map((_, i) => revisions.slice(i)));
+    expect(polls.count).toBeLessThan(10);
+  });
+});

@@ -1,6 +1,6 @@
 /**
  * Follows the log for all watches of this process. One query reads new entries for all watches that are up to
- * date. Each watch that is behind reads the log separately, and only a few of them between two such queries.
+ * date. Watches that are behind read the log in groups, and only a few groups between two such queries.
  * The follower reads after a notification, after a write of this process and when a reader needs more events.
  * Otherwise it polls. While the database cannot be reached, watches wait.
  *
@@ -40,8 +40,10 @@ export interface FollowerOptions {
 /** With more ranges than this, the whole log is read and filtered in this process. */
 const RANGES_MAX = 50;
 const RETRY_MS = 100;
-/** Watches that are behind and read the log before all others get their new events. */
+/** Groups of watches that are behind and read the log before all others get their new events. */
 const BEHIND_MAX = 8;
+/** Watches whose positions differ by at most this catch up together. Each waiter of a lock starts a little behind. */
+const GROUP_REVISIONS = 1_000;
 
 export class Follower implements WatchFeed {
   readonly memory: QueueMemory = new QueueMemory();
@@ -187,28 +189,33 @@ export class Follower implements WatchFeed {
 
   /** Continues with the watches that lack the fewest revisions. The others follow in later rounds. */
   async #catchUpSome(): Promise<void> {
-    const position = this.#position ?? 0;
-    const behind = [...this.#watchers]
-      .filter(({ next = position + 1, full }) => next <= position && !full)
-      .sort((a, b) => b.next! - a.next!);
-    for (const watcher of behind.splice(0, BEHIND_MAX)) await this.#catchUp(watcher);
-    if (behind.length > 0) this.#woken = true;
+    const groups = groupByPosition([...this.#watchers].filter(this.#isBehind));
+    for (const group of groups.splice(0, BEHIND_MAX)) await this.#catchUp(group);
+    if (groups.length > 0) this.#woken = true;
   }
 
-  async #catchUp(watcher: Watcher): Promise<void> {
-    while (!watcher.queue.hasEnded && !watcher.full && watcher.next !== undefined) {
-      const { next } = watcher;
-      const position = this.#position;
-      if (position === undefined || next > position) return;
-      const answer = await this.#poll(next - 1, [watcher], position);
-      if (watcher.queue.hasEnded) return;
-      if (answer.lost) {
-        watcher.queue.fail(compacted(next, answer));
-        return;
+  readonly #isBehind = ({ next, full, queue }: Watcher): boolean =>
+    next !== undefined && next <= (this.#position ?? 0) && !full && !queue.hasEnded;
+
+  async #catchUp(group: readonly Watcher[]): Promise<void> {
+    for (let left = group; ; ) {
+      left = left.filter(this.#isBehind);
+      if (left.length === 0) return;
+      const position = this.#position!;
+      const from = left.reduce((least, { next }) => Math.min(least, next!), position);
+      const answer = await this.#poll(from - 1, left, position);
+      const events = answer.lost ? [] : decodeEvents(answer);
+      for (const watcher of left) {
+        if (watcher.queue.hasEnded) continue;
+        const next = watcher.next!;
+        if (answer.lost) {
+          if (next === from) watcher.queue.fail(compacted(next, answer));
+        } else if (next <= answer.upto) {
+          watcher.offer({ revision: answer.upto, era: answer.era }, events);
+        }
       }
-      watcher.offer({ revision: answer.upto, era: answer.era }, decodeEvents(answer));
-      // If the watch is far behind, the other watches do not wait for it.
-      if (answer.upto < position) {
+      // If these watches are far behind, the other watches do not wait for them.
+      if (!answer.lost && answer.upto < Math.max(from, position - GROUP_REVISIONS)) {
         this.#woken = true;
         return;
       }
@@ -277,6 +284,17 @@ export class Follower implements WatchFeed {
       this.#cancelWait = clock.wakeAt(clock.now() + ms, end, true);
     });
   }
+}
+
+/** Groups watches whose positions are close to each other, the newest first. */
+function groupByPosition(watchers: Watcher[]): Watcher[][] {
+  const groups: Watcher[][] = [];
+  for (const watcher of watchers.sort((a, b) => b.next! - a.next!)) {
+    const last = groups.at(-1);
+    if (last && last[0]!.next! - watcher.next! <= GROUP_REVISIONS) last.push(watcher);
+    else groups.push([watcher]);
+  }
+  return groups;
 }
 
 function rangesOf(watchers: readonly Watcher[]): Json {
