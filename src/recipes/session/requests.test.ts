@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { ManualClock } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { Requests } from './requests.ts';
 
@@ -9,7 +10,7 @@ function sent(send?: () => Promise<string>): {
   readonly outcome: Promise<string>;
   readonly failures: unknown[];
 } {
-  const requests = new Requests();
+  const requests = new Requests(new ManualClock());
   const answer = deferred<string>();
   const failures: unknown[] = [];
   const retry = (error: unknown): Promise<string> => {
@@ -50,4 +51,21 @@ describe('a request in flight', () => {
       expect(failures).toEqual(['no answer']);
     }
   });
+});
+
+it('requests in a long queue are not failed while it is being answered, but when the answers stop', async () => {
+  const clock = new ManualClock();
+  const requests = new Requests(clock);
+  const answers = Array.from({ length: 100 }, () => deferred<void>());
+  for (const { promise } of answers) requests.send(() => promise, clock.now()).catch(() => {});
+  let failed = 0;
+  for (const answer of answers.slice(0, 5)) {
+    clock.advance(4_000);
+    answer.resolve();
+    await answer.promise;
+    requests.failOverdue(3_000, () => failed++);
+  }
+  expect(failed).toBe(0);
+  requests.failOverdue(3_000, () => failed++);
+  expect(failed).toBe(95);
 });

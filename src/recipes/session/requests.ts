@@ -1,4 +1,5 @@
 /** The requests of a session that are in flight. Each can be failed before its response arrives. */
+import type { Clock } from '../../base/clock.ts';
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
@@ -7,8 +8,18 @@ interface Request extends Indexed {
   readonly fail: (error: unknown) => void;
 }
 
+/** With more requests in flight, they may be slow because they wait for each other. */
+const FEW_REQUESTS = 32;
+
 export class Requests {
+  readonly #clock: Clock;
   readonly #pending = new UnorderedSet<Request>();
+  /** The longest time that an answer took since `failOverdue`, while many requests were in flight. */
+  #slowestMs = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
 
   /**
    * Settles like `send`, or fails when `failStartedBefore` is called first. With `retry`, a failed request
@@ -25,6 +36,9 @@ export class Requests {
       this.#pending.add(request);
       callAsync(send).then(
         (value) => {
+          if (this.#pending.size > FEW_REQUESTS) {
+            this.#slowestMs = Math.max(this.#slowestMs, this.#clock.now() - startedAtMs);
+          }
           this.#pending.delete(request);
           resolve(value);
         },
@@ -36,6 +50,16 @@ export class Requests {
         },
       );
     });
+  }
+
+  /**
+   * Fails the requests that have had no answer for `limitMs`. While the authority works through a long queue, they get
+   * twice the time of its answers: copies would fill that queue, until it answers only requests that were given up.
+   */
+  failOverdue(limitMs: number, error: () => unknown): void {
+    const untilMs = this.#clock.now() - Math.max(limitMs, 2 * this.#slowestMs);
+    this.#slowestMs = 0;
+    this.failStartedBefore(untilMs, error);
   }
 
   /** Fails the requests that started at `untilMs` or earlier. */

@@ -87,7 +87,7 @@ export class Session implements AsyncDisposable {
   readonly #listeners = new Set<(error: HoldfastError) => void>();
   readonly #renewalListeners = new Set<(renewal: Renewal) => void>();
   readonly #holdings = new UnorderedSet<Holding>();
-  readonly #requests = new Requests();
+  readonly #requests: Requests;
   readonly #attempts: Attempts;
   readonly #delayLeases: DelayLeases;
   readonly #claimMonitor: ClaimMonitor;
@@ -129,6 +129,7 @@ export class Session implements AsyncDisposable {
     this.releaseTimeout = new SharedTimeout(authority.clock, TRY_TIMEOUT_MS);
     this.#delayLeases = new DelayLeases(authority, grant.ttlMs);
     this.#claimMonitor = new ClaimMonitor(this);
+    this.#requests = new Requests(this.authority.clock);
     this.#attempts = new Attempts(this);
     this.#extendDeadline(sentAtMs, grant.ttlMs);
     this.#scheduleRenewal(sentAtMs + this.#renewEveryMs());
@@ -370,7 +371,7 @@ export class Session implements AsyncDisposable {
     const lagMs = now - this.#renewalDueMs;
     if (this.#checkLoss()) return;
     this.#scheduleRenewal(now + this.#retryEveryMs());
-    this.#requests.failStartedBefore(now - Math.min(ANSWER_MS_MAX, this.ttlMs / 3), noAnswerError);
+    this.#requests.failOverdue(Math.min(ANSWER_MS_MAX, this.ttlMs / 3), noAnswerError);
     if (this.#renewals >= RENEWALS_MAX) return;
     this.#renewals++;
     try {
