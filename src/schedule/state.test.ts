@@ -122,6 +122,17 @@ describe('ticks that are due while the previous one runs', () => {
   });
 });
 
+test('a slow job that always fails builds no backlog', () => {
+  const rules = { ...RULES, overlap: 'one-more', retries: 2 } as const;
+  let state = hourly();
+  for (let hours = 1.5; hours < 100; hours += 2) {
+    const step = start(state, rules, at(hours), any);
+    const end = attempt(step.started!.atMs, at(hours + 2));
+    ({ state } = finish(step.state, rules, end, { state: 'failed', why: 'no' }));
+  }
+  expect(state.open.length).toBeLessThan(10);
+});
+
 test('a failed tick is repeated after a growing pause, and then reported', () => {
   const rules = { ...RULES, retries: 2 };
   let state = hourly();

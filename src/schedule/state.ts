@@ -234,7 +234,10 @@ export function finish(
   const { overlap, retries, backOffMs, delayMs } = rules;
   const tick = present.open.find(({ atMs }) => atMs === attempt.tick.atMs);
   const { paused } = present;
-  const count = paused || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
+  // If each retry opened one more tick, a job that keeps failing would build a backlog without end.
+  const hasOneMore =
+    (tick?.failures ?? 0) > 0 && present.open.some((one) => one.attempts === 0 && !one.isBackfill);
+  const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
   const { state, reports } =
     overlap === 'allow'
       ? { state: present, reports: [] }
