@@ -79,6 +79,22 @@ describe('the stream guard', () => {
     expect(heard()).toBe(isComplete ? 'ok 5\n' : 'ok 5\n\nstale: token 5 < mark 9\n');
   });
 
+  it('refuses the waiting connections of an older holder when a newer one comes', async () => {
+    const device = new SlowDevice();
+    device.hold = true;
+    const { connect } = await start(device);
+    await expect.poll((await connect('holdfast 5\none\n')).heard).toBe('ok 5\n');
+    await connect('holdfast 5\n');
+    await pause(50);
+    const waiting = await connect('holdfast 5\n');
+    await pause(50);
+    const newer = await connect('holdfast 9\n');
+    await pause(50);
+    device.slowDown();
+    await expect.poll(newer.heard, { timeout: 10_000 }).toBe('ok 9\n');
+    expect(waiting.heard()).toMatch(/^stale: token 5 < mark 9/);
+  });
+
   it('resets the device for the next holder of a resumed grant', async () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { preamble: Buffer.from('<reset>') });

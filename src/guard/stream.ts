@@ -166,6 +166,8 @@ export class StreamGuard {
       const { resource } = this.#options;
       const presented = presentedFromText(shown, lockOf(this.#options, resource), holder);
       const grant = await this.#verifier.verify(presented, resource);
+      // Before the wait, so that waiting connections of older holders are refused, instead of drained one by one.
+      await this.#raiseMark(grant);
       const change = this.#change.then(() => this.#replaceClient(socket, grant, rest));
       this.#change = change.catch(() => {});
       await change;
@@ -186,10 +188,14 @@ export class StreamGuard {
     );
   }
 
-  async #replaceClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): Promise<void> {
+  async #raiseMark(grant: VerifiedGrant): Promise<void> {
     if (this.#failure) throw new HoldfastError('unavailable', this.#failure.message);
     const verdict = await this.#marks.raise(grant, 'reusable', this.#verifier.clock.wall());
     if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
+  }
+
+  async #replaceClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): Promise<void> {
+    await this.#raiseMark(grant);
     const former = this.#client;
     if (former) await this.#stopClient(former);
     if (socket.destroyed) return;
