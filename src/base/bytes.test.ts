@@ -1,10 +1,12 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { processorMs } from '../../test/support/collisions.ts';
 import {
   type Bytes,
   binaryString,
   compareBytes,
   concatBytes,
+  decodeBase64,
   equalBytes,
   fromBinaryString,
   getInt64,
@@ -115,5 +117,32 @@ describe('CRC-32C', () => {
         expect(crc32c(flipped)).not.toBe(crc32c(whole));
       }),
     );
+  });
+});
+
+describe('decodeBase64', () => {
+  test('accepts and decodes what `atob` does, in both alphabets', () => {
+    const expected = (value: string): string | undefined => {
+      try {
+        return atob(value.replaceAll('-', '+').replaceAll('_', '/'));
+      } catch {
+        return undefined;
+      }
+    };
+    const texts = fc.string({ unit: fc.constantFrom(...'AQgz09+/-_==.é'), maxLength: 9 });
+    const agrees = (value: string): void => {
+      const bytes = decodeBase64(value);
+      expect(bytes && binaryString(bytes)).toBe(expected(value));
+    };
+    fc.assert(fc.property(texts, agrees), { numRuns: 5_000 });
+  });
+
+  test('takes no longer for the alphabet of URLs', () => {
+    const msOf = (pair: string): number => {
+      const value = pair.repeat(2_000_000);
+      return processorMs(() => decodeBase64(value));
+    };
+    const usualMs = msOf('+/');
+    expect(msOf('-_')).toBeLessThan(3 * usualMs + 20);
   });
 });

@@ -96,16 +96,29 @@ export function fromBinaryString(binary: string): Bytes {
   return bytes;
 }
 
-const BASE64 = /^[A-Za-z0-9+/_-]*={0,2}$/;
+/** The value of each character of both alphabets, and -1 for the others. */
+const BASE64_VALUES = Int8Array.from({ length: 128 }, (_, code) => {
+  const character = String.fromCharCode(code).replace('-', '+').replace('_', '/');
+  return 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/'.indexOf(character);
+});
 
-/** Accepts base64 with or without padding, in both alphabets. Returns undefined for anything else. */
+/**
+ * Accepts base64 with or without padding, in both alphabets. Returns undefined for anything else. Not with `atob`:
+ * it knows one alphabet, and replacing the other in a few megabytes takes a second.
+ */
 export function decodeBase64(value: string): Bytes | undefined {
-  if (!BASE64.test(value)) return undefined;
-  try {
-    return fromBinaryString(atob(value.replaceAll('-', '+').replaceAll('_', '/')));
-  } catch {
-    return undefined;
+  let { length } = value;
+  if (length % 4 === 0 && value.endsWith('=')) length -= value.endsWith('==') ? 2 : 1;
+  if (length % 4 === 1) return undefined;
+  const bytes = allocate(Math.floor((length * 3) / 4));
+  for (let i = 0, at = 0, bits = 0; i < length; i++) {
+    const sextet = BASE64_VALUES[value.charCodeAt(i)] ?? -1;
+    if (sextet < 0) return undefined;
+    bits = (bits << 6) | sextet;
+    // Each character but the first of four completes a byte.
+    if (i % 4 > 0) bytes[at++] = bits >> (6 - 2 * (i % 4));
   }
+  return bytes;
 }
 
 /** The length of a key in stores that must escape zero bytes: each of them counts twice. */
