@@ -272,3 +272,20 @@ class ReaderOf {
     expect(this.#seen).toEqual(due.map(([revision]) => revision));
   }
 }
+
+test('the watches of one group of clients do not wait for those of another group', async () => {
+  const { engine } = await withHistory(slowClock());
+  const request = { key: utf8('busy/'), end: utf8('busy0'), startRevision: REVISIONS - 900 };
+  let delivered = 0;
+  const client = (group: string) => ({ client: { group, member: {} } });
+  const greedy = Array.from({ length: 300 }, async () => {
+    await engine.watch(request, client('greedy'))[Symbol.asyncIterator]().next();
+    delivered++;
+  });
+  await nextTurn();
+  const own = engine.watch({ ...request, startRevision: REVISIONS }, client('other'));
+  await own[Symbol.asyncIterator]().next();
+  expect(delivered).toBe(0);
+  await Promise.all(greedy);
+  await engine.close();
+});

@@ -62,6 +62,10 @@ export class CatchUp {
     this.#runner = runner;
   }
 
+  get isEmpty(): boolean {
+    return this.#served.size === 0 && this.#waiting.size === 0;
+  }
+
   has(watcher: Watcher): boolean {
     return this.#served.has(watcher) || this.#waiting.has(watcher);
   }

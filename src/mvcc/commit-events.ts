@@ -6,6 +6,9 @@ import type { Header, Revision } from '../model/transaction.ts';
 import type { Event, WatchBatch, WatchRequest } from '../model/watch.ts';
 import type { ChangeEvent } from './change-event.ts';
 
+/** A watch that gets this many events takes about as long as a further watch. */
+const EVENTS_PER_WEIGHT = 1_024;
+
 export class CommitEvents {
   readonly header: Header;
   /** In order; every change is in the range. */
@@ -20,6 +23,11 @@ export class CommitEvents {
 
   get firstRevision(): Revision {
     return this.#changes[0]!.revision;
+  }
+
+  /** As how many watches one counts that gets these events. */
+  get weight(): number {
+    return Math.ceil(this.#changes.length / EVENTS_PER_WEIGHT);
   }
 
   /** The batch for a watch with these options. Excludes revisions before `start`. */

@@ -262,7 +262,7 @@ export class LocalEngine {
       return refusedWatch(HoldfastError.from(error, 'rejected'));
     }
     if (refusal) return refusedWatch(refusal);
-    return this.#hub.watch(request).queue.failOnAbort(signal);
+    return this.#hub.watch(request, call.client?.group).queue.failOnAbort(signal);
   }
 
   async grantLease(request: LeaseGrantRequest, call: CallOptions = {}): Promise<LeaseGrant> {

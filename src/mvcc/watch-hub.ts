@@ -4,6 +4,7 @@ import type { Revision } from '../model/transaction.ts';
 import type { WatchBatch, WatchRequest } from '../model/watch.ts';
 import { QueueMemory } from '../model/watch-queue.ts';
 import { CatchUp } from './catch-up.ts';
+import { CatchUpLanes } from './catch-up-lanes.ts';
 import { ChangeEvent } from './change-event.ts';
 import { CommitEvents } from './commit-events.ts';
 import { headerOf, LOG_END, logKey, type State } from './layout.ts';
@@ -49,8 +50,7 @@ export class WatchHub implements WatchSource {
   readonly #behind = new Set<Watcher>();
   /** The watches with `progressNotify`, live or behind. */
   readonly #notified = new Set<Watcher>();
-  readonly #recent: CatchUp;
-  readonly #old: CatchUp;
+  readonly #lanes: CatchUpLanes;
 
   /** `leastRevision`: the first commit raises the revision to this. */
   constructor(
@@ -63,8 +63,9 @@ export class WatchHub implements WatchSource {
     this.#runner = runner;
     this.#state = state;
     this.#gap = { from: state.revision, to: leastRevision };
-    this.#old = new CatchUp(store, () => this.#state, runner);
-    this.#recent = new CatchUp(store, () => this.#state, runner, this.#old);
+    this.#lanes = new CatchUpLanes(
+      (slower) => new CatchUp(store, () => this.#state, runner, slower),
+    );
   }
 
   get state(): State {
@@ -90,8 +91,8 @@ export class WatchHub implements WatchSource {
     return slowest === next ? 0 : this.#store.committed.count(logKey(slowest), LOG_END);
   }
 
-  watch(request: WatchRequest): Watcher {
-    const watcher = new Watcher(request, this);
+  watch(request: WatchRequest, clientGroup = ''): Watcher {
+    const watcher = new Watcher(request, this, clientGroup);
     const { startRevision = 0 } = request;
     const { from, to } = this.#gap;
     if (startRevision > from + 1 && startRevision < to) {
@@ -118,12 +119,13 @@ export class WatchHub implements WatchSource {
     for (const [group, changes] of byGroup) {
       // The ranges that contain all changes also share the batches, and so their encoded form.
       const events = changes.length === all.length ? shared : new CommitEvents(header, changes);
-      if (served + group.watchers.size > SERVED_MAX) {
+      const work = group.watchers.size * events.weight;
+      if (served + work > SERVED_MAX) {
         this.#dueEvents.set(group, events);
         later.push(group);
         continue;
       }
-      served += group.watchers.size;
+      served += work;
       now.push([group, events]);
     }
     this.#serveLater(later, (group) => this.#dueEvents.get(group)!.firstRevision);
@@ -151,8 +153,7 @@ export class WatchHub implements WatchSource {
   /** Resolves when all watches with waiting readers are up to date. */
   async caughtUp(): Promise<void> {
     await this.#serving;
-    await this.#recent.settled();
-    await this.#old.settled();
+    await this.#lanes.settled();
   }
 
   fellBehind(watcher: Watcher): void {
@@ -166,13 +167,11 @@ export class WatchHub implements WatchSource {
   }
 
   catchUp(watcher: Watcher): void {
-    if (this.#recent.has(watcher) || this.#old.has(watcher)) return;
-    const isOld = watcher.behindFrom! < this.#state.revision - RECENT_REVISIONS;
-    (isOld ? this.#old : this.#recent).add(watcher);
+    this.#lanes.add(watcher, watcher.behindFrom! < this.#state.revision - RECENT_REVISIONS);
   }
 
   share(watcher: Watcher, batch: WatchBatch): WatchBatch {
-    return (this.#old.has(watcher) ? this.#old : this.#recent).share(batch);
+    return this.#lanes.share(watcher, batch);
   }
 
   leave(watcher: Watcher): void {
@@ -180,8 +179,7 @@ export class WatchHub implements WatchSource {
     if (watcher.group?.dueFrom) watcher.group.watchers.delete(watcher);
     this.#behind.delete(watcher);
     this.#notified.delete(watcher);
-    this.#recent.delete(watcher);
-    this.#old.delete(watcher);
+    this.#lanes.delete(watcher);
   }
 
   *#watchers(): Iterable<Watcher> {
@@ -224,7 +222,9 @@ export class WatchHub implements WatchSource {
           watcher.group = next;
           watcher.offer(events);
         } else watcher.fallBehind(group.dueFrom!);
-        if (++served % STEP_WATCHES > 0) continue;
+        served += events?.weight ?? 1;
+        if (served < STEP_WATCHES) continue;
+        served = 0;
         yield;
         events = this.#dueEvents.get(group);
       }

@@ -45,6 +45,8 @@ export class Watcher implements WatchProducer {
   readonly queue: WatchQueue;
   readonly range: Interval;
   readonly request: WatchRequest;
+  /** The group of clients for which a server has opened the watch. */
+  readonly clientGroup: string;
   /** The group that the hub has put the watch in when it last became live. */
   group: WatchGroup | undefined;
   readonly #source: WatchSource;
@@ -60,8 +62,9 @@ export class Watcher implements WatchProducer {
   #progressWanted = false;
   #quiet = true;
 
-  constructor(request: WatchRequest, source: WatchSource) {
+  constructor(request: WatchRequest, source: WatchSource, clientGroup: string) {
     const { state } = source;
+    this.clientGroup = clientGroup;
     this.request = request;
     this.#source = source;
     this.queue = new WatchQueue(this, source.memory);
