@@ -79,8 +79,18 @@ export interface ListenedWatch extends Watch {
 /** The memory that an event takes besides its key and values. */
 const EVENT_BYTES = 200;
 
+/** The weights of long lists, because thousands of watches may share one. */
+const WEIGHTS = new WeakMap<readonly Event[], number>();
+const LONG_LIST_EVENTS = 64;
+
 /** Estimates the memory of events that wait for a slow reader. */
 export function weighEvents(events: readonly Event[]): number {
+  if (events.length < LONG_LIST_EVENTS) return sumWeights(events);
+  if (!WEIGHTS.has(events)) WEIGHTS.set(events, sumWeights(events));
+  return WEIGHTS.get(events)!;
+}
+
+function sumWeights(events: readonly Event[]): number {
   let bytes = 0;
   for (const { kv, prevKv } of events) {
     bytes += EVENT_BYTES + kv.key.length + kv.value.length + (prevKv?.value.length ?? 0);

@@ -73,3 +73,19 @@ test('a short JSON request with many values is refused before it is decoded', as
   const response = await fetch(`${server.url}/v3/auth/authenticate`, { method: 'POST', body });
   expect(await response.text()).toContain(REFUSAL);
 });
+
+test('the last object of a JSON stream counts as memory of its client, also if it is short', async () => {
+  const session = connectHttp2(`http://127.0.0.1:${server.port}`);
+  const text = `{"create_request":{"key":"${'a'.repeat(16_000)}"}}`;
+  const answers = Array.from({ length: 50 }, () => {
+    const stream = session.request({ ':method': 'POST', ':path': '/v3/watch' });
+    stream.on('error', () => {}).write(text);
+    return once(stream, 'data');
+  });
+  await Promise.all(answers);
+  const metrics = await (await fetch(`${server.url}/metrics`)).text();
+  const [, bytes] = /^holdfast_client_memory_bytes (\d+)/m.exec(metrics) ?? [];
+  expect(Number(bytes)).toBeGreaterThan(answers.length * 2 * text.length);
+  await nextTurn();
+  session.destroy();
+});

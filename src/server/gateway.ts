@@ -57,6 +57,8 @@ const VALUES_PER_OPERATION = 64;
 const ANONYMOUS_VALUES_MAX = 128;
 /** Length of the pieces of a long response. Encoding one takes less than a millisecond. */
 const PIECE_LENGTH = 32_768;
+/** Estimated memory of an open stream, in addition to its exchange. */
+const STREAM_BYTES = 6_144;
 /** One message of a stream stands between these. */
 const [RESULT_START, RESULT_END] = ['{"result":', '}\n'];
 
@@ -195,7 +197,10 @@ export class Gateway {
       // Only the arrival is limited. The call itself may wait for a lock.
       cancel();
     }
-    return jsonText(gathered.take());
+    const text = jsonText(gathered.take());
+    // One character beyond Latin-1 doubles the memory of a string.
+    exchange.countRequestBytes(text.length);
+    return text;
   }
 
   #decode({ request, kind }: Method, text: string, { identity }: Call): object {
@@ -212,6 +217,7 @@ export class Gateway {
 
   async #stream(handler: StreamHandler, exchange: Exchange, call: Call): Promise<void> {
     const { method } = handler;
+    exchange.countRequestBytes(STREAM_BYTES);
     const requests =
       method.kind === 'bidi-stream'
         ? this.#objects(method, exchange, call)
@@ -245,7 +251,7 @@ export class Gateway {
     let cancel = (): void => {};
     let isArriving = false;
     let held = 0;
-    // The handler refers to its last request until the next one comes, and this loop to its text.
+    // The handler refers to its last request until the next one comes, and this loop to its text and part.
     let takenBytes = 0;
     try {
       for await (const part of exchange.body) {
@@ -253,7 +259,7 @@ export class Gateway {
           cancel();
           isArriving = false;
           if (text.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
-          takenBytes = text.length > SHORT_REQUEST_BYTES ? 2 * text.length : 0;
+          takenBytes = 2 * text.length + part.length;
           // Before the wait, because the budget is updated when the input has been processed.
           exchange.countRequestBytes(takenBytes - held);
           held = takenBytes;

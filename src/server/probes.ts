@@ -43,16 +43,19 @@ export async function listenForProbes(
   return (server.address() as AddressInfo).port;
 }
 
-/** Closes the oldest connection if there are too many, so that idle clients cannot block probes. */
+/** If there are too many connections, closes the oldest one of the address with most, so that idle clients cannot block probes. */
 function limitConnections(server: Server): void {
   const sockets = new Set<Socket>();
   server.on('connection', (socket: Socket) => {
     sockets.add(socket);
     socket.once('close', () => sockets.delete(socket));
     if (sockets.size <= PROBE_CONNECTIONS_MAX) return;
-    const [oldest] = sockets;
-    sockets.delete(oldest!);
-    oldest!.destroy();
+    const all = [...sockets];
+    const countOf = ({ remoteAddress }: Socket): number =>
+      all.filter((other) => other.remoteAddress === remoteAddress).length;
+    const oldest = all.reduce((found, one) => (countOf(one) > countOf(found) ? one : found));
+    sockets.delete(oldest);
+    oldest.destroy();
   });
   // A probe sends one request on each connection.
   for (const event of ['request', 'checkExpectation']) {

@@ -72,39 +72,48 @@ test('while long events are sent, the outlet is full, and later messages follow 
   expect([sent, outlet.full, heard]).toEqual([['short', 'long', 'short'], false, 1]);
 });
 
-/** A response with a value of this length, and its estimated memory. */
+const BACKEND = { header: () => ({}) } as unknown as Backend;
+
+/** Sends an event with a value of this length. */
+function send(outlet: ObjectOutlet, length: number): void {
+  const [key, value] = [new Uint8Array(0), new Uint8Array(length)];
+  const kv = { key, value, createRevision: 1, modRevision: 1, version: 1, lease: 0n };
+  const batch: WatchBatch = { header: { revision: 1, era: 0 }, events: [{ type: 'put', kv }] };
+  outlet.sendEvents({ id: 1, fragment: false }, batch);
+}
+
 const response = (length: number): object => ({
-  events: [{ kv: { value: new Uint8Array(length) } }],
+  events: [{ kv: { value: expect.objectContaining({ length }) } }],
 });
+/** The estimated memory of a response without its value. */
 const OVERHEAD = 400;
 
 test('an outlet of objects is full until the reader takes the messages', async () => {
-  const outlet = new ObjectOutlet({} as unknown as Backend, () => {});
+  const outlet = new ObjectOutlet(BACKEND, () => {});
   let heard = 0;
   outlet.onRoom = () => heard++;
-  outlet.send(response(5));
+  send(outlet, 5);
   expect(outlet.full).toBe(false);
-  const large = response(300_000);
-  outlet.send(large);
+  send(outlet, 300_000);
   expect([outlet.full, heard]).toEqual([true, 0]);
   const reader = outlet[Symbol.asyncIterator]();
-  expect((await reader.next()).value).toEqual(response(5));
+  expect((await reader.next()).value).toMatchObject(response(5));
   expect([outlet.full, heard]).toEqual([false, 1]);
-  outlet.send(response(1));
-  expect((await reader.next()).value).toBe(large);
+  send(outlet, 1);
+  expect((await reader.next()).value).toMatchObject(response(300_000));
   outlet.end(new Error('over'));
-  expect((await reader.next()).value).toEqual(response(1));
+  expect((await reader.next()).value).toMatchObject(response(1));
   await expect(reader.next()).rejects.toThrow('over');
 });
 
 test('messages count until the reader asks for the next batch', async () => {
   const bytes: number[] = [];
-  const outlet = new ObjectOutlet({} as unknown as Backend, (held) => bytes.push(held));
-  outlet.send(response(2));
-  outlet.send(response(3));
+  const outlet = new ObjectOutlet(BACKEND, (held) => bytes.push(held));
+  send(outlet, 2);
+  send(outlet, 3);
   const reader = outlet[Symbol.asyncIterator]();
   await reader.next();
-  outlet.send(response(1));
+  send(outlet, 1);
   await reader.next();
   const held = [2 + OVERHEAD, 5 + 2 * OVERHEAD, 6 + 3 * OVERHEAD];
   expect(bytes).toEqual(held);
@@ -113,4 +122,24 @@ test('messages count until the reader asks for the next batch', async () => {
   void reader.next();
   await turn();
   expect(bytes).toEqual([...held, 1 + OVERHEAD, 0]);
+});
+
+test('JSON streams share the converted events of a batch', async () => {
+  const kv = {
+    key: utf8('k'),
+    value: utf8(''),
+    createRevision: 1,
+    modRevision: 1,
+    version: 1,
+    lease: 0n,
+  };
+  const batch: WatchBatch = { header: { revision: 1, era: 0 }, events: [{ type: 'put', kv }] };
+  const eventsOf = async (id: number): Promise<unknown> => {
+    const outlet = new ObjectOutlet(BACKEND, () => {});
+    outlet.sendEvents({ id, fragment: false }, batch);
+    return (await outlet[Symbol.asyncIterator]().next()).value.events;
+  };
+  const first = await eventsOf(1);
+  expect(first).toHaveLength(1);
+  expect(await eventsOf(2)).toBe(first);
 });

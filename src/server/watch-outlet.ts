@@ -60,25 +60,28 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
     return this.#bytes >= OUTBOX_BYTES;
   }
 
-  send(...messages: readonly WatchResponseInit[]): void {
+  send(message: WatchResponseInit): void {
+    this.#add([message], 0);
+  }
+
+  #add(messages: readonly WatchResponseInit[], eventBytes: number): void {
     if (this.#ended) return;
     this.#messages.push(...messages);
-    for (const message of messages) this.#bytes += memoryOf(message);
+    this.#bytes += messages.length * MESSAGE_BYTES + eventBytes;
     this.#onBytes(this.#leavingBytes + this.#bytes);
     this.#reader?.resolve();
   }
 
   sendEvents({ id, fragment }: Receiver, batch: WatchBatch): void {
     const header = this.#backend.header(batch.header);
-    const fragments = fragment ? splitEvents(batch.events) : [batch.events];
-    this.send(
-      ...fragments.map((events, index) => ({
-        header,
-        watchId: id,
-        events: events.map(eventToWire),
-        fragment: index < fragments.length - 1,
-      })),
-    );
+    const fragments = fragmentsOf(batch, fragment);
+    const messages = fragments.map((events, index) => ({
+      header,
+      watchId: id,
+      events,
+      fragment: index < fragments.length - 1,
+    }));
+    this.#add(messages, weighEvents(batch.events));
   }
 
   /** Ends the stream after the unread messages. With an error, the iteration throws it. */
@@ -114,14 +117,21 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
   }
 }
 
-/** Estimates the memory of a response. */
-function memoryOf({ events = [] }: WatchResponseInit): number {
-  let bytes = MESSAGE_BYTES;
-  for (const { kv, prevKv } of events) {
-    bytes += MESSAGE_BYTES + (kv?.key?.length ?? 0);
-    bytes += (kv?.value?.length ?? 0) + (prevKv?.value?.length ?? 0);
+type Fragments = readonly WatchResponseInit['events'][];
+
+const WHOLE = new WeakMap<WatchBatch, Fragments>();
+const SPLIT = new WeakMap<WatchBatch, Fragments>();
+
+/** Converts the events of a batch once for all watches that share it. */
+function fragmentsOf(batch: WatchBatch, isSplit: boolean): Fragments {
+  const converted = isSplit ? SPLIT : WHOLE;
+  let fragments = converted.get(batch);
+  if (!fragments) {
+    const parts = isSplit ? splitEvents(batch.events) : [batch.events];
+    fragments = parts.map((events) => events.map(eventToWire));
+    converted.set(batch, fragments);
   }
-  return bytes;
+  return fragments;
 }
 
 /** Unsent bytes of one stream above which the outlet is full. */

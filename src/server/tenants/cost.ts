@@ -4,7 +4,7 @@
  * processor and disk; only their ratios matter.
  */
 import type { OperationResult, RangeResult, TxnRequest } from '../../model/transaction.ts';
-import type { WatchBatch } from '../../model/watch.ts';
+import { type WatchBatch, weighEvents } from '../../model/watch.ts';
 
 /** Base cost of every request. */
 export const REQUEST_MS = 0.02;
@@ -56,7 +56,5 @@ export function costOfResults(results: readonly OperationResult[]): number {
 
 /** Cost of sending events to one watch. */
 export function costOfEvents({ events }: Pick<WatchBatch, 'events'>): number {
-  let bytes = 0;
-  for (const { kv } of events) bytes += kv.key.length + kv.value.length;
-  return events.length * EVENT_MS + bytes * BYTE_READ_MS;
+  return events.length * EVENT_MS + weighEvents(events) * BYTE_READ_MS;
 }
