@@ -37,6 +37,23 @@ async function attempt<T>(job: (tick: Tick) => T | Promise<T>, name = 'billing')
   return await hf.lock(name).run((grant) => job(new Tick(name, open, grant)));
 }
 
+test('a job that makes another one and does not run it has failed', async () => {
+  const made = command('true');
+  const jobs: Record<string, (tick: Tick) => unknown> = {
+    returned: () => made,
+    awaited: async () => void (await post('http://127.0.0.1:1')),
+    called: (tick) => command('true')(tick),
+  };
+  const states: string[] = [];
+  for (const [name, job] of Object.entries(jobs)) {
+    const schedule = hf.schedule(name, '0 0 1 1 *', job);
+    states.push(await schedule.run().then(({ state }) => state, String));
+    await schedule.stop();
+  }
+  const refused = expect.stringContaining('call it with the tick');
+  expect(states).toEqual([refused, refused, 'done']);
+});
+
 describe('a request', () => {
   const received: IncomingMessage[] = [];
   let answer: (() => void) | undefined;

@@ -15,7 +15,7 @@ import type { Transaction } from './guard/postgres/query.ts';
 import type { Database, TransactionOf } from './guard/postgres/transaction.ts';
 import { HoldfastError } from './model/errors.ts';
 import { checkOptions } from './model/options.ts';
-import { resultAsJson } from './schedule/run-job.ts';
+import { isInsideJob, resultAsJson } from './schedule/run-job.ts';
 import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
 
 /**
@@ -29,7 +29,18 @@ export function command(program: string, ...args: readonly string[]): Job {
   }
   checkCommand(program);
   const holdfast = findHoldfast();
-  return (tick) => runTickCommand(tick, [program, ...args], holdfast);
+  return refuseAwait((tick) => runTickCommand(tick, [program, ...args], holdfast));
+}
+
+/** Inside another job, `await command(…)` would run nothing, and the tick would count as done. */
+function refuseAwait<T extends Job>(job: T): T {
+  if (!isInsideJob()) return job;
+  const then = (): never => {
+    throw refusal(
+      'this makes a job and does not run it: call it with the tick, as in `await command(…)(tick)`',
+    );
+  };
+  return Object.assign(job, { then });
 }
 
 /** The program of this package, which supervises commands. */
@@ -61,7 +72,7 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
     throw refusal(`post: ${text} is not a URL with http or https`);
   }
-  return async ({ id, name, scheduledAt, attempt, grant, signal }) => {
+  return refuseAwait(async ({ id, name, scheduledAt, attempt, grant, signal }) => {
     const all = {
       'content-type': 'application/json',
       ...headers,
@@ -75,7 +86,7 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
     if (status < 200 || status > 299) {
       throw new Error(`the server answered with the status ${status}`);
     }
-  };
+  });
 }
 
 /** A mistake would otherwise show only at the first tick. */
@@ -167,7 +178,7 @@ export function inTransaction<D extends Database, T>(
     }
   };
   atomicJobs.add(job);
-  return job;
+  return refuseAwait(job);
 }
 
 /** Repeats `ask` until it succeeds. Throws `error` when the tick has to end. */

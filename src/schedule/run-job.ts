@@ -1,10 +1,13 @@
 /** Runs the job of a schedule for one tick, and limits its time. */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { onAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Grant } from '../recipes/grant.ts';
 import { atomicJobs, type Job, type Tick } from './tick.ts';
+
+const INSIDE_JOB = new AsyncLocalStorage<true>();
 
 /** After its signal, a job has this time to end. Then its attempt is over, and guards refuse what it still does. */
 export const STOP_MS = 10_000;
@@ -37,14 +40,22 @@ export async function runJob(
   };
   cancels.push(onAbort(signal, onStop));
   try {
-    const working = (async () => job(tick))();
+    const working = INSIDE_JOB.run(true, async () => job(tick));
     const value = await Promise.race([working, abandoned.promise]);
+    if (typeof value === 'function') {
+      const text = 'the job returned a function instead of running it: call it with the tick';
+      throw new HoldfastError('invalid-argument', text);
+    }
     // The job may have ended early because of its signal.
     if (!atomicJobs.has(job)) stop.signal.throwIfAborted();
     return asText(value);
   } finally {
     for (const cancel of cancels) cancel();
   }
+}
+
+export function isInsideJob(): boolean {
+  return INSIDE_JOB.getStore() === true;
 }
 
 /** A job may throw any value, also one that has no text. */
