@@ -89,3 +89,17 @@ test('counting keys and reading one key are always answered at once', async () =
   expect(engine.rangeSync({ ...ALL, countOnly: true })?.count).toBe(100);
   expect(engine.rangeSync({ key: utf8('k/7') })?.kvs).toHaveLength(1);
 });
+
+test('the event loop runs between steps that take longer than a slice and its rest', async () => {
+  let [nowMs, turns] = [0, 0];
+  const yieldToEventLoop = async (): Promise<void> => void turns++;
+  const runner = new StepRunner({ now: () => nowMs, yieldToEventLoop });
+  function* steps(): Steps<void> {
+    for (let i = 0; i < 10; i++) {
+      nowMs += 20;
+      yield;
+    }
+  }
+  await runner.run(steps());
+  expect(turns).toBe(10);
+});

@@ -89,10 +89,11 @@ export class StepRunner {
     while (this.#tasks.length > 0) {
       if (this.#options.now() < this.#restUntilMs) await this.#options.yieldToEventLoop();
       const untilMs = this.#options.now() + SLICE_MS;
-      this.#restUntilMs = untilMs + REST_MS;
       // One task gets the whole slice. If it ends earlier, the next one gets the rest.
       do this.#advance(untilMs);
       while (this.#tasks.length > 0 && this.#options.now() < untilMs);
+      // From the end of the slice: its last step may have taken longer than the rest.
+      this.#restUntilMs = this.#options.now() + REST_MS;
     }
     this.#isWorking = false;
   }
