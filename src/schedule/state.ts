@@ -236,7 +236,9 @@ export function finish(
   const { paused } = present;
   // If each retry opened one more tick, a job that keeps failing would build a backlog without end.
   const hasOneMore =
-    (tick?.failures ?? 0) > 0 && present.open.some((one) => one.attempts === 0 && !one.isBackfill);
+    overlap === 'one-more' &&
+    (tick?.failures ?? 0) > 0 &&
+    present.open.some((one) => one.attempts === 0 && !one.isRequested);
   const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
   const { state, reports } =
     overlap === 'allow'
