@@ -6,6 +6,7 @@ import type { Random } from '../../base/random.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { RangeRequest, RangeResult } from '../../model/transaction.ts';
+import { CallLimit } from '../call/call-limit.ts';
 import { type Interruption, withTimeout } from '../call/interruption.ts';
 
 export interface Authority {
@@ -52,17 +53,26 @@ export function canResumeWatch(error: unknown): boolean {
 /** A request without an answer is sent again after this time. */
 export const ANSWER_MS_MAX = 5_000;
 
+/** The most requests of `retryUntilAnswered` in flight. More would time out in a queue, and their copies would keep it full. */
+const RETRIED_MAX = 512;
+const LIMITS = new WeakMap<object, CallLimit>();
+
 /**
  * Sends a request again until it is answered. Only for reads, and for writes that detect whether they were
  * applied before.
  */
 export async function retryUntilAnswered<T extends object>(
-  { clock, random }: Pick<Authority, 'clock' | 'random'>,
+  authority: Pick<Authority, 'clock' | 'random'>,
   send: () => Promise<T>,
   interruption: Interruption,
 ): Promise<T> {
+  const limit = LIMITS.get(authority) ?? new CallLimit(RETRIED_MAX);
+  LIMITS.set(authority, limit);
+  const { clock, random } = authority;
   for (let attempt = 0; ; attempt++) {
     interruption.throwIfInterrupted();
+    const turn = limit.enter(interruption);
+    if (turn) await turn;
     try {
       const answer = await interruption.race(withTimeout(clock, send(), ANSWER_MS_MAX));
       if (answer) return answer;
@@ -70,6 +80,8 @@ export async function retryUntilAnswered<T extends object>(
     } catch (error) {
       if (interruption.interrupted || !isTransient(error)) throw error;
       interruption.lastError = error;
+    } finally {
+      limit.leave();
     }
     await interruption.race(backOff({ clock, random }, attempt));
   }

@@ -31,11 +31,12 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { canResumeWatch } from '../authority/authority.ts';
+import type { CallLimit } from '../call/call-limit.ts';
 import type { Interruption } from '../call/interruption.ts';
 import type { Attempt } from '../session/attempt.ts';
 import type { Session } from '../session/session.ts';
 import { decodeClaim, isClaim } from './claim.ts';
-import { type JoinLimit, joinLimitOf } from './join-limit.ts';
+import { joinLimitOf } from './join-limit.ts';
 import { type ClaimsRead, readClaims } from './read-claims.ts';
 
 /** The number of newest claims that joining reads. The predecessor is nearly always among them. */
@@ -59,7 +60,7 @@ export interface Line {
   readonly prefix: Bytes;
   /** Identifies the lock in `grantsOfCall`. A read-write lock has several lines. */
   readonly lockPrefix: string;
-  readonly joinLimit: JoinLimit;
+  readonly joinLimit: CallLimit;
   readonly blocks: Blocks;
   /** Whether holders mark their claims. In elections the value belongs to the user. */
   readonly marksHolds: boolean;

@@ -1,7 +1,12 @@
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { Requests } from './requests.ts';
+import { Client } from '../../client.ts';
+import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import { turn } from '../../testing/waiting.ts';
+import { Interruption } from '../call/interruption.ts';
+import { IN_FLIGHT_MAX, Requests } from './requests.ts';
 
 /** Sends a request that is retried once, and records the errors passed to the retry. */
 function sent(send?: () => Promise<string>): {
@@ -68,4 +73,46 @@ it('requests in a long queue are not failed while it is being answered, but when
   expect(failed).toBe(0);
   requests.failOverdue(3_000, () => failed++);
   expect(failed).toBe(95);
+});
+
+it('calls beyond the limit begin in order as others end, unless they were interrupted', async () => {
+  const requests = new Requests(new ManualClock());
+  const answers: Deferred<void>[] = [];
+  const begun: number[] = [];
+  const interruption = new Interruption();
+  const calls = Array.from({ length: IN_FLIGHT_MAX + 3 }, (_, i) => {
+    const own = i === IN_FLIGHT_MAX ? interruption : undefined;
+    const begin = async (): Promise<void> => {
+      own?.throwIfInterrupted();
+      begun.push(i);
+      answers.push(deferred());
+      await requests.send(() => answers.at(-1)!.promise, 0);
+    };
+    return requests.whenRoom(begin, own);
+  });
+  expect(begun).toHaveLength(IN_FLIGHT_MAX);
+  interruption.interrupt('given up');
+  await expect(calls[IN_FLIGHT_MAX]).rejects.toBe('given up');
+  answers[0]!.resolve();
+  await calls[0];
+  expect(begun.slice(IN_FLIGHT_MAX)).toEqual([IN_FLIGHT_MAX + 1]);
+  answers[1]!.reject('failed');
+  await expect(calls[1]).rejects.toBe('failed');
+  expect(begun.slice(IN_FLIGHT_MAX)).toEqual([IN_FLIGHT_MAX + 1, IN_FLIGHT_MAX + 2]);
+});
+
+it('a burst of calls has a limited number of requests in flight, and all succeed', async () => {
+  await using engine = await openMemoryEngine();
+  let [inFlight, most] = [0, 0];
+  const slow = new EngineWrapper(engine);
+  slow.txn = async (request, options) => {
+    most = Math.max(most, ++inFlight);
+    await turn();
+    return await engine.txn(request, options).finally(() => inFlight--);
+  };
+  const hf = new Client(slow, { log: () => {} });
+  const names = Array.from({ length: 3 * IN_FLIGHT_MAX }, (_, i) => `n${i}`);
+  await Promise.all(names.flatMap((name) => [hf.counter(name).add(1), hf.lock(name).acquire()]));
+  expect(most).toBeLessThan(2 * IN_FLIGHT_MAX);
+  await hf.close();
 });

@@ -2,6 +2,7 @@
 import type { Clock } from '../../base/clock.ts';
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import type { Interruption } from '../call/interruption.ts';
 
 interface Request extends Indexed {
   readonly startedAtMs: number;
@@ -11,14 +12,40 @@ interface Request extends Indexed {
 /** With more requests in flight, they may be slow because they wait for each other. */
 const FEW_REQUESTS = 32;
 
+/**
+ * The most calls in flight; others wait in this process. Thousands of them would time out in the queues of the
+ * authority, and delay the renewals until the session is lost.
+ */
+export const IN_FLIGHT_MAX = 1_024;
+
 export class Requests {
   readonly #clock: Clock;
   readonly #pending = new UnorderedSet<Request>();
+  /** Calls that wait for room, from `#nextWaiting` on. */
+  #waiting: (() => void)[] = [];
+  #nextWaiting = 0;
   /** The longest time that an answer took since `failOverdue`, while many requests were in flight. */
   #slowestMs = 0;
 
   constructor(clock: Clock) {
     this.#clock = clock;
+  }
+
+  /** Calls `begin` when fewer than `IN_FLIGHT_MAX` requests are in flight, after the calls that came before. */
+  whenRoom<T>(begin: () => Promise<T>, interruption?: Interruption): Promise<T> {
+    if (this.#pending.size < IN_FLIGHT_MAX) return begin();
+    const turn = new Promise<T>((resolve) => this.#waiting.push(() => resolve(begin())));
+    return interruption ? interruption.race(turn) : turn;
+  }
+
+  #beginWaiting(): void {
+    while (this.#nextWaiting < this.#waiting.length && this.#pending.size < IN_FLIGHT_MAX) {
+      this.#waiting[this.#nextWaiting++]!();
+    }
+    // Not `shift`, which copies a long list each time.
+    if (this.#nextWaiting <= this.#waiting.length / 2) return;
+    this.#waiting = this.#waiting.slice(this.#nextWaiting);
+    this.#nextWaiting = 0;
   }
 
   /**
@@ -41,12 +68,14 @@ export class Requests {
           }
           this.#pending.delete(request);
           resolve(value);
+          this.#beginWaiting();
         },
         (error: unknown) => {
           // `failStartedBefore` has failed it already.
           if (!this.#pending.has(request)) return;
           this.#pending.delete(request);
           fail(error);
+          this.#beginWaiting();
         },
       );
     });
@@ -69,6 +98,7 @@ export class Requests {
       this.#pending.delete(request);
       request.fail(error());
     }
+    this.#beginWaiting();
   }
 }
 

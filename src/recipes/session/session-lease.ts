@@ -52,7 +52,8 @@ export async function revokeLeases(
 ): Promise<void> {
   const limit = new Interruption().limit(authority.clock, { wait: REVOCATION_MS_MAX });
   const revoke = (id: LeaseId): Promise<Header> =>
-    retryUntilAnswered(authority, () => authority.engine.revokeLease(id), limit);
+    // With a copy of the authority, the request does not wait behind other calls.
+    retryUntilAnswered({ ...authority }, () => authority.engine.revokeLease(id), limit);
   await Promise.allSettled(leases.map((lease) => limit.race(lease).then(revoke)));
   limit.dispose();
 }

@@ -226,7 +226,7 @@ export class Session implements AsyncDisposable {
    * applied before. If the session is lost meanwhile, the outcome is unknown.
    */
   call<T>(send: () => Promise<T>, interruption?: Interruption): Promise<T> {
-    return this.#call(send, interruption, 0);
+    return this.#requests.whenRoom(() => this.#call(send, interruption, 0), interruption);
   }
 
   /** Sends a request that ends a claim until it succeeds; see `attempt.ts`. Each claim has one function `end`. */
