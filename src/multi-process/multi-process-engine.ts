@@ -135,13 +135,13 @@ export class MultiProcessEngine implements Engine {
     );
   }
 
-  watch(request: WatchRequest, { signal }: CallOptions = {}): Watch {
+  watch(request: WatchRequest, { signal, client }: CallOptions = {}): Watch {
     let used: Membership | undefined;
     return openResumingWatch(request, {
       open: async (from) => {
         used = undefined;
         used = await this.#membership(signal);
-        return used.engine.watch(from, { signal });
+        return used.engine.watch(from, { signal, client });
       },
       isGone: (error) => {
         if (this.#closing || signal?.aborted || !isGone(error)) return false;
