@@ -47,3 +47,14 @@ test('an item that is dropped takes no turn, wherever it stands, and only once',
   queue.drop(add(c, 'c1'));
   expect(queue.isEmpty).toBe(true);
 });
+
+test('divisions take turns, however many groups each has', () => {
+  const queue = new RoundRobin<string>();
+  const add = (divisions: string[], group: string): unknown =>
+    queue.add({ divisions, group, member: {} }, group);
+  for (let i = 0; i < 100; i++) add(['anonymous', 'large site'], `network ${i}`);
+  add(['anonymous', 'small site'], 'visitor');
+  add(['users'], 'ann');
+  const order = Array.from({ length: 4 }, () => queue.next());
+  expect(order).toEqual(['network 0', 'ann', 'visitor', 'network 1']);
+});

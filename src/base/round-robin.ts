@@ -6,6 +6,8 @@
 
 /** Selects the queue that an item joins. */
 export interface QueueKey {
+  /** What the group belongs to, the largest first. These take turns, too, however many groups each has. */
+  readonly divisions?: readonly string[] | undefined;
   readonly group: string;
   readonly member: object;
 }
@@ -19,27 +21,33 @@ export interface Entry<Item> {
   next: Entry<Item> | undefined;
 }
 
+/** A division, a group or a member that has items. */
+interface Branch {
+  readonly name: unknown;
+  readonly parent: Parent;
+}
+
+interface Parent {
+  /** The next one stands first. */
+  readonly branches: Map<unknown, Branch>;
+}
+
 /** A linked list, because items may leave from the middle. */
-interface MemberQueue<Item> extends QueueKey {
+interface MemberQueue<Item> extends Branch {
   first: Entry<Item> | undefined;
   last: Entry<Item> | undefined;
 }
 
 export class RoundRobin<Item> {
-  readonly #members = new Map<object, MemberQueue<Item>>();
-  /** The members that have items, by group. The next group stands first, and so does its next member. */
-  readonly #groups = new Map<string, Set<object>>();
+  readonly #members = new Map<unknown, MemberQueue<Item>>();
+  readonly #root: Parent = { branches: new Map() };
 
   get isEmpty(): boolean {
-    return this.#groups.size === 0;
+    return this.#members.size === 0;
   }
 
-  add({ group, member }: QueueKey, item: Item): Entry<Item> {
-    let queue = this.#members.get(member);
-    if (!queue) {
-      queue = { group, member, first: undefined, last: undefined };
-      this.#enter(queue);
-    }
+  add(key: QueueKey, item: Item): Entry<Item> {
+    const queue = this.#members.get(key.member) ?? this.#enter(key);
     const entry: Entry<Item> = { item, queue, previous: queue.last, next: undefined };
     if (queue.last) queue.last.next = entry;
     else queue.first = entry;
@@ -48,20 +56,11 @@ export class RoundRobin<Item> {
   }
 
   next(): Item | undefined {
-    const [group] = this.#groups.values();
-    const [member] = group ?? [];
-    if (!member) return undefined;
-    const queue = this.#members.get(member)!;
-    const entry = queue.first!;
-    unlink(entry, queue);
-    // A single member has no other to take turns with.
-    if (queue.first && this.#members.size === 1) return entry.item;
-    this.#leave(member);
-    if (group!.size > 0) {
-      this.#groups.delete(queue.group);
-      this.#groups.set(queue.group, group!);
-    }
-    if (queue.first) this.#enter(queue);
+    if (this.isEmpty) return undefined;
+    let branch = takeTurn(this.#root);
+    while (isParent(branch)) branch = takeTurn(branch);
+    const entry = (branch as MemberQueue<Item>).first!;
+    this.drop(entry);
     return entry.item;
   }
 
@@ -70,35 +69,54 @@ export class RoundRobin<Item> {
     const { queue } = entry;
     if (!queue) return;
     unlink(entry, queue);
-    if (!queue.first) this.#leave(queue.member);
+    if (!queue.first) this.#leave(queue);
   }
 
   /** Removes the items of a member, and returns them. */
   remove(member: object): readonly Item[] {
-    const queue = this.#leave(member);
+    const queue = this.#members.get(member);
     const items: Item[] = [];
     while (queue?.first) {
       items.push(queue.first.item);
-      unlink(queue.first, queue);
+      this.drop(queue.first);
     }
     return items;
   }
 
-  #enter(queue: MemberQueue<Item>): void {
-    this.#members.set(queue.member, queue);
-    const group = this.#groups.get(queue.group) ?? new Set();
-    this.#groups.set(queue.group, group.add(queue.member));
-  }
-
-  #leave(member: object): MemberQueue<Item> | undefined {
-    const queue = this.#members.get(member);
-    if (!queue) return undefined;
-    this.#members.delete(member);
-    const group = this.#groups.get(queue.group)!;
-    group.delete(member);
-    if (group.size === 0) this.#groups.delete(queue.group);
+  #enter({ divisions = [], group, member }: QueueKey): MemberQueue<Item> {
+    let parent = this.#root;
+    for (const name of [...divisions, `group ${group}`]) {
+      const branch = parent.branches.get(name) ?? { name, parent, branches: new Map() };
+      parent.branches.set(name, branch);
+      parent = branch as Branch & Parent;
+    }
+    const queue = { name: member, parent, first: undefined, last: undefined };
+    parent.branches.set(member, queue);
+    this.#members.set(member, queue);
     return queue;
   }
+
+  #leave(queue: MemberQueue<Item>): void {
+    this.#members.delete(queue.name);
+    for (let branch: Branch | Parent = queue; 'parent' in branch; branch = branch.parent) {
+      branch.parent.branches.delete(branch.name);
+      if (branch.parent.branches.size > 0) return;
+    }
+  }
+}
+
+function isParent(branch: Branch): branch is Branch & Parent {
+  return 'branches' in branch;
+}
+
+/** Returns the next branch, and moves it to the end. */
+function takeTurn({ branches }: Parent): Branch {
+  const branch = branches.values().next().value!;
+  if (branches.size > 1) {
+    branches.delete(branch.name);
+    branches.set(branch.name, branch);
+  }
+  return branch;
 }
 
 /** Clears the links, so that an entry does not keep later ones in memory. */

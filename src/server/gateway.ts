@@ -26,7 +26,7 @@ import {
 import { toJsonParts } from '../wire/messages/json.ts';
 import { JsonObjects, jsonText } from '../wire/messages/json-text.ts';
 import { isLong, memoryOfLists } from '../wire/messages/parts.ts';
-import { groupOf } from '../wire/net/client-group.ts';
+import { groupOf, queueKeyIn } from '../wire/net/client-group.ts';
 import type { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../wire/net/grpc-server-call.ts';
 import { STREAM_FIELDS_MAX } from '../wire/net/grpc-server-stream.ts';
@@ -313,7 +313,7 @@ function hasManyValues(text: string): boolean {
 
 /** Identifies the connection in queues for turns of the event loop. */
 export function queueKeyOf({ socket }: Exchange): QueueKey {
-  return { group: groupOf(socket).name, member: socket };
+  return queueKeyIn(groupOf(socket), socket);
 }
 
 /**

@@ -4,12 +4,15 @@
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import { networkOf } from './network.ts';
+import type { QueueKey } from '../../base/round-robin.ts';
+import { networkOf, siteOf } from './network.ts';
 import { TlsTransport } from './tls-transport.ts';
 
 export interface ClientGroup {
   readonly name: string;
   readonly isAnonymous: boolean;
+  /** Without a login: see `siteOf`. */
+  readonly site?: string;
 }
 
 const GROUPS = new WeakMap<Socket, ClientGroup>();
@@ -18,7 +21,8 @@ export function groupOf(socket: Socket): ClientGroup {
   const raw = rawSocket(socket);
   const known = GROUPS.get(raw);
   if (known) return known;
-  const group = { name: networkOf(raw.remoteAddress ?? ''), isAnonymous: true };
+  const address = raw.remoteAddress ?? '';
+  const group = { name: networkOf(address), isAnonymous: true, site: siteOf(address) };
   GROUPS.set(raw, group);
   return group;
 }
@@ -27,6 +31,14 @@ export function groupOf(socket: Socket): ClientGroup {
 export function setUser(socket: Socket, user: string): void {
   if (!groupOf(socket).isAnonymous) return;
   GROUPS.set(rawSocket(socket), { name: `user ${user}`, isAnonymous: false });
+}
+
+/** Users take turns with clients without a login, and those by site, because one of them may have thousands of networks. */
+export function queueKeyIn(
+  { name, isAnonymous, site = name }: ClientGroup,
+  member: object,
+): QueueKey {
+  return { divisions: isAnonymous ? ['anonymous', site] : ['users'], group: name, member };
 }
 
 /** The TCP socket below a TLS socket: the key of a connection before and after its handshake. */

@@ -12,7 +12,7 @@ import type { Ending } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { RoundRobin } from '../../base/round-robin.ts';
 import { systemClock } from '../../base/system.ts';
-import type { ClientGroup } from './client-group.ts';
+import { type ClientGroup, queueKeyIn } from './client-group.ts';
 
 export interface CountedConnection {
   readonly group: ClientGroup;
@@ -48,6 +48,7 @@ const READ_AT_ONCE_BYTES = 16_384;
 const PRESSURE_SHARE = 0.0625;
 /** … so that filling the whole budget takes at least this time. */
 const FILL_MS = 16_000;
+const TIMER_MS_MIN = 0.5;
 
 /** What one connection held when it was last looked at. */
 type Noted = Required<Omit<CountedConnection, 'evict'>>;
@@ -75,6 +76,8 @@ export class ClientMemoryBudget {
   readonly #groups = new Map<string, GroupTotal>();
   readonly #turns = new RoundRobin<ReadOn>();
   #isReading = false;
+  /** The pause for the bytes that were read since the last one. */
+  #owedMs = 0;
 
   constructor(bytesMax: number = DEFAULT_BYTES, clock: Clock = systemClock) {
     this.bytesMax = bytesMax;
@@ -180,7 +183,7 @@ export class ClientMemoryBudget {
    * cancel this with the returned function, because its memory is no longer counted.
    */
   inTurn(connection: CountedConnection, readOn: ReadOn): () => void {
-    const entry = this.#turns.add({ group: connection.group.name, member: connection }, readOn);
+    const entry = this.#turns.add(queueKeyIn(connection.group, connection), readOn);
     if (!this.#isReading) void this.#read();
     return () => this.#turns.drop(entry);
   }
@@ -219,8 +222,11 @@ export class ClientMemoryBudget {
   }
 
   async #pauseAfterRead(bytes: number): Promise<void> {
-    if (this.isUnderPressure) await sleep(this.#clock, (bytes / this.bytesMax) * FILL_MS);
-    else await nextTurn();
+    this.#owedMs = this.isUnderPressure ? this.#owedMs + (bytes / this.bytesMax) * FILL_MS : 0;
+    // A timer takes at least a millisecond, for which a client could pay with a single byte.
+    if (this.#owedMs < TIMER_MS_MIN) return await nextTurn();
+    await sleep(this.#clock, this.#owedMs);
+    this.#owedMs = 0;
   }
 
   #evictOne(): void {

@@ -19,9 +19,9 @@ test('a user is not delayed by anonymous clients from many networks, and none de
   add('ann', false, 3);
   expect(processed.splice(0)).toEqual(['network 0']);
   await nextTurn();
-  expect(processed.splice(0)).toEqual(['ann', 'network 0', 'ann', 'network 1']);
+  expect(processed.splice(0)).toEqual(['network 0', 'ann', 'network 1', 'ann']);
   await nextTurn();
-  expect(processed).toEqual(['ann', 'network 2', 'network 3', 'network 4']);
+  expect(processed).toEqual(['network 2', 'ann', 'network 3', 'network 4']);
 });
 
 test('short requests are processed at once, but only for a millisecond of a turn', async () => {

@@ -7,8 +7,8 @@
  * a request that has been read, use `TimeSlicer`, where a call can leave the queue when it ends.
  */
 import type { Clock } from '../../base/clock.ts';
-import { nextOfAll, RoundRobin } from '../../base/round-robin.ts';
-import type { ClientGroup } from './client-group.ts';
+import { RoundRobin } from '../../base/round-robin.ts';
+import { type ClientGroup, queueKeyIn } from './client-group.ts';
 
 /** A write needs up to three turns, so a flood of input delays it by three times this. */
 const TURN_MS = 1;
@@ -23,10 +23,7 @@ interface Waiting {
 
 export class InputScheduler {
   readonly #clock: Clock;
-  readonly #users = new RoundRobin<Waiting>();
-  readonly #anonymous = new RoundRobin<Waiting>();
-  /** The next queue stands first. */
-  readonly #queues = [this.#users, this.#anonymous];
+  readonly #waiting = new RoundRobin<Waiting>();
   #isScheduled = false;
   /** How long input was processed without a turn since `sinceMs`. */
   readonly #atOnce = { sinceMs: 0, spentMs: 0 };
@@ -34,7 +31,7 @@ export class InputScheduler {
   readonly #serve = (): void => {
     const untilMs = this.#clock.now() + TURN_MS;
     do {
-      const waiting = nextOfAll(this.#queues);
+      const waiting = this.#waiting.next();
       if (!waiting) {
         this.#isScheduled = false;
         return;
@@ -80,8 +77,6 @@ export class InputScheduler {
   }
 
   #enter(waiting: Waiting): void {
-    const { name, isAnonymous } = waiting.group;
-    const queue = isAnonymous ? this.#anonymous : this.#users;
-    queue.add({ group: name, member: waiting.processPart }, waiting);
+    this.#waiting.add(queueKeyIn(waiting.group, waiting.processPart), waiting);
   }
 }

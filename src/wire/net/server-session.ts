@@ -11,7 +11,7 @@ import { ENHANCE_YOUR_CALM, NO_ERROR, SETTINGS_TIMEOUT } from '../http2/errors.t
 import type { Limits } from '../http2/limits.ts';
 import type { BufferPool } from '../http2/output.ts';
 import type { Stream } from '../http2/stream.ts';
-import { type ClientGroup, groupOf, rawSocket } from './client-group.ts';
+import { type ClientGroup, groupOf, queueKeyIn, rawSocket } from './client-group.ts';
 import type { ClientMemoryBudget, CountedConnection } from './client-memory-budget.ts';
 import type { InputScheduler } from './input-scheduler.ts';
 import { PART_MS, SocketDriver } from './socket-driver.ts';
@@ -192,7 +192,7 @@ export class ServerSession implements CountedConnection {
 
   /** Identifies the connection in queues for long computations. */
   get queueKey(): QueueKey {
-    return { group: this.group.name, member: this };
+    return queueKeyIn(this.group, this);
   }
 
   /** The TLS socket, which has the peer's certificate; undefined without TLS. */

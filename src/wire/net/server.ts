@@ -26,7 +26,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Limits } from '../http2/limits.ts';
 import { BufferPool } from '../http2/output.ts';
 import { BusyPoll } from './busy-poll.ts';
-import { groupOf, rawSocket, transportOf } from './client-group.ts';
+import { groupOf, queueKeyIn, rawSocket, transportOf } from './client-group.ts';
 import { ClientMemoryBudget } from './client-memory-budget.ts';
 import { ConnectionLimit } from './connection-limit.ts';
 import { detectProtocol } from './detect-protocol.ts';
@@ -294,8 +294,7 @@ export class Http2Server {
 
   /** Runs one step of connection setup per turn of the event loop: it may take a millisecond. */
   #inOwnTurn(socket: Socket, step: () => void): void {
-    const { name: group } = groupOf(socket);
-    void this.#timeSlicer.turn({ group, member: socket }).then(() => {
+    void this.#timeSlicer.turn(queueKeyIn(groupOf(socket), socket)).then(() => {
       if (!socket.destroyed) step();
     });
   }
