@@ -309,3 +309,18 @@ describe('an answer that is larger than the budget for all clients', () => {
     await eventually(() => open.size === 1, 'the other connections to be closed');
   });
 });
+
+test('a client can make a call before it reads on in a long streamed range', async () => {
+  await fill(40);
+  const session = connectHttp2(`http://127.0.0.1:${server.port}`);
+  cleanups.push(() => session.close());
+  const range = call(session, 'KV/RangeStream');
+  range.end(encodeFramed(RangeRequest, { key, rangeEnd }));
+  await once(range, 'readable');
+  const put = call(session, 'KV/Put');
+  put.end(encodeFramed(PutRequest, { key: utf8('other') }));
+  let isAnswered = false;
+  put.on('response', () => (isAnswered = true)).resume();
+  await eventually(() => isAnswered, 'the answer to the put', 10_000);
+  await once(range.resume(), 'close');
+});

@@ -21,16 +21,13 @@ interface Fragment {
   encoded(): Bytes;
 }
 
-export class LongEvents {
-  /** Estimated memory: the events, and their encoded copy. */
+/** Memory that several streams share. */
+export class SharedMemory {
   readonly #bytes: number;
-  readonly #events: readonly Event[];
   readonly #holders = new Set<(bytes: number) => void>();
-  #fragments: readonly Fragment[] | undefined;
 
-  constructor(events: readonly Event[]) {
-    this.#events = events;
-    this.#bytes = 2 * weighEvents(events);
+  constructor(bytes: number) {
+    this.#bytes = bytes;
   }
 
   /**
@@ -48,6 +45,17 @@ export class LongEvents {
       const [next] = this.#holders;
       next?.(this.#bytes);
     };
+  }
+}
+
+export class LongEvents extends SharedMemory {
+  readonly #events: readonly Event[];
+  #fragments: readonly Fragment[] | undefined;
+
+  constructor(events: readonly Event[]) {
+    // The events, and their encoded copy.
+    super(2 * weighEvents(events));
+    this.#events = events;
   }
 
   /**

@@ -143,3 +143,22 @@ test('JSON streams share the converted events of a batch', async () => {
   expect(first).toHaveLength(1);
   expect(await eventsOf(2)).toBe(first);
 });
+
+test('a long batch counts for one JSON stream at a time', async () => {
+  const kv = { key: utf8('k'), createRevision: 1, modRevision: 1, version: 1, lease: 0n };
+  const events = [{ type: 'put', kv: { ...kv, value: new Uint8Array(1e6) } }] as const;
+  const batch: WatchBatch = { header: { revision: 1, era: 0 }, events };
+  const megabytes = [0, 0, 0];
+  const readers = megabytes.map((_, i) => {
+    const outlet = new ObjectOutlet(BACKEND, (bytes) => (megabytes[i] = Math.round(bytes / 1e6)));
+    outlet.sendEvents({ id: 1, fragment: false }, batch);
+    return outlet[Symbol.asyncIterator]();
+  });
+  for (const reader of readers) await reader.next();
+  expect(megabytes).toEqual([1, 0, 0]);
+  void readers[0]!.next();
+  await turn();
+  expect(megabytes).toEqual([0, 1, 0]);
+  await readers[1]!.return(undefined);
+  expect(megabytes).toEqual([0, 0, 1]);
+});

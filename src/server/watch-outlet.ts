@@ -13,7 +13,7 @@ import { eventToWire } from '../wire/messages/convert.ts';
 import { WatchResponse, type WatchResponseInit } from '../wire/messages/gen/rpc.ts';
 import type { StreamCall } from '../wire/net/grpc-server.ts';
 import type { Backend } from './backend.ts';
-import { LongEvents, splitEvents } from './long-events.ts';
+import { LongEvents, SharedMemory, splitEvents } from './long-events.ts';
 
 export interface WatchOutlet {
   /** While this is true, do not call `sendEvents`; wait for `onRoom`. */
@@ -47,6 +47,9 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
   #bytes = 0;
   /** Memory of the batch that the reader has taken and not finished. */
   #leavingBytes = 0;
+  /** The part of long batches that counts for this stream, and the functions that release them. */
+  #sharedBytes = 0;
+  readonly #releases: (() => void)[] = [];
   #reader: Deferred<void> | undefined;
   #ended = false;
   #error: unknown;
@@ -57,7 +60,7 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
   }
 
   get full(): boolean {
-    return this.#bytes >= OUTBOX_BYTES;
+    return this.#bytes >= OUTBOX_BYTES || this.#releases.length > 0;
   }
 
   send(message: WatchResponseInit): void {
@@ -68,8 +71,25 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
     if (this.#ended) return;
     this.#messages.push(...messages);
     this.#bytes += messages.length * MESSAGE_BYTES + eventBytes;
-    this.#onBytes(this.#leavingBytes + this.#bytes);
+    this.#report();
     this.#reader?.resolve();
+  }
+
+  #report(): void {
+    this.#onBytes(this.#leavingBytes + this.#bytes + this.#sharedBytes);
+  }
+
+  /** Counts a long batch for only one of the streams that share it. */
+  #hold(batch: WatchBatch): void {
+    const memory = LONG.get(batch) ?? new SharedMemory(weighEvents(batch.events));
+    LONG.set(batch, memory);
+    let counted = 0;
+    const count = (bytes: number): void => {
+      this.#sharedBytes += bytes - counted;
+      counted = bytes;
+      this.#report();
+    };
+    this.#releases.push(memory.hold(count));
   }
 
   sendEvents({ id, fragment }: Receiver, batch: WatchBatch): void {
@@ -81,7 +101,10 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
       events,
       fragment: index < fragments.length - 1,
     }));
-    this.#add(messages, weighEvents(batch.events));
+    const bytes = weighEvents(batch.events);
+    const isLong = bytes > PIECE_BYTES;
+    if (isLong && !this.#ended) this.#hold(batch);
+    this.#add(messages, isLong ? 0 : bytes);
   }
 
   /** Ends the stream after the unread messages. With an error, the iteration throws it. */
@@ -93,9 +116,11 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<WatchResponseInit> {
+    let releases: (() => void)[] = [];
     try {
       for (;;) {
         const [messages, wasFull] = [this.#messages, this.full];
+        releases = this.#releases.splice(0);
         this.#messages = [];
         this.#leavingBytes = this.#bytes;
         this.#bytes = 0;
@@ -104,7 +129,8 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
         // The suspended reader still refers to its last message.
         for (const message of messages) Object.assign(message, { events: undefined });
         this.#leavingBytes = 0;
-        this.#onBytes(this.#bytes);
+        for (const release of releases.splice(0)) release();
+        this.#report();
         if (this.#messages.length > 0) continue;
         if (this.#ended) break;
         this.#reader = deferred();
@@ -113,12 +139,14 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
       if (this.#error !== undefined) throw this.#error;
     } finally {
       this.end();
+      for (const release of [...releases, ...this.#releases.splice(0)]) release();
     }
   }
 }
 
 type Fragments = readonly WatchResponseInit['events'][];
 
+const LONG = new WeakMap<WatchBatch, SharedMemory>();
 const WHOLE = new WeakMap<WatchBatch, Fragments>();
 const SPLIT = new WeakMap<WatchBatch, Fragments>();
 

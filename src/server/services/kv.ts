@@ -133,15 +133,24 @@ async function* rangeStream(
   await lookUpOwners(backend, wanted, call);
   authorizeRange(backend, wanted, call);
   const { header, kvs, more, count } = await backend.reads.range(wanted, call);
-  call.countAnswerBytes(kvs.reduce((bytes, pair) => bytes + sizeOf(pair), 0));
+  countWhileStreaming(backend, call, kvs);
   let [from, bytes] = [0, 0];
   for (let at = 0; at < kvs.length - 1; at++) {
     bytes += sizeOf(kvs[at]!);
     if (bytes < STREAM_MESSAGE_BYTES) continue;
     yield { rangeResponse: { kvs: kvs.slice(from, at + 1) } };
+    authorizeRange(backend, wanted, call);
     [from, bytes] = [at + 1, 0];
   }
   yield { rangeResponse: { header: backend.header(header), kvs: kvs.slice(from), more, count } };
+}
+
+/** Not as an unread answer, if possible: other calls would wait for it, and the client may make one for each message. */
+function countWhileStreaming(backend: Backend, call: Call, kvs: readonly KeyValue[]): void {
+  const bytes = backend.clientMemory.sizeOfAnswer(kvs.reduce((sum, pair) => sum + sizeOf(pair), 0));
+  const hasRoom = call.countUntilEnd(bytes);
+  if (!hasRoom) call.countUntilEnd(-bytes);
+  call.countAnswerBytes(hasRoom ? 0 : bytes);
 }
 
 function sizeOf({ key, value }: KeyValue): number {

@@ -109,6 +109,7 @@ class Client {
       identity: {},
       queueKey: this.queueKey,
       signal: this.gone.signal,
+      countUntilEnd: () => true,
       countAnswerBytes: (bytes: number) => {
         this.heldBytes = Math.max(this.heldBytes, bytes);
         this.onHold();
