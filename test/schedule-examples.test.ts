@@ -74,7 +74,7 @@ test('the commands of README.md', async () => {
 });
 
 test('a schedule on the command line', async () => {
-  const line = example("holdfast cron '0 3");
+  const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
   await whileRunning(line, () => shell("holdfast cron run '0 3 * * * ./backup.sh'"));
   expect(whatRan()).toContain('backup.sh\n');
 });

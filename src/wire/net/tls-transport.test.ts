@@ -16,6 +16,9 @@ test('after the handshake, TLS gets the bytes in pieces, each in its turn, and t
   const received: Buffer[] = [];
   transport.on('data', (bytes) => received.push(bytes));
   const sent = Buffer.from(Array.from({ length: 10_000 }, (_, i) => i % 251));
+  // The header of one record of application data.
+  sent.set([23, 3, 3]);
+  sent.writeUInt16BE(sent.length - 5, 3);
   raw.end(sent);
   await nextTurn();
   expect(received).toEqual([]);
