@@ -209,7 +209,7 @@ export class Follower implements WatchFeed {
         if (watcher.queue.hasEnded) continue;
         const next = watcher.next!;
         if (answer.lost) {
-          if (next === from) watcher.queue.fail(compacted(next, answer));
+          if (next === from || next < answer.compacted) watcher.queue.fail(compacted(next, answer));
         } else if (next <= answer.upto) {
           watcher.offer({ revision: answer.upto, era: answer.era }, events);
         }

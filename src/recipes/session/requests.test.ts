@@ -1,8 +1,10 @@
+import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { turn } from '../../testing/waiting.ts';
 import { Interruption } from '../call/interruption.ts';
@@ -103,11 +105,17 @@ it('calls beyond the limit begin in order as others end, unless they were interr
 
 it('a burst of calls has a limited number of requests in flight, and all succeed', async () => {
   await using engine = await openMemoryEngine();
-  let [inFlight, most] = [0, 0];
+  let [inFlight, most, sent] = [0, 0, 0];
   const slow = new EngineWrapper(engine);
   slow.txn = async (request, options) => {
     most = Math.max(most, ++inFlight);
     await turn();
+    // Retries count, too.
+    if (++sent < 6 * IN_FLIGHT_MAX) {
+      inFlight--;
+      throw new HoldfastError('unavailable', 'overloaded', { outcome: 'rejected' });
+    }
+    await pause(100);
     return await engine.txn(request, options).finally(() => inFlight--);
   };
   const hf = new Client(slow, { log: () => {} });

@@ -1,7 +1,9 @@
 /** The requests of a session that are in flight. Each can be failed before its response arrives. */
 import type { Clock } from '../../base/clock.ts';
+import { RoundRobin } from '../../base/round-robin.ts';
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { IN_ORDER } from '../call/call-limit.ts';
 import type { Interruption } from '../call/interruption.ts';
 
 interface Request extends Indexed {
@@ -21,9 +23,8 @@ export const IN_FLIGHT_MAX = 1_024;
 export class Requests {
   readonly #clock: Clock;
   readonly #pending = new UnorderedSet<Request>();
-  /** Calls that wait for room, from `#nextWaiting` on. */
-  #waiting: (() => void)[] = [];
-  #nextWaiting = 0;
+  /** Calls that wait for room. */
+  readonly #waiting = new RoundRobin<() => void>();
   /** The longest time that an answer took since `failOverdue`, while many requests were in flight. */
   #slowestMs = 0;
 
@@ -34,18 +35,12 @@ export class Requests {
   /** Calls `begin` when fewer than `IN_FLIGHT_MAX` requests are in flight, after the calls that came before. */
   whenRoom<T>(begin: () => Promise<T>, interruption?: Interruption): Promise<T> {
     if (this.#pending.size < IN_FLIGHT_MAX) return begin();
-    const turn = new Promise<T>((resolve) => this.#waiting.push(() => resolve(begin())));
+    const turn = new Promise<T>((resolve) => this.#waiting.add(IN_ORDER, () => resolve(begin())));
     return interruption ? interruption.race(turn) : turn;
   }
 
   #beginWaiting(): void {
-    while (this.#nextWaiting < this.#waiting.length && this.#pending.size < IN_FLIGHT_MAX) {
-      this.#waiting[this.#nextWaiting++]!();
-    }
-    // Not `shift`, which copies a long list each time.
-    if (this.#nextWaiting <= this.#waiting.length / 2) return;
-    this.#waiting = this.#waiting.slice(this.#nextWaiting);
-    this.#nextWaiting = 0;
+    while (!this.#waiting.isEmpty && this.#pending.size < IN_FLIGHT_MAX) this.#waiting.next()!();
   }
 
   /**

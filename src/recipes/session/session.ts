@@ -344,7 +344,8 @@ export class Session implements AsyncDisposable {
     if (interruption) interruption.lastError = error;
     const pause = backOff(this.authority, attempt, this.ttlMs / 10);
     await (interruption ? interruption.race(pause) : pause);
-    return await this.#call(send, interruption, attempt + 1);
+    const again = (): Promise<T> => this.#call(send, interruption, attempt + 1);
+    return await this.#requests.whenRoom(again, interruption);
   }
 
   #send<T>(send: () => Promise<T>): Promise<T> {

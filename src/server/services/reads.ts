@@ -146,7 +146,8 @@ export class Reads {
     // Without a client, it would share a queue with the expiry of leases and other work of the server.
     let options = given?.client ? given : { ...given, client: call.queueKey };
     // A short request can rewrite a long value. Thousands of them would keep the store busy long after their client left.
-    if (someOperation(request, keepsValue)) options = unlessAborted(call.signal, options);
+    if (!options.signal && someOperation(request, keepsValue))
+      options = unlessAborted(call.signal, options);
     return this.#writes.run(options.client!.group, request, () => {
       if (!readsSeveralKeys(request)) return view.txn(request, options);
       // The owner of a shared directory limits the size of its answers itself.
