@@ -106,6 +106,7 @@ it('calls beyond the limit begin in order as others end, unless they were interr
 it('a burst of calls has a limited number of requests in flight, and all succeed', async () => {
   await using engine = await openMemoryEngine();
   let [inFlight, most, sent] = [0, 0, 0];
+  let stall: Promise<void> | undefined;
   const slow = new EngineWrapper(engine);
   slow.txn = async (request, options) => {
     most = Math.max(most, ++inFlight);
@@ -115,7 +116,8 @@ it('a burst of calls has a limited number of requests in flight, and all succeed
       inFlight--;
       throw new HoldfastError('unavailable', 'overloaded', { outcome: 'rejected' });
     }
-    await pause(100);
+    stall ??= pause(1_500);
+    await stall;
     return await engine.txn(request, options).finally(() => inFlight--);
   };
   const hf = new Client(slow, { log: () => {} });
