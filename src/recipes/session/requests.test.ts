@@ -6,7 +6,6 @@ import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { turn } from '../../testing/waiting.ts';
 import { Interruption } from '../call/interruption.ts';
 import { IN_FLIGHT_MAX, Requests } from './requests.ts';
 
@@ -103,26 +102,30 @@ it('calls beyond the limit begin in order as others end, unless they were interr
   expect(begun.slice(IN_FLIGHT_MAX)).toEqual([IN_FLIGHT_MAX + 1, IN_FLIGHT_MAX + 2]);
 });
 
-it('a burst of calls has a limited number of requests in flight, and all succeed', async () => {
-  await using engine = await openMemoryEngine();
-  let [inFlight, most, sent] = [0, 0, 0];
-  let stall: Promise<void> | undefined;
-  const slow = new EngineWrapper(engine);
-  slow.txn = async (request, options) => {
-    most = Math.max(most, ++inFlight);
-    await turn();
-    // Retries count, too.
-    if (++sent < 6 * IN_FLIGHT_MAX) {
-      inFlight--;
-      throw new HoldfastError('unavailable', 'overloaded', { outcome: 'rejected' });
-    }
-    stall ??= pause(1_500);
-    await stall;
-    return await engine.txn(request, options).finally(() => inFlight--);
-  };
-  const hf = new Client(slow, { log: () => {} });
-  const names = Array.from({ length: 3 * IN_FLIGHT_MAX }, (_, i) => `n${i}`);
-  await Promise.all(names.flatMap((name) => [hf.counter(name).add(1), hf.lock(name).acquire()]));
-  expect(most).toBeLessThan(2 * IN_FLIGHT_MAX);
-  await hf.close();
-});
+it.each([
+  ['reads', (hf: Client, name: string) => hf.counter(name).get()],
+  ['locks', (hf: Client, name: string) => hf.lock(name).acquire()],
+])(
+  'a burst of calls has a limited number of requests in flight, also of retries: %s',
+  async (_, call) => {
+    await using engine = await openMemoryEngine();
+    const slow = new EngineWrapper(engine);
+    await using hf = new Client(slow, { log: () => {} });
+    await hf.lock('first').run(() => {});
+    const names = Array.from({ length: 2 * IN_FLIGHT_MAX }, (_, i) => `n${i}`);
+    let [inFlight, most, sent] = [0, 0, 0];
+    let stall: Promise<void> | undefined;
+    const send = async <T>(request: () => Promise<T>): Promise<T> => {
+      if (sent++ < names.length) throw new HoldfastError('unavailable', 'overloaded');
+      most = Math.max(most, ++inFlight);
+      stall ??= pause(500);
+      await stall;
+      return await request().finally(() => inFlight--);
+    };
+    slow.txn = (request, options) => send(() => engine.txn(request, options));
+    slow.range = (request, options) => send(() => engine.range(request, options));
+    await Promise.all(names.map((name) => call(hf, name)));
+    // The first grant starts a watch, which reads once.
+    expect(most).toBeLessThanOrEqual(IN_FLIGHT_MAX + 1);
+  },
+);
