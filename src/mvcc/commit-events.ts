@@ -6,7 +6,7 @@ import type { Header, Revision } from '../model/transaction.ts';
 import type { Event, WatchBatch, WatchRequest } from '../model/watch.ts';
 import type { ChangeEvent } from './change-event.ts';
 
-/** A watch that gets this many events takes about as long as a further watch. */
+/** Delivering this many events to a watch costs about as much as serving one more watch. */
 const EVENTS_PER_WEIGHT = 1_024;
 
 export class CommitEvents {
@@ -25,7 +25,7 @@ export class CommitEvents {
     return this.#changes[0]!.revision;
   }
 
-  /** As how many watches one counts that gets these events. */
+  /** The work of giving these events to one watch. A short commit has the weight 1. */
   get weight(): number {
     return Math.ceil(this.#changes.length / EVENTS_PER_WEIGHT);
   }

@@ -145,7 +145,7 @@ async function* rangeStream(
   yield { rangeResponse: { header: backend.header(header), kvs: kvs.slice(from), more, count } };
 }
 
-/** Not as an unread answer, if possible: other calls would wait for it, and the client may make one for each message. */
+/** Counts the result as lasting memory if there is room. As an unread answer it would block the client's other calls. */
 function countWhileStreaming(backend: Backend, call: Call, kvs: readonly KeyValue[]): void {
   const bytes = backend.clientMemory.sizeOfAnswer(kvs.reduce((sum, pair) => sum + sizeOf(pair), 0));
   const hasRoom = call.countUntilEnd(bytes);

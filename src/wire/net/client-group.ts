@@ -33,7 +33,7 @@ export function setUser(socket: Socket, user: string): void {
   GROUPS.set(rawSocket(socket), { name: `user ${user}`, isAnonymous: false });
 }
 
-/** Users take turns with clients without a login, and those by site, because one of them may have thousands of networks. */
+/** Users take turns with anonymous clients. These take turns by site, because one client may have thousands of networks. */
 export function queueKeyIn(
   { name, isAnonymous, site = name }: ClientGroup,
   member: object,

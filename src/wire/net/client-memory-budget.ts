@@ -48,7 +48,8 @@ const READ_AT_ONCE_BYTES = 16_384;
 const PRESSURE_SHARE = 0.0625;
 /** … so that filling the whole budget takes at least this time. */
 const FILL_MS = 16_000;
-const TIMER_MS_MIN = 0.5;
+/** Shorter pauses are added up. */
+const PAUSE_MS_MIN = 0.5;
 
 /** What one connection held when it was last looked at. */
 type Noted = Required<Omit<CountedConnection, 'evict'>>;
@@ -223,8 +224,8 @@ export class ClientMemoryBudget {
 
   async #pauseAfterRead(bytes: number): Promise<void> {
     this.#owedMs = this.isUnderPressure ? this.#owedMs + (bytes / this.bytesMax) * FILL_MS : 0;
-    // A timer takes at least a millisecond, for which a client could pay with a single byte.
-    if (this.#owedMs < TIMER_MS_MIN) return await nextTurn();
+    // A timer takes at least a millisecond, so a pause after each single byte would delay all other clients.
+    if (this.#owedMs < PAUSE_MS_MIN) return await nextTurn();
     await sleep(this.#clock, this.#owedMs);
     this.#owedMs = 0;
   }
