@@ -19,7 +19,7 @@ export interface WatchGroup {
 /** V8 hashes very long strings by their length alone, so a client could make every lookup compare all of its keys. */
 const LOOKUP_BYTES_MAX = 4_096;
 
-/** Deleting one range from the tree takes about as long as building it again for this many. */
+/** An estimate: deleting one range from the tree costs as much as building it again for this many. */
 const DELETE_COST = 32;
 
 function isLookedUp({ single, start }: Interval): boolean {

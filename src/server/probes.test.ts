@@ -60,3 +60,28 @@ test('while the store stalls, health checks share one read, and later ones get a
     await engine.close();
   }
 });
+
+// Only Linux has all addresses of 127.0.0.0/8.
+test.skipIf(process.platform !== 'linux')(
+  'a flood does not close the connection of another address',
+  async () => {
+    await using engine = await openMemoryEngine();
+    const server = await serve({ engine, listen: { port: 0 }, probes: { port: 0 } });
+    const sockets: Socket[] = [];
+    const closed: number[] = [];
+    try {
+      for (let at = 0; at <= PROBE_CONNECTIONS_MAX; at++) {
+        const localAddress = at === 0 ? '127.0.0.2' : '127.0.0.1';
+        const socket = connect({ port: server.probesPort, host: '127.0.0.1', localAddress });
+        socket.on('error', () => {}).once('close', () => closed.push(at));
+        sockets.push(socket);
+        await once(socket, 'connect');
+      }
+      await eventually(() => closed.length > 0, 'a connection to be closed');
+      expect(closed).toEqual([1]);
+    } finally {
+      for (const socket of sockets) socket.destroy();
+      await server.close();
+    }
+  },
+);

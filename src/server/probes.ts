@@ -50,10 +50,7 @@ function limitConnections(server: Server): void {
     sockets.add(socket);
     socket.once('close', () => sockets.delete(socket));
     if (sockets.size <= PROBE_CONNECTIONS_MAX) return;
-    const all = [...sockets];
-    const countOf = ({ remoteAddress }: Socket): number =>
-      all.filter((other) => other.remoteAddress === remoteAddress).length;
-    const oldest = all.reduce((found, one) => (countOf(one) > countOf(found) ? one : found));
+    const oldest = oldestOfBusiestAddress(sockets);
     sockets.delete(oldest);
     oldest.destroy();
   });
@@ -63,4 +60,14 @@ function limitConnections(server: Server): void {
       response.setHeader('connection', 'close');
     });
   }
+}
+
+function oldestOfBusiestAddress(sockets: ReadonlySet<Socket>): Socket {
+  const byAddress = new Map<string | undefined, Socket[]>();
+  for (const socket of sockets) {
+    const own = byAddress.get(socket.remoteAddress) ?? [];
+    own.push(socket);
+    byAddress.set(socket.remoteAddress, own);
+  }
+  return [...byAddress.values()].reduce((most, own) => (own.length > most.length ? own : most))[0]!;
 }
