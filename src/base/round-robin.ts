@@ -12,6 +12,9 @@ export interface QueueKey {
   readonly member: object;
 }
 
+/** With this key alone, a `RoundRobin` is a plain queue that items can leave. */
+export const IN_ORDER: QueueKey = { group: '', member: {} };
+
 /** An item that waits. */
 export interface Entry<Item> {
   readonly item: Item;

@@ -1,11 +1,16 @@
 /** Runs a bounded number of tasks at a time. The others wait in order, and have not begun yet. */
 import { onAbort } from '../base/abort.ts';
+import { IN_ORDER, RoundRobin } from '../base/round-robin.ts';
 import { abortError } from './errors.ts';
+
+/** Registers `fail` to be called when a wait is cancelled. Returns a function that removes it. */
+type OnCancel = (fail: (error: unknown) => void) => () => void;
 
 export class ConcurrencyLimit {
   readonly #max: number;
   #running = 0;
-  readonly #waiting = new Set<() => void>();
+  /** Created when it is used: most limits are never reached. */
+  #waiting: RoundRobin<() => void> | undefined;
 
   constructor(max: number) {
     this.#max = max;
@@ -15,34 +20,44 @@ export class ConcurrencyLimit {
     return this.#running === 0;
   }
 
-  /** Rejects at once when the signal aborts while the task waits. Later the task heeds it itself. */
+  /** Rejects at once if the signal aborts while the task waits. A task that has begun must check the signal itself. */
   async run<T>(task: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-    if (this.#running < this.#max) this.#running++;
-    else await this.#turn(signal);
+    const place = this.enter(
+      signal && ((fail) => onAbort(signal, () => fail(abortError(signal, 'rejected')))),
+    );
+    if (place) await place;
     try {
       return await task();
     } finally {
-      const [next] = this.#waiting;
-      if (next) next();
-      else this.#running--;
+      this.leave();
     }
   }
 
-  /** Resolves when a task that has ended leaves its place to this one. */
-  #turn(signal: AbortSignal | undefined): Promise<void> {
+  /** Takes a place, or returns a promise that resolves when it has taken one. Call `leave` to give it up. */
+  enter(onCancel?: OnCancel): Promise<void> | undefined {
+    if (this.#running >= this.#max) return this.#wait(onCancel);
+    this.#running++;
+    return undefined;
+  }
+
+  leave(): void {
+    const next = this.#waiting?.next();
+    if (next) next();
+    else this.#running--;
+  }
+
+  #wait(onCancel: OnCancel | undefined): Promise<void> {
+    this.#waiting ??= new RoundRobin();
+    const waiting = this.#waiting;
     return new Promise((resolve, reject) => {
-      const begin = (): void => {
-        this.#waiting.delete(begin);
-        forget?.();
+      const entry = waiting.add(IN_ORDER, () => {
+        removeListener?.();
         resolve();
-      };
-      const forget =
-        signal &&
-        onAbort(signal, () => {
-          this.#waiting.delete(begin);
-          reject(abortError(signal, 'rejected'));
-        });
-      this.#waiting.add(begin);
+      });
+      const removeListener = onCancel?.((error) => {
+        waiting.drop(entry);
+        reject(error);
+      });
     });
   }
 }

@@ -156,7 +156,7 @@ export class Semaphore {
   /** Each call reads all permits, and again after it has lost a race for a slot. */
   async #takeFreeInTurn(call: Call): Promise<Permit | undefined> {
     const { joinLimit } = call.line;
-    await joinLimit.enter(call.interruption);
+    await joinLimit.enter(call.interruption.onInterrupt);
     return await this.#takeFree(call).finally(() => joinLimit.leave());
   }
 

@@ -4,9 +4,9 @@ import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
 import type { Engine } from '../../engine/contract.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { RangeRequest, RangeResult } from '../../model/transaction.ts';
-import { CallLimit } from '../call/call-limit.ts';
 import { type Interruption, withTimeout } from '../call/interruption.ts';
 
 export interface Authority {
@@ -55,7 +55,7 @@ export const ANSWER_MS_MAX = 5_000;
 
 /** The most requests of `retryUntilAnswered` in flight. More would time out in a queue, and their copies would keep it full. */
 const RETRIED_MAX = 512;
-const LIMITS = new WeakMap<object, CallLimit>();
+const LIMITS = new WeakMap<object, ConcurrencyLimit>();
 
 /**
  * Sends a request again until it is answered. Only for reads, and for writes that detect whether they were
@@ -65,14 +65,13 @@ export async function retryUntilAnswered<T extends object>(
   authority: Pick<Authority, 'clock' | 'random'>,
   send: () => Promise<T>,
   interruption: Interruption,
+  limit: ConcurrencyLimit = sharedLimitOf(authority),
 ): Promise<T> {
-  const limit = LIMITS.get(authority) ?? new CallLimit(RETRIED_MAX);
-  LIMITS.set(authority, limit);
   const { clock, random } = authority;
   for (let attempt = 0; ; attempt++) {
     interruption.throwIfInterrupted();
-    const turn = limit.enter(interruption);
-    if (turn) await turn;
+    const place = limit.enter(interruption.onInterrupt);
+    if (place) await place;
     try {
       const answer = await interruption.race(withTimeout(clock, send(), ANSWER_MS_MAX));
       if (answer) return answer;
@@ -85,6 +84,12 @@ export async function retryUntilAnswered<T extends object>(
     }
     await interruption.race(backOff({ clock, random }, attempt));
   }
+}
+
+function sharedLimitOf(authority: object): ConcurrencyLimit {
+  const limit = LIMITS.get(authority) ?? new ConcurrencyLimit(RETRIED_MAX);
+  LIMITS.set(authority, limit);
+  return limit;
 }
 
 /** Reads a range together with the current era, for tokens. The era of `Engine.range` may be an earlier one. */

@@ -17,6 +17,7 @@
  */
 import { backOff } from '../../base/backoff.ts';
 import { type Bytes, binaryString, startsWith } from '../../base/bytes.ts';
+import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type {
@@ -31,7 +32,6 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { canResumeWatch } from '../authority/authority.ts';
-import type { CallLimit } from '../call/call-limit.ts';
 import type { Interruption } from '../call/interruption.ts';
 import type { Attempt } from '../session/attempt.ts';
 import type { Session } from '../session/session.ts';
@@ -60,7 +60,7 @@ export interface Line {
   readonly prefix: Bytes;
   /** Identifies the lock in `grantsOfCall`. A read-write lock has several lines. */
   readonly lockPrefix: string;
-  readonly joinLimit: CallLimit;
+  readonly joinLimit: ConcurrencyLimit;
   readonly blocks: Blocks;
   /** Whether holders mark their claims. In elections the value belongs to the user. */
   readonly marksHolds: boolean;

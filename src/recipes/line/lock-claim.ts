@@ -142,7 +142,7 @@ export class LockClaim {
     try {
       // A claim that may not wait leaves nothing in the line, so it needs no turn.
       const limit = this.#mayWait ? this.#parts[0]!.line.joinLimit : undefined;
-      const turn = limit?.enter(call);
+      const turn = limit?.enter(call?.onInterrupt);
       if (turn) await turn;
       let place: Place | undefined;
       try {

@@ -1,9 +1,8 @@
 /** The requests of a session that are in flight. Each can be failed before its response arrives. */
 import type { Clock } from '../../base/clock.ts';
-import { RoundRobin } from '../../base/round-robin.ts';
+import { IN_ORDER, RoundRobin } from '../../base/round-robin.ts';
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { IN_ORDER } from '../call/call-limit.ts';
 import type { Interruption } from '../call/interruption.ts';
 
 interface Request extends Indexed {

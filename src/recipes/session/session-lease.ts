@@ -1,5 +1,7 @@
 /** Grants and revokes the leases of sessions. */
+
 import { inBackground } from '../../base/clock.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { LeaseGrant } from '../../model/lease.ts';
 import type { Header, LeaseId } from '../../model/transaction.ts';
 import {
@@ -51,9 +53,10 @@ export async function revokeLeases(
   leases: readonly Promise<LeaseId>[],
 ): Promise<void> {
   const limit = new Interruption().limit(authority.clock, { wait: REVOCATION_MS_MAX });
+  // These requests must not wait behind other calls.
+  const allAtOnce = new ConcurrencyLimit(leases.length);
   const revoke = (id: LeaseId): Promise<Header> =>
-    // With a copy of the authority, the request does not wait behind other calls.
-    retryUntilAnswered({ ...authority }, () => authority.engine.revokeLease(id), limit);
+    retryUntilAnswered(authority, () => authority.engine.revokeLease(id), limit, allAtOnce);
   await Promise.allSettled(leases.map((lease) => limit.race(lease).then(revoke)));
   limit.dispose();
 }

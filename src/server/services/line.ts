@@ -10,7 +10,7 @@
  */
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
-import type { CallOptions, Engine } from '../../engine/contract.ts';
+import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
@@ -23,6 +23,7 @@ import type {
   Revision,
   TxnRequest,
 } from '../../model/transaction.ts';
+import { unlessAborted } from '../unless-aborted.ts';
 import type { ScheduledEngine } from './reads.ts';
 
 export interface Claim {
@@ -98,7 +99,10 @@ async function waitForTurn(
   // Another call with this lease waits, too. After this change, it cannot delete the claim if its client leaves.
   const isOwn = { key, target: 'create', result: '=', value: createRevision } as const;
   const touch = { type: 'put', key, ignoreValue: true, ignoreLease: true } as const;
-  const changed = await engine.txn({ compare: [isOwn], success: [touch] }, unless(abandoned));
+  const changed = await engine.txn(
+    { compare: [isOwn], success: [touch] },
+    unlessAborted(abandoned, {}),
+  );
   if (!changed.succeeded) throw expired;
   return { ...joined, header: changed.header };
 }
@@ -107,11 +111,6 @@ async function waitForTurn(
 async function deleteClaim(engine: Pick<Engine, 'txn'>, { key, header }: Claim): Promise<void> {
   const untouched = { key, target: 'mod', result: '=', value: header.revision } as const;
   await engine.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
-}
-
-/** Options of a write that may have to wait, and must not happen after `abandoned`. */
-function unless(abandoned: AbortSignal): CallOptions {
-  return { authorize: () => abandoned.throwIfAborted() };
 }
 
 /**
@@ -133,7 +132,7 @@ async function join(
     success: [{ ...put, lease }, owner],
     failure: [{ type: 'range', key, keysOnly: true }, takeOver, owner],
   };
-  const { header, succeeded, results } = await engine.txn(entry, unless(abandoned));
+  const { header, succeeded, results } = await engine.txn(entry, unlessAborted(abandoned, {}));
   const former = succeeded ? undefined : first(results[0]);
   const createRevision = former?.createRevision ?? header.revision;
   const oldest = first(results[succeeded ? 1 : 2]);

@@ -1,0 +1,45 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { expect, test } from 'vitest';
+import { ConcurrencyLimit } from './concurrency-limit.ts';
+
+test('gives a free place to the task that has waited longest', async () => {
+  const limit = new ConcurrencyLimit(1);
+  const begun: string[] = [];
+  expect(limit.enter()).toBeUndefined();
+  for (const name of ['first', 'second']) void limit.enter()?.then(() => begun.push(name));
+
+  limit.leave();
+  await nextTurn();
+
+  expect(begun).toEqual(['first']);
+});
+
+test('a task whose signal aborts while it waits never begins, and takes no place', async () => {
+  const limit = new ConcurrencyLimit(1);
+  const controller = new AbortController();
+  let hasBegun = false;
+  void limit.enter();
+  const waiting = limit.run(async () => {
+    hasBegun = true;
+  }, controller.signal);
+
+  controller.abort();
+  await expect(waiting).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
+  limit.leave();
+
+  expect({ hasBegun, isIdle: limit.isIdle }).toEqual({ hasBegun: false, isIdle: true });
+});
+
+test('a wait that was cancelled before it began takes no place', async () => {
+  const limit = new ConcurrencyLimit(1);
+  void limit.enter();
+  const waiting = limit.enter((fail) => {
+    fail(new Error('too late'));
+    return () => {};
+  });
+
+  await expect(waiting).rejects.toThrow('too late');
+  limit.leave();
+
+  expect(limit.isIdle).toBe(true);
+});
