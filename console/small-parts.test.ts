@@ -51,6 +51,8 @@ test('values: JSON indented, text unchanged, binary data in hexadecimal, long on
   expect(formatValue(utf8('{not json'))).toBe('{not json');
   expect(formatValue(Uint8Array.of(255, 0, 1))).toBe('ff 00 01');
   expect(formatValue(utf8('x'.repeat(20_005)))).toMatch(/x\n… 5 bytes more$/);
+  const nested = '['.repeat(2_000) + ']'.repeat(2_000);
+  expect(formatValue(utf8(nested))).toBe(nested);
 });
 
 test('metrics become rows, without the buckets of histograms', () => {

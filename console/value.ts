@@ -2,6 +2,7 @@
 import { type Bytes, equalBytes, text, toHex, utf8 } from '../src/base/bytes.ts';
 
 const SHOWN_MAX = 20_000;
+const INDENTED_MAX = 10 * SHOWN_MAX;
 
 export function formatValue(value: Bytes): string {
   const rest = value.length > SHOWN_MAX ? `\n… ${value.length - SHOWN_MAX} bytes more` : '';
@@ -20,7 +21,9 @@ function indentJson(found: string): string {
   // Parsing would round long numbers, such as the ids of leases.
   if (!/^[[{]/.test(found) || /[:,[]\s*-?[\d.]{16}/.test(found)) return found;
   try {
-    return JSON.stringify(JSON.parse(found), undefined, 2);
+    const indented = JSON.stringify(JSON.parse(found), undefined, 2);
+    // The indentation of nested lists grows with the square of their depth.
+    return indented.length > INDENTED_MAX ? found : indented;
   } catch {
     return found;
   }
