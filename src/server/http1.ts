@@ -27,6 +27,8 @@ class Http1Connection implements CountedConnection {
   requestBytes = 0;
   /** Of the response, beside what was written. */
   responseBytes = 0;
+  /** Of the request that began last. */
+  method: string | undefined;
   #isAnswering = false;
   /** Pipelined requests. Node.js emits them all at once, but they are handled one after another. */
   readonly #waiting: (() => void)[] = [];
@@ -35,6 +37,14 @@ class Http1Connection implements CountedConnection {
     this.#socket = socket;
     this.#budget = budget;
     socket.once('close', () => budget.forget(this));
+  }
+
+  /**
+   * Call this when the client has closed its side. Some probes do that after their request, and still read the page.
+   * Other requests end now, because a client that has left must not get a lock.
+   */
+  endUnlessForPage(): void {
+    if (this.method !== 'GET' || this.#waiting.length > 0) this.#socket.end();
   }
 
   get group(): ClientGroup {
@@ -108,6 +118,7 @@ export function http1Server(options: Http1Options): Server {
     response: ServerResponse,
     connection: Http1Connection,
   ): void => {
+    connection.method = request.method;
     if (shutdown.begun) response.setHeader('connection', 'close');
     const exchange = new Http1Exchange(request, response, { budget, connection, clock });
     if (request.httpVersion === '1.1' && exchange.host === undefined) {
@@ -137,6 +148,12 @@ export function http1Server(options: Http1Options): Server {
   // responses without a limit.
   const server = createServer({ ...times, requireHostHeader: false }, onRequest);
   server.on('checkExpectation', onRequest);
+  // With this, Node.js ends a half-closed connection after the response, and not at once.
+  Object.assign(server, { httpAllowHalfOpen: true });
+  server.on('connection', (socket: Socket) => {
+    socket.allowHalfOpen = true;
+    socket.once('end', () => connectionOf(socket).endUnlessForPage());
+  });
   // Node.js checks timeouts only after this event. This server usually does not listen itself.
   server.emit('listening');
   return server;

@@ -23,12 +23,12 @@ export function detectProtocol(socket: Socket, decide: (protocol: Protocol) => v
     seen = seen.length === 0 ? chunk : Buffer.concat([seen, chunk]);
     const protocol = protocolOf(seen);
     if (!protocol) return;
-    socket.off('data', onData);
+    socket.off('data', onData).off('end', onEnd);
     socket.pause();
     socket.unshift(seen);
     decide(protocol);
   };
-  socket.on('data', onData);
   // The peer has ended its side before its protocol was known.
-  socket.once('end', () => socket.end());
+  const onEnd = (): void => void socket.end();
+  socket.on('data', onData).once('end', onEnd);
 }
