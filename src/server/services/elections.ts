@@ -103,20 +103,30 @@ export async function* observe(
   name: Bytes,
   { signal, onHeld }: { readonly signal: AbortSignal; readonly onHeld: (bytes: number) => void },
 ): AsyncGenerator<{ readonly header: Header; readonly kv: KeyValue }> {
+  /** Set after a compaction: the mod revision of the last leader that was yielded. */
+  let knownRevision: Revision | undefined;
   for (;;) {
     const { kvs, header } = await oldest(engine, name, signal);
     const current = kvs[0];
     const firstBytes = current?.value.length ?? 0;
     onHeld(firstBytes);
-    if (current) yield { header, kv: current };
+    if (current && current.modRevision !== knownRevision) yield { header, kv: current };
+    let lastRevision = current?.modRevision;
+    knownRevision = undefined;
     const range = current ? { key: current.key } : prefixRange(linePrefix(name));
     await using watch = engine.watch({ ...range, startRevision: header.revision + 1 }, { signal });
-    term: for await (const batch of watch) {
-      onHeld(firstBytes + weighEvents(batch.events));
-      for (const event of batch.events) {
-        if (!current || event.type === 'delete') break term;
-        yield { header: batch.header, kv: event.kv };
+    try {
+      term: for await (const batch of watch) {
+        onHeld(firstBytes + weighEvents(batch.events));
+        for (const event of batch.events) {
+          if (!current || event.type === 'delete') break term;
+          lastRevision = event.kv.modRevision;
+          yield { header: batch.header, kv: event.kv };
+        }
       }
+    } catch (error) {
+      if (!HoldfastError.is(error, 'compacted')) throw error;
+      knownRevision = lastRevision;
     }
   }
 }

@@ -5,8 +5,9 @@ import { deferred } from '../../base/deferred.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { WatchQueue } from '../../model/watch-queue.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { eventually, within } from '../../testing/waiting.ts';
+import { eventually, turn, within } from '../../testing/waiting.ts';
 import { ElectionService, LeaseService, LockService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/grpc-client.ts';
 import { type RunningServer, serve } from '../serve.ts';
@@ -234,6 +235,55 @@ test('an observer counts a whole batch of values while its client reads the firs
   await values.next();
   expect(heldBytes).toBeGreaterThan(100_000);
   await values.return(undefined);
+});
+
+describe('after a watch has failed because of a compaction', () => {
+  const { signal } = new AbortController();
+  const expired = new HoldfastError('session-lost', 'expired');
+  const wait = { expired, signal, abandoned: signal };
+
+  /** An engine whose first watches fail after `before`, like those of an etcd that reconnects. */
+  function compactedAfter(before: () => Promise<unknown>, watches: number): Engine {
+    const wrapper = new EngineWrapper(engine);
+    let failure: Promise<HoldfastError> | undefined;
+    let left = watches;
+    wrapper.watch = (request, options) => {
+      if (left-- <= 0) return engine.watch(request, options);
+      failure ??= before().then(() => new HoldfastError('compacted', 'compacted'));
+      const queue = new WatchQueue({ onDrained() {}, onEnd() {}, requestProgress() {} });
+      void failure.then((error) => queue.fail(error));
+      return queue;
+    };
+    return wrapper;
+  }
+
+  test('a waiter keeps its place', async () => {
+    await lock(clientOf(), HOLDER);
+    const compacting = compactedAfter(() => engine.revokeLease(HOLDER), 2);
+    const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: engine };
+    expect(text((await claim(compacting, request)).key)).toBe('line/8');
+  });
+
+  test('a waiter notices that its claim was deleted meanwhile', async () => {
+    await lock(clientOf(), HOLDER);
+    const compacting = compactedAfter(() => engine.revokeLease(WAITER), 2);
+    const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: engine };
+    await expect(within(claim(compacting, request), 'the error')).rejects.toBe(expired);
+  });
+
+  test('an observer continues, and does not repeat the leader', async () => {
+    const put = (value: string) =>
+      engine.txn({ success: [{ type: 'put', key: utf8('line/7'), value: utf8(value) }] });
+    await put('first');
+    const compacting = compactedAfter(async () => {}, 1);
+    const values = observe(compacting, NAME, { signal, onHeld: () => {} });
+    await values.next();
+    const next = values.next();
+    await turn();
+    await put('second');
+    expect(text((await next).value.kv.value)).toBe('second');
+    await values.return(undefined);
+  });
 });
 
 test('a waiter whose lease ends gets its error while the lock is still held', async () => {

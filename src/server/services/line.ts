@@ -167,13 +167,24 @@ async function waitUntilFirst(
     if (!before) return;
     const deleted = await waitForDeletion(engine, before.key, header.revision + 1, own.key, signal);
     if (deleted === own.key) return;
+    if (deleted === undefined && !(await exists(engine, own, signal))) return;
   }
+}
+
+async function exists(
+  engine: ScheduledEngine,
+  claim: Claim,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { kvs } = await engine.range({ key: claim.key, keysOnly: true }, { signal });
+  return kvs[0]?.createRevision === claim.createRevision;
 }
 
 /**
  * Waits until the key before this claim is deleted, or the claim's own key: a claim that is lost
  * need not wait for its turn. It watches two single keys, so that a release wakes one waiter, not
- * the whole line. Returns the deleted key.
+ * the whole line. Returns the deleted key, or `undefined` if the history was compacted. That happens when a
+ * remote engine reconnects after a long wait.
  */
 async function waitForDeletion(
   engine: ScheduledEngine,
@@ -181,13 +192,16 @@ async function waitForDeletion(
   startRevision: Revision,
   own: Bytes,
   signal: AbortSignal,
-): Promise<Bytes> {
+): Promise<Bytes | undefined> {
   const over = linkAbort(signal);
   const ends = [key, own].map((watched) =>
     deletion(engine, { key: watched, startRevision }, over.signal),
   );
   try {
     return await Promise.race(ends);
+  } catch (error) {
+    if (HoldfastError.is(error, 'compacted')) return undefined;
+    throw error;
   } finally {
     over.unlink();
     over.controller.abort();
