@@ -21,6 +21,8 @@ import type { RevisionChanges } from './writer.ts';
  * ranges read the events from the log, because all requests wait for `publish`.
  */
 const MATCHES_MAX = 32_768;
+/** A match compares the key three times, so it counts once more for this many bytes of the key. */
+const KEY_BYTES_PER_MATCH = 256;
 /** Watches that get the events of a commit in `publish`. The others get them later, in slices. */
 const SERVED_MAX = 1_024;
 /** Watches that get events in one step of a slice. */
@@ -241,8 +243,11 @@ export class WatchHub implements WatchSource {
     for (const { revision, changes } of revisions) {
       for (const change of changes) {
         let event: ChangeEvent | undefined;
+        const weight = 1 + Math.floor(change.key.length / KEY_BYTES_PER_MATCH);
         this.#live.match(change.key, (group) => {
-          if (event && !group.range.single && ++matches > MATCHES_MAX) {
+          const isFurther = event !== undefined && !group.range.single;
+          if (isFurther) matches += weight;
+          if (isFurther && matches > MATCHES_MAX) {
             byGroup.delete(group);
             later.push(group);
             return;
