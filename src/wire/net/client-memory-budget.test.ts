@@ -63,6 +63,17 @@ test('long requests are read at a limited rate while clients hold much memory', 
   expect(read).toBe(4);
 });
 
+test('tiny reads cause no pause until their pauses add up to half a millisecond', async () => {
+  const budget = new ClientMemoryBudget(64 * MIB, new ManualClock());
+  const attacker = connection(16 * MIB);
+  let read = 0;
+  budget.update(attacker);
+  // At 4 MiB a second, each costs a tenth of a millisecond.
+  for (let i = 0; i < 10; i++) void budget.waitForTurn(attacker, 420).then(() => read++);
+  await turns(20);
+  expect(read).toBe(5);
+});
+
 test('waiting reads of a closed connection do not delay other connections', async () => {
   const budget = new ClientMemoryBudget(64 * MIB, new ManualClock());
   const [gone, other] = [connection(32 * MIB), connection(MIB)];
