@@ -3,47 +3,39 @@ import { type LinkedAbort, linkAbort } from '../base/abort.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
 import type { QueueKey } from '../base/round-robin.ts';
-import { SharedReads } from '../base/shared-reads.ts';
 import { systemRandom } from '../base/system.ts';
 import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
-import { type LeaseInfo, type LeaseKeysRequest, leaseHex, randomLeaseId } from '../model/lease.ts';
-import { isServerKey } from '../model/own-keys.ts';
-import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../model/range.ts';
+import { type LeaseInfo, type LeaseKeysRequest, randomLeaseId } from '../model/lease.ts';
 import { refuseServerAsEngine } from '../model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.ts';
-import { forcedReleaseKey } from '../recipes/authority/keys.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
 import { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
 import {
   Authorizer,
   type Identity,
   type Requirement,
-  rangesAfterAttempts,
   requiredAccess,
 } from './access/authorizer.ts';
+import { LeaseAccess } from './access/lease-access.ts';
 import { LeaseOwners } from './access/lease-owners.ts';
 import { LoginThrottle } from './access/login-throttle.ts';
 import { PasswordHasher } from './access/passwords.ts';
-import type { Right } from './access/permission.ts';
 import { refusal } from './access/refusal.ts';
 import { AccessStore } from './access/store.ts';
 import type { Tokens } from './access/tokens.ts';
-import { NO_ACCESS_CONTROL, tenantOf } from './access/users.ts';
+import { NO_ACCESS_CONTROL } from './access/users.ts';
 import { confirmedRelease, mayForceRelease } from './audit/forced-releases.ts';
 import { AuditLog } from './audit/log.ts';
 import { AuditRecorder } from './audit/recorder.ts';
 import { SealKeys } from './sealing/keys.ts';
 import { Reads, type ScheduledEngine } from './services/reads.ts';
+import { RemoteCalls } from './services/remote-calls.ts';
 import { UserLeases } from './services/user-leases.ts';
 import { Shutdown } from './shutdown.ts';
-import { PUBLIC_START } from './tenants/namespace.ts';
 import type { TenantLimits } from './tenants/quotas.ts';
-import { leaseNotFound, Tenants } from './tenants/tenants.ts';
+import { Tenants } from './tenants/tenants.ts';
 
-/** The keys of tenants, and of their leases. */
-const TENANTS_RANGE: KeyRange = prefixRange(utf8('\0t/'));
 const HEALTH_KEY: Bytes = utf8('health');
 /** `\0auth`, the record of users and roles. Clients cannot access keys that start with zero. */
 const ACCESS_KEY: Bytes = Uint8Array.of(0, 0x61, 0x75, 0x74, 0x68);
@@ -135,12 +127,6 @@ export type ServiceEngine = Omit<
 /** Asks for a few of the keys of a lease, and not for a list of any length. */
 export type FirstKeysRequest = Required<LeaseKeysRequest>;
 
-/**
- * What a caller wants to do with a lease: see its times, read the names of its keys, renew it, or attach keys
- * and revoke it.
- */
-export type LeaseUse = 'show' | 'read' | 'renew' | 'write';
-
 type AuthorizedEngine = ScheduledEngine & Pick<Engine, 'grantLease' | 'revokeLease'>;
 
 export class Backend {
@@ -152,6 +138,8 @@ export class Backend {
   readonly tenants: Tenants;
   readonly userLeases: UserLeases;
   readonly leaseOwners: LeaseOwners;
+  readonly leaseAccess: LeaseAccess;
+  readonly remoteCalls: RemoteCalls;
   readonly logins: LoginThrottle;
   readonly passwords: PasswordHasher;
   readonly sealKeys: SealKeys;
@@ -163,7 +151,6 @@ export class Backend {
   readonly shutdown: Shutdown = new Shutdown();
   /** The newest header that was sent. Responses without a header of their own use its era. */
   lastHeader: Header = { revision: 0, era: 0 };
-  readonly #leaseReads = new SharedReads<LeaseInfo>();
 
   static async open(options: BackendOptions): Promise<Backend> {
     const access = await AccessStore.open(options.engine, ACCESS_KEY).catch(refuseServerAsEngine);
@@ -190,8 +177,18 @@ export class Backend {
     // An embedded engine authorizes writes again, but the last ones may not be durable yet.
     access.onChange(() => this.tenants.writes.settled());
     const { engine, clock, log = () => {} } = options;
+    this.remoteCalls = new RemoteCalls(engine);
+    this.leaseAccess = new LeaseAccess({
+      engine,
+      access,
+      authorizer: this.authorizer,
+      owners: this.leaseOwners,
+      remoteCalls: this.remoteCalls,
+      view: (call) => this.#view(call),
+    });
     this.reads = new Reads({
       engine,
+      remoteCalls: this.remoteCalls,
       clock,
       budget: this.clientMemory,
       tenants: this.tenants,
@@ -271,7 +268,7 @@ export class Backend {
     const { state } = this.access;
     const authorize = (present?: LeaseKeys): void => {
       if (this.access.state !== state) this.authorizeAgain(call, view, requirements);
-      if (present && leases.length > 0) this.#authorizeLeaseKeys(leases, present, call);
+      if (present && leases.length > 0) this.leaseAccess.authorizeAtCommit(leases, present, call);
     };
     const checked = (options?: CallOptions): CallOptions => {
       authorize();
@@ -361,126 +358,13 @@ export class Backend {
   async #authorizedTxn(request: TxnRequest, call: Call): Promise<TxnResult> {
     const { operationsMax } = this.engine.capabilities;
     const { requirements, leases } = requiredAccess(request, operationsMax);
-    await this.lookUpOwners(call, requirements);
+    await this.leaseAccess.lookUpOwners(call, requirements);
     const view = this.authorizedView(call, requirements, leases);
-    for (const lease of leases) await this.authorizeLease(lease, 'write', call);
+    for (const lease of leases) await this.leaseAccess.authorize(lease, 'write', call);
     const result = await view.txn(request, this.writeOptions(call));
     const release = mayForceRelease(request) ? confirmedRelease(request, result) : undefined;
     if (release) this.audit.released(call, release);
     return result;
-  }
-
-  /**
-   * Call this before `authorize` for a request that may contain attempt keys, which belong to the owner of their
-   * lease. Returns `undefined` if nothing has to be looked up. Errors: `lease-not-found`, from which a client
-   * learns that it needs a new session.
-   */
-  lookUpOwners(call: Call, requirements: readonly Requirement[]): Promise<unknown> | undefined {
-    const leases = this.authorizer.leasesToLookUp(call.identity, requirements);
-    if (leases.length === 0) return undefined;
-    if (leases.length > this.engine.capabilities.operationsMax) throw refusal('permission denied');
-    const lookUp = async (id: LeaseId): Promise<void> => {
-      await this.authorizeLease(id, 'show', call);
-      if (!this.authorizer.owns(call.identity, id)) await this.view(call).leaseInfo(id);
-    };
-    return Promise.all(leases.map(lookUp));
-  }
-
-  /**
-   * Authorizes a request that names a lease. To read the names of its keys, to attach others or to revoke it, the
-   * caller must have that right for all of its keys. Only operators can use a lease from outside of its tenant.
-   */
-  async authorizeLease(id: LeaseId, use: LeaseUse, call: Call): Promise<void> {
-    const { authorizer } = this;
-    authorizer.requireUser(call.identity);
-    if (authorizer.isOpen || authorizer.isOperator(call.identity)) return;
-    const owner = await this.leaseOwners.find(id, call.identity.user);
-    const isOwn = authorizer.owns(call.identity, id);
-    if (isOwn && (use === 'show' || use === 'renew')) return;
-    if (!isOwn && owner !== undefined) this.#authorizeForeignLease(id, owner, use, call);
-    const right = use === 'read' || use === 'write' ? use : undefined;
-    const { state } = this.access;
-    const gaps = right ? authorizer.gaps(call.identity, right) : [];
-    let ranges = this.#foreignRanges(gaps, call);
-    for (let round = 0; ranges.length > 0; round++) {
-      const keys = await this.#keysOfLease(id, ranges, call);
-      // `ranges` belongs to permissions that have changed.
-      if (this.access.state !== state) return this.authorizeLease(id, use, call);
-      this.#authorizeKeysOf(id, keys, right, call);
-      // A remote engine has returned all keys.
-      ranges = this.engine.synchronous ? rangesAfterAttempts(ranges, keys, round) : [];
-    }
-  }
-
-  /**
-   * Only users that may release locks by force may change the lease of another user. For a renewal, the lease does
-   * not exist: any other error would end the stream, on which the client renews its own leases, too.
-   */
-  #authorizeForeignLease(id: LeaseId, owner: string, use: LeaseUse, { identity }: Call): void {
-    const isOfTenant = tenantOf(owner) === this.authorizer.tenantOf(identity);
-    if (!isOfTenant || use === 'renew') throw leaseNotFound(id);
-    if (use !== 'write') return;
-    const range = prefixRange(forcedReleaseKey('', leaseHex(id)));
-    this.authorizer.authorize(identity, [{ right: 'write', range }]);
-  }
-
-  /** Authorizes writing all keys that leases have at the moment of a commit. */
-  #authorizeLeaseKeys(leases: readonly LeaseId[], present: LeaseKeys, call: Call): void {
-    const { authorizer } = this;
-    if (authorizer.isOpen || authorizer.isOperator(call.identity)) return;
-    const ranges = this.#foreignRanges(authorizer.gaps(call.identity, 'write'), call);
-    for (const id of leases) {
-      for (let left = ranges, round = 0; left.length > 0; round++) {
-        const keys = present.firstKeys(id, left);
-        this.#authorizeKeysOf(id, keys, 'write', call);
-        left = rangesAfterAttempts(left, keys, round);
-      }
-    }
-  }
-
-  #authorizeKeysOf(
-    id: LeaseId,
-    keys: readonly Bytes[],
-    right: Right | undefined,
-    call: Call,
-  ): void {
-    const { authorizer } = this;
-    const hasTenant = authorizer.tenantOf(call.identity) !== undefined;
-    // The record of the owner is a key of the server, and belongs to no user.
-    const ofUsers = hasTenant ? keys : keys.filter((key) => !isServerKey(key));
-    if (!hasTenant && ofUsers.some((key) => key[0] === 0)) throw leaseNotFound(id);
-    if (right !== undefined) authorizer.authorizeKeysOf(id, ofUsers, right, call.identity);
-  }
-
-  /** The ranges in which a lease must have no key: `gaps`, and the keys of tenants. */
-  #foreignRanges(gaps: readonly KeyRange[], call: Call): readonly KeyRange[] {
-    if (this.authorizer.tenantOf(call.identity) !== undefined) return gaps;
-    const publicGaps = gaps
-      .map((gap) => (gap.key[0] === 0 ? { ...gap, key: PUBLIC_START } : gap))
-      .filter((gap) => !isEmptyInterval(interval(gap)));
-    return [TENANTS_RANGE, ...publicGaps];
-  }
-
-  /** At least one key of the lease from each range in which it has any. None without a lease: the request fails then. */
-  async #keysOfLease(
-    id: LeaseId,
-    ranges: readonly KeyRange[],
-    call: Call,
-  ): Promise<readonly Bytes[]> {
-    const tenant = this.authorizer.tenantOf(call.identity);
-    const hasTenant = tenant !== undefined;
-    const engine = hasTenant ? this.#view(call) : this.#engine;
-    const wanted: LeaseKeysRequest = { keys: true, firstIn: ranges };
-    try {
-      // A remote engine returns all keys of the lease, so concurrent requests share the list.
-      const { keys = [] } = await (this.reads.remoteCalls
-        ? this.#leaseReads.get(`${id} ${tenant}`, () => engine.leaseInfo(id, { keys: true }))
-        : engine.leaseInfo(id, wanted));
-      return keys;
-    } catch (error) {
-      if (HoldfastError.is(error, 'lease-not-found')) return [];
-      throw error;
-    }
   }
 
   recordAuditOff(): Promise<void> {

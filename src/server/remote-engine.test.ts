@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { Stage } from '../../test/security/stage.ts';
+import { refusedCall, Stage } from '../../test/security/stage.ts';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../test/servers/etcd.ts';
 import { utf8 } from '../base/bytes.ts';
@@ -14,11 +14,14 @@ import { open } from '../engine/etcd/open.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { MultiProcessEngine } from '../multi-process/multi-process-engine.ts';
 import { eventually } from '../testing/waiting.ts';
+import type { Method } from '../wire/messages/descriptor.ts';
 import {
   AuthService,
   KVService,
   LeaseService,
+  LockService,
   MaintenanceService,
+  WatchService,
 } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
@@ -79,6 +82,81 @@ test('the ids of the leases of users cannot be guessed, whatever ids the engine 
   const client = await stage.as('ann');
   const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
   expect(ID).toBeGreaterThan(next);
+});
+
+/** Like a remote engine: without synchronous operations, and slow. `most` is the largest number of requests in flight. */
+function slowed(engine: Engine): { readonly engine: Engine; most: number; delayMs: number } {
+  let running = 0;
+  const slow =
+    <Args extends unknown[], Result>(run: (...args: Args) => Promise<Result>) =>
+    async (...args: Args): Promise<Result> => {
+      counted.most = Math.max(counted.most, ++running);
+      if (counted.delayMs > 0) await pause(counted.delayMs);
+      return await run(...args).finally(() => running--);
+    };
+  const {
+    synchronous: _,
+    range,
+    txn,
+    grantLease,
+    keepAlive,
+    revokeLease,
+    leaseInfo,
+    ...rest
+  } = engine;
+  const counted = {
+    most: 0,
+    delayMs: 0,
+    engine: {
+      ...rest,
+      range: slow(range),
+      txn: slow(txn),
+      grantLease: slow(grantLease),
+      keepAlive: slow(keepAlive),
+      revokeLease: slow(revokeLease),
+      leaseInfo: slow(leaseInfo),
+    },
+  };
+  return counted;
+}
+
+describe('a user has a limited number of requests in flight to a remote engine', () => {
+  const CALLS = 8 * REMOTE_CALLS_MAX;
+  const attemptKey = (lease: number): Uint8Array =>
+    utf8(`.holdfast/attempt/${lease.toString(16)}/0`);
+  const compare = (i: number) =>
+    Array.from({ length: 8 }, (_, j) => ({ key: attemptKey(8 * i + j) }));
+
+  test.for<[string, Method, (i: number) => object]>([
+    ['transactions with attempt keys', KVService.Txn, (i) => ({ compare: compare(i) })],
+    ['streamed reads of attempt keys', KVService.RangeStream, (i) => ({ key: attemptKey(i) })],
+    [
+      'watches of attempt keys',
+      WatchService.Watch,
+      (i) => ({ createRequest: { key: attemptKey(i) } }),
+    ],
+    [
+      'locks with invented leases',
+      LockService.Lock,
+      (i) => ({ name: utf8('a'), lease: BigInt(i) }),
+    ],
+    ['locks without a lease', LockService.Lock, (i) => ({ name: utf8(`a${i}`) })],
+    ['renewals of invented leases', LeaseService.LeaseKeepAlive, (i) => ({ ID: BigInt(i) })],
+  ])('with %s', async ([, method, request]) => {
+    await using engine = await openMemoryEngine();
+    const remote = slowed(engine);
+    await using stage = await (await Stage.open({ engine: remote.engine })).withAccessControl();
+    const client = await stage.as('ann', { deadlineMs: 60_000 });
+    remote.delayMs = 150;
+    const calls = Array.from({ length: CALLS }, (_, i) =>
+      refusedCall(client, method, request(i + 1)),
+    );
+    await Promise.all(calls);
+    remote.delayMs = 0;
+    expect(remote.most).toBeGreaterThanOrEqual(REMOTE_CALLS_MAX);
+    // A lock without a lease needs most: its grant checks two earlier leases, while others write their claims.
+    expect(remote.most).toBeLessThan(4.1 * REMOTE_CALLS_MAX);
+  });
 });
 
 describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {

@@ -72,7 +72,7 @@ export class ConnectionLeases {
   /** Call this when a claim was released, so that its lease ends before the next renewal. */
   released(id: LeaseId | undefined): void {
     const lease = id === undefined ? undefined : this.#leases.get(id);
-    if (lease) void this.#renew(lease);
+    if (lease) void this.#renewInTurn(lease);
   }
 
   async #grant(call: Call): Promise<ConnectionLease> {
@@ -95,7 +95,8 @@ export class ConnectionLeases {
     try {
       if (this.#count(group, 1) > CLIENT_LEASES_MAX) throw tooMany();
       const grant = () => view.grantLease({ ttlMs }, { client: call.queueKey });
-      return (await this.#backend.userLeases.add(call.identity.user, grant)).id;
+      const add = () => this.#backend.userLeases.add(call.identity.user, grant);
+      return (await this.#backend.remoteCalls.run('lease of a lock', call, add)).id;
     } catch (error) {
       this.#count(group, -1);
       throw error;
@@ -122,7 +123,8 @@ export class ConnectionLeases {
     lease.cancelRenewal?.();
     const forget = (): unknown => this.#forget(lease);
     lease.cancelRenewal = this.#clock.wakeAt(this.#clock.now() + GATEWAY_TTL_MS, forget);
-    await lease.engine.keepAlive(lease.id);
+    const renew = (): Promise<unknown> => lease.engine.keepAlive(lease.id);
+    await this.#backend.remoteCalls.run('renewal of a lock', lease, renew);
   }
 
   #scheduleRenewal(lease: ConnectionLease): void {
@@ -134,8 +136,7 @@ export class ConnectionLeases {
   }
 
   #renewInTurn(lease: ConnectionLease): Promise<void> {
-    const renew = (): Promise<void> => this.#renew(lease);
-    return this.#backend.reads.remoteCalls?.run('renewal of a lock', lease, renew) ?? renew();
+    return this.#backend.remoteCalls.run('renewal of a lock', lease, () => this.#renew(lease));
   }
 
   async #renew(lease: ConnectionLease): Promise<void> {
@@ -170,7 +171,7 @@ export class ConnectionLeases {
     // If this fails, the lease expires, because it is not renewed any more.
     this.#timeSlicer
       .turn(lease.queueKey)
-      .then(revoke)
+      .then(() => this.#backend.remoteCalls.run('clean-up', lease, revoke))
       .catch(() => {});
   }
 }

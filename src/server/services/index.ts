@@ -29,7 +29,7 @@ export function services(backend: Backend, readiness: Readiness): ReadonlyMap<st
     ...auditService(backend),
   ]
     .map((handler) => audited(handler, backend))
-    .map((handler) => backend.reads.limited(handler));
+    .map((handler) => backend.remoteCalls.limited(handler));
   const table = new Map(handlers.map((handler) => [handler.method.path, handler]));
   for (const { path } of METHODS) {
     if (!table.has(path)) throw new Error(`no service implements ${path}`);

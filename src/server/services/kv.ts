@@ -81,7 +81,7 @@ function lookUpOwners(
   call: Call,
 ): Promise<unknown> | undefined {
   if (backend.authorizer.isOpen) return undefined;
-  return backend.lookUpOwners(call, [{ right: 'read', range }]);
+  return backend.leaseAccess.lookUpOwners(call, [{ right: 'read', range }]);
 }
 
 function authorizeRange(backend: Backend, range: RangeRequest, call: Call): void {

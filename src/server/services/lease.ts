@@ -27,7 +27,7 @@ export function leaseService(backend: Backend): Handler[] {
       return { header: backend.header(grant.header), ID: grant.id, TTL: ttlToWire(grant.ttlMs) };
     }),
     unary(LeaseService.LeaseRevoke, async (request, call) => {
-      await backend.authorizeLease(request.ID, 'write', call);
+      await backend.leaseAccess.authorize(request.ID, 'write', call);
       const view = backend.authorizedView(call, [], [request.ID]);
       const header = await view.revokeLease(request.ID, { client: call.queueKey });
       return { header: backend.header(header) };
@@ -52,11 +52,11 @@ async function timeToLive(
   call: Call,
 ): Promise<LeaseTimeToLiveResponseInit> {
   try {
-    const authorize = (): Promise<void> => backend.authorizeLease(ID, keys ? 'read' : 'show', call);
-    await authorize();
+    await backend.leaseAccess.authorize(ID, keys ? 'read' : 'show', call);
     const info = await (keys
-      ? backend.reads.leaseKeys(ID, call, authorize)
+      ? backend.reads.leaseKeys(ID, call)
       : backend.view(call).leaseInfo(ID));
+    if (info.keys) await backend.leaseAccess.authorizeList(ID, info.keys, call);
     return {
       header: backend.header(info.header),
       ID,
@@ -107,8 +107,7 @@ function keepAliveSync(
 }
 
 function keepAlive(backend: Backend, ID: bigint, call: Call): Promise<LeaseKeepAliveResponseInit> {
-  const run = () => renew(backend, ID, call);
-  return backend.reads.remoteCalls?.run(LeaseService.LeaseKeepAlive.path, call, run) ?? run();
+  return backend.remoteCalls.run('renewal', call, () => renew(backend, ID, call));
 }
 
 async function renew(
@@ -117,7 +116,7 @@ async function renew(
   call: Call,
 ): Promise<LeaseKeepAliveResponseInit> {
   try {
-    await backend.authorizeLease(ID, 'renew', call);
+    await backend.leaseAccess.authorize(ID, 'renew', call);
     const renewal = await backend.view(call).keepAlive(ID);
     return { header: backend.header(renewal.header), ID, TTL: ttlToWire(renewal.ttlMs) };
   } catch (error) {

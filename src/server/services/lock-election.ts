@@ -183,7 +183,7 @@ async function waitInLine<T>(
     });
   try {
     if (lease === 0n) return await leases.claim(call, claim);
-    await backend.authorizeLease(lease, 'write', call);
+    await backend.leaseAccess.authorize(lease, 'write', call);
     return await claim(lease);
   } finally {
     over.unlink();

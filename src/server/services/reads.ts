@@ -28,12 +28,12 @@ import type { Tenants } from '../tenants/tenants.ts';
 import { unlessAborted } from '../unless-aborted.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
-import { GUEST_CALLS_MAX, REMOTE_CALLS_MAX, RemoteCalls } from './remote-calls.ts';
-import type { Handler } from './service.ts';
+import type { RemoteCalls } from './remote-calls.ts';
 import { WriteMemory } from './write-memory.ts';
 
 export interface ReadsOptions {
   readonly engine: Engine;
+  readonly remoteCalls: RemoteCalls;
   readonly clock: Clock;
   readonly budget: ClientMemoryBudget;
   readonly tenants: Tenants;
@@ -64,7 +64,6 @@ export class Reads {
   readonly #snapshots: LongReads;
   readonly #writes: WriteMemory;
   readonly #statusReads = new SharedReads<Status>();
-  readonly #remoteCalls: RemoteCalls;
 
   constructor(options: ReadsOptions) {
     const { clock, budget, engine, authorizer, authorizeAgain } = options;
@@ -85,25 +84,6 @@ export class Reads {
     this.#txns = newQueue();
     this.#snapshots = newQueue();
     this.#writes = new WriteMemory(budget.connectionBytesMax);
-    this.#remoteCalls = new RemoteCalls(
-      clock,
-      engine.synchronous ? GUEST_CALLS_MAX : REMOTE_CALLS_MAX,
-    );
-  }
-
-  /** Absent while the store is in this process. */
-  get remoteCalls(): RemoteCalls | undefined {
-    const { engine } = this.#options;
-    return !engine.synchronous || engine.isForwarding?.() ? this.#remoteCalls : undefined;
-  }
-
-  /** Applies `remoteCalls` to the calls that begin while the store is in another process. */
-  limited(handler: Handler): Handler {
-    const remote = this.#remoteCalls.limited(handler);
-    if (handler.kind !== 'unary' || remote.kind !== 'unary') return handler;
-    const run: typeof handler.run = (request, call) =>
-      (this.remoteCalls ? remote : handler).run(request, call);
-    return { ...handler, run };
   }
 
   /** Concurrent calls share one, because a remote engine needs several requests for it. */
@@ -117,10 +97,11 @@ export class Reads {
     call: Call,
     signal?: AbortSignal,
   ): RangeResult | Promise<RangeResult> {
-    if (!this.remoteCalls || !isSingle(request)) return this.#range(request, call, signal);
+    const { remoteCalls } = this.#options;
+    if (!remoteCalls.isRemote || !isSingle(request)) return this.#range(request, call, signal);
     // The queues limit only longer ranges, and streams have no limit of their own.
     const read = async (): Promise<RangeResult> => this.#range(request, call, signal);
-    return this.remoteCalls.run('read of a key', call, read);
+    return remoteCalls.run('read of a key', call, read);
   }
 
   #range(
@@ -159,12 +140,12 @@ export class Reads {
     });
   }
 
-  /** Describes a lease with all of its keys. `authorize` runs again if the list has to wait. */
-  leaseKeys(id: LeaseId, call: Call, authorize: () => Promise<void>): Promise<LeaseInfo> {
+  /** Describes a lease with all of its keys. Authorize the list that it returns. */
+  leaseKeys(id: LeaseId, call: Call): Promise<LeaseInfo> {
     const view = this.#options.view(call);
-    const inTurn = this.#present.inTurn(call, authorize);
+    const inTurn = this.#present.inTurn(call);
     const wanted = { signal: call.signal, keys: true };
-    if (this.remoteCalls) return inTurn(() => view.leaseInfo(id, wanted));
+    if (this.#options.remoteCalls.isRemote) return inTurn(() => view.leaseInfo(id, wanted));
     return view.leaseInfo(id, { ...wanted, inTurn });
   }
 
@@ -186,10 +167,14 @@ export class Reads {
 
   /** The caller's keys without the limits of its tenant, for the server's own clean-up. */
   withoutQuotas(call: Call): Pick<Engine, 'txn'> {
-    const { authorizer, tenants, view } = this.#options;
+    const { authorizer, remoteCalls, tenants, view } = this.#options;
+    const { queueKey } = call;
     const tenant = authorizer.tenantOf(call.identity);
     const engine = tenant === undefined ? view(call) : tenants.withoutQuotas(tenant);
-    return { txn: (request) => engine.txn(request, { client: call.queueKey }) };
+    return {
+      txn: (request) =>
+        remoteCalls.run('clean-up', { queueKey }, () => engine.txn(request, { client: queueKey })),
+    };
   }
 
   /** The engine as the caller sees it, for functions that read and write several times. */
@@ -203,10 +188,11 @@ export class Reads {
       capabilities: view.capabilities,
       watch: (request, options) => view.watch(request, { ...options, client: call.queueKey }),
       range: (request, options) => read(request, options?.signal).finally(release),
-      txn: async (request, options) => {
-        options?.authorize?.();
-        return this.txn(view, request, call, options).finally(release);
-      },
+      txn: (request, options) =>
+        this.#options.remoteCalls.run('write of a claim', call, async () => {
+          options?.authorize?.();
+          return this.txn(view, request, call, options).finally(release);
+        }),
     };
   }
 }

@@ -1,10 +1,11 @@
 /**
- * Limits the calls of each group of clients that use a remote engine at a time. All of them share one connection to
- * it, so thousands of calls of one client would delay the renewals of all others until their leases end.
+ * Limits the requests that each group of clients has in flight to a remote engine. All groups share one connection to
+ * it, so thousands of requests of one client would delay the renewals of all others until their leases end.
  *
- * Each method has a limit of its own, so that a client's renewals do not wait behind its reads.
+ * Each request that a client causes must run within `run`, and the task must await it. That includes lookups for
+ * authorization, and clean-up. Each kind of task has a limit of its own, so that renewals do not wait behind reads.
  */
-import { type Clock, waitAtMost } from '../../base/clock.ts';
+import type { Engine } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { AuthService, ElectionService, LockService } from '../../wire/messages/methods.ts';
 import { refusal } from '../access/refusal.ts';
@@ -14,59 +15,64 @@ import type { Handler } from './service.ts';
 export const REMOTE_CALLS_MAX = 128;
 /** The owner of a directory answers without a network delay, so fewer suffice. Each answer may have megabytes. */
 export const GUEST_CALLS_MAX = 8;
-/** Calls that wait for other holders count only for this long, because they may last for hours. */
-const WAITING_CALL_MS = 50;
-const WAITING_METHODS = new Set([LockService.Lock.path, ElectionService.Campaign.path]);
+/**
+ * Methods that `limited` does not change. Locks and campaigns may wait for hours, so each of their steps calls `run`.
+ * Logins share one read of the engine, and guesses that wait for `LoginThrottle` would occupy all places.
+ */
+const WAITING_METHODS = new Set(
+  [LockService.Lock, ElectionService.Campaign, AuthService.Authenticate].map(({ path }) => path),
+);
 /** Estimated memory of a decoded message without its bytes. */
 const MESSAGE_BYTES = 200;
 
+/** Without a signal, a task waits for its turn also after its client has left. */
+type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
+
 export class RemoteCalls {
-  readonly #clock: Clock;
-  readonly #callsMax: number;
+  readonly #engine: Pick<Engine, 'synchronous' | 'isForwarding'>;
   readonly #limits = new Map<string, ConcurrencyLimit>();
 
-  constructor(clock: Clock, callsMax: number) {
-    this.#callsMax = callsMax;
-    this.#clock = clock;
+  constructor(engine: Pick<Engine, 'synchronous' | 'isForwarding'>) {
+    this.#engine = engine;
   }
 
-  /** Runs `task` in its turn among the calls of this method and group. */
-  async run<T>(
-    path: string,
-    call: Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>,
-    task: () => Promise<T>,
-  ): Promise<T> {
-    const name = `${path} ${call.queueKey.group}`;
-    const limit = this.#limits.get(name) ?? new ConcurrencyLimit(this.#callsMax);
+  /** False while the store is in this process. Then nothing is limited. */
+  get isRemote(): boolean {
+    return !this.#engine.synchronous || this.#engine.isForwarding?.() === true;
+  }
+
+  /** Runs `task` in its turn among the caller's tasks of this kind. A task must not wait for another of its kind. */
+  run<T>(kind: string, caller: Caller, task: () => Promise<T>): Promise<T> {
+    return this.isRemote ? this.#runInTurn(kind, caller, task) : task();
+  }
+
+  /** Makes each call of a unary method one task. Streams are not changed: they call `run` for each request. */
+  limited(handler: Handler): Handler {
+    const { path } = handler.method;
+    if (handler.kind !== 'unary' || WAITING_METHODS.has(path)) return handler;
+    const runInTurn = async (request: never, call: Call): Promise<object> => {
+      const bytes = countMessages(request) * MESSAGE_BYTES;
+      if (!call.countUntilEnd(bytes)) throw refusal('too many requests');
+      return await this.#runInTurn(path, call, async () => {
+        call.countUntilEnd(-bytes);
+        return await handler.run(request, call);
+      });
+    };
+    const run: typeof handler.run = (request, call) =>
+      this.isRemote ? runInTurn(request, call) : handler.run(request, call);
+    return { ...handler, run };
+  }
+
+  async #runInTurn<T>(kind: string, caller: Caller, task: () => Promise<T>): Promise<T> {
+    const name = `${kind} ${caller.queueKey.group}`;
+    const max = this.#engine.synchronous ? GUEST_CALLS_MAX : REMOTE_CALLS_MAX;
+    const limit = this.#limits.get(name) ?? new ConcurrencyLimit(max);
     this.#limits.set(name, limit);
     try {
-      return await limit.run(task, call.signal);
+      return await limit.run(task, caller.signal);
     } finally {
       if (limit.isIdle && this.#limits.get(name) === limit) this.#limits.delete(name);
     }
-  }
-
-  /**
-   * Streams are not changed: renewals and `Reads` call `run` for each request. Neither are logins. They share one read of
-   * the engine, and guesses that wait for `LoginThrottle` would occupy all places.
-   */
-  limited(handler: Handler): Handler {
-    const { path } = handler.method;
-    if (handler.kind !== 'unary' || path === AuthService.Authenticate.path) return handler;
-    const run = async (request: never, call: Call): Promise<object> => {
-      const bytes = countMessages(request) * MESSAGE_BYTES;
-      if (!call.countUntilEnd(bytes)) throw refusal('too many requests');
-      let answer!: Promise<object>;
-      await this.run(path, call, async () => {
-        call.countUntilEnd(-bytes);
-        answer = Promise.resolve(handler.run(request, call));
-        await (WAITING_METHODS.has(path)
-          ? waitAtMost(this.#clock, WAITING_CALL_MS, answer)
-          : answer);
-      });
-      return await answer;
-    };
-    return { ...handler, run };
   }
 }
 

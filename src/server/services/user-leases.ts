@@ -46,7 +46,8 @@ export class UserLeases {
     const isFull = (): boolean => ids.size >= 2 * this.#max;
     if (isFull()) await Promise.all(checks);
     if (isFull()) throw tooMany(this.#max);
-    const lease = await grant();
+    // Also after a refusal. Otherwise a client could start checks faster than they end.
+    const lease = await grant().finally(() => Promise.all(checks));
     ids.set(lease.id, lease.id);
     return lease;
   }

@@ -14,7 +14,12 @@ import { IdMap } from '../../base/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { KeyRange } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
-import type { ListenedWatch, WatchBatch, WatchListener } from '../../model/watch.ts';
+import type {
+  ListenedWatch,
+  WatchBatch,
+  WatchListener,
+  WatchRequest as WatchRange,
+} from '../../model/watch.ts';
 import { supportListener } from '../../model/watch-relay.ts';
 import { watchToModel } from '../../wire/messages/convert.ts';
 import type {
@@ -220,11 +225,8 @@ class WatchStream {
     let header: Header;
     try {
       if (!hasRoom) throw refusal('too many requests');
-      await this.#backend.lookUpOwners(this.#call, [{ right: 'read', range }]);
-      this.#authorize(view, range);
-      const { signal, queueKey: client } = this.#call;
-      watch = supportListener(view.watch(range, { signal, client }));
-      header = await watch.created;
+      await this.#backend.leaseAccess.lookUpOwners(this.#call, [{ right: 'read', range }]);
+      ({ watch, header } = await this.#open(view, range));
       // Again, because `recheck` does not know this watch until it is in `#running`.
       this.#authorize(view, range);
     } catch (error) {
@@ -248,6 +250,20 @@ class WatchStream {
     this.#send({ header: this.#backend.header(header), watchId: id, created: true });
     watch.listen(new Listener(this, running));
     this.#askForProgress(running);
+  }
+
+  #open(view: ServiceEngine, range: WatchRange): Promise<{ watch: ListenedWatch; header: Header }> {
+    const { signal, queueKey: client } = this.#call;
+    return this.#backend.remoteCalls.run('start of a watch', this.#call, async () => {
+      this.#authorize(view, range);
+      const watch = supportListener(view.watch(range, { signal, client }));
+      try {
+        return { watch, header: await watch.created };
+      } catch (error) {
+        void watch.close();
+        throw error;
+      }
+    });
   }
 
   get full(): boolean {
