@@ -12,7 +12,7 @@ import { compactedError } from './read.ts';
 import type { StepRunner } from './step-runner.ts';
 import { type Steps, sortInSteps } from './steps.ts';
 import type { Store } from './table.ts';
-import { WatchIndex } from './watch-index.ts';
+import { WatchIndex, weighRange } from './watch-index.ts';
 import type { Watcher } from './watcher.ts';
 
 /** When all watches of a pass have gathered this much, their events are delivered. */
@@ -150,9 +150,10 @@ export class CatchUp {
 
   /** Adds watches that need this revision. */
   #join(revision: Revision): void {
-    for (let joined = 0; joined < STEP_WATCHES; joined++) {
+    for (let joined = 0; joined < STEP_WATCHES; ) {
       if (startOf(this.#upcoming.at(-1)) > revision) return;
       const watcher = this.#upcoming.pop()!;
+      joined += weighRange(watcher.range);
       if (!this.#served.has(watcher)) continue;
       if (!watcher.request.noPut) this.#puts.add(watcher);
       if (!watcher.request.noDelete) this.#deletes.add(watcher);
@@ -166,7 +167,7 @@ export class CatchUp {
     const index = change.after ? this.#puts : this.#deletes;
     index.match(change.key, ({ watchers }) => {
       for (const watcher of watchers) {
-        work++;
+        work += weighRange(watcher.range);
         const former = watcher.request.prevKv === true && revision > state.compactRevision;
         if (!watcher.gather(event.event(former), revision)) this.delete(watcher);
         this.#gatheredBytes += REFERENCE_BYTES;
@@ -195,7 +196,8 @@ export class CatchUp {
     for (const watcher of this.#served) {
       if (!watcher.hasGathered) continue;
       if (!watcher.deliverGathered(revision)) this.delete(watcher);
-      if (++served === STEP_WATCHES) return;
+      served += weighRange(watcher.range);
+      if (served >= STEP_WATCHES) return;
     }
     this.#gatheredBytes = 0;
   }
@@ -208,7 +210,8 @@ export class CatchUp {
     for (const watcher of this.#served) {
       watcher.becomeLive(revision);
       this.delete(watcher);
-      if (++served === STEP_WATCHES) return;
+      served += weighRange(watcher.range);
+      if (served >= STEP_WATCHES) return;
     }
     this.#gatheredBytes = 0;
   }

@@ -3,6 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
+import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import {
   attachmentKey,
@@ -115,6 +116,24 @@ describe('the event loop has its turns during', () => {
       pauses.push(await longestPause(() => WORK[name]!(engine)));
     }
     expect(Math.min(...pauses)).toBeLessThan(PAUSE_MS_MAX);
+  });
+
+  test('a commit that matches many watches of long ranges', async () => {
+    await using engine = await openMemoryEngine();
+    const key = (end: string): Uint8Array => utf8('k'.repeat(60_000) + end);
+    const watches = Array.from({ length: 300 }, (_, i) =>
+      engine.watch({ key: key(`a${i}`), end: key('z') })[Symbol.asyncIterator](),
+    );
+    const success = Array.from(
+      { length: 20 },
+      (_, i) => ({ type: 'put', key: key(`m${i}`) }) as const,
+    );
+    const commit = () =>
+      Promise.all([...watches.map((one) => one.next()), engine.txn({ success })]);
+    const before = process.cpuUsage();
+    const pauseMs = await longestPause(commit);
+    const { user, system } = process.cpuUsage(before);
+    expect(pauseMs / ((user + system) / 1_000)).toBeLessThan(0.6);
   });
 
   test('none of it, if the engine did not yield', async () => {

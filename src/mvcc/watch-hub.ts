@@ -12,7 +12,7 @@ import { compactedError } from './read.ts';
 import type { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';
 import type { Store } from './table.ts';
-import { type WatchGroup, WatchIndex } from './watch-index.ts';
+import { type WatchGroup, WatchIndex, weighRange } from './watch-index.ts';
 import { Watcher, type WatchSource } from './watcher.ts';
 import type { RevisionChanges } from './writer.ts';
 
@@ -21,8 +21,6 @@ import type { RevisionChanges } from './writer.ts';
  * ranges read the events from the log, because all requests wait for `publish`.
  */
 const MATCHES_MAX = 32_768;
-/** A match compares the key three times, so it counts once more for this many bytes of the key. */
-const KEY_BYTES_PER_MATCH = 256;
 /** Watches that get the events of a commit in `publish`. The others get them later, in slices. */
 const SERVED_MAX = 1_024;
 /** Watches that get events in one step of a slice. */
@@ -224,7 +222,7 @@ export class WatchHub implements WatchSource {
           watcher.group = next;
           watcher.offer(events);
         } else watcher.fallBehind(group.dueFrom!);
-        served += events?.weight ?? 1;
+        served += (events?.weight ?? 1) * weighRange(group.range);
         if (served < STEP_WATCHES) continue;
         served = 0;
         yield;
@@ -243,10 +241,9 @@ export class WatchHub implements WatchSource {
     for (const { revision, changes } of revisions) {
       for (const change of changes) {
         let event: ChangeEvent | undefined;
-        const weight = 1 + Math.floor(change.key.length / KEY_BYTES_PER_MATCH);
         this.#live.match(change.key, (group) => {
           const isFurther = event !== undefined && !group.range.single;
-          if (isFurther) matches += weight;
+          if (isFurther) matches += weighRange(group.range);
           if (isFurther && matches > MATCHES_MAX) {
             byGroup.delete(group);
             later.push(group);

@@ -22,6 +22,14 @@ const LOOKUP_BYTES_MAX = 4_096;
 /** An estimate: deleting one range from the tree costs as much as building it again for this many. */
 const DELETE_COST = 32;
 
+/** Comparing this many bytes of keys takes about as long as the rest of the work for one watch. */
+const BYTES_PER_WATCH = 512;
+
+/** The work of adding, removing or matching a range, as a number of watches with short keys. */
+export function weighRange({ start, end }: Interval): number {
+  return 1 + Math.floor((start.length + (end?.length ?? 0)) / BYTES_PER_WATCH);
+}
+
 function isLookedUp({ single, start }: Interval): boolean {
   return single && start.length <= LOOKUP_BYTES_MAX;
 }
