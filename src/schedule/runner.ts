@@ -7,9 +7,9 @@
  * that a tick is never started twice at a time, whichever process triggers it.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { abortable } from '../base/abort.ts';
 import { sleep } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
+import type { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type ClientContext, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
@@ -19,6 +19,7 @@ import { Lock } from '../recipes/lock.ts';
 import type { Transaction } from '../recipes/transact.ts';
 import { type Definition, storeExpression, wasClockSet } from './definition.ts';
 import type { Expression } from './expression.ts';
+import { AttemptRecorder, RETRY_MS } from './recorder.ts';
 import type { StoredSchedule } from './records.ts';
 import { ScheduleReporter } from './reporter.ts';
 import { Requests } from './requests.ts';
@@ -26,9 +27,6 @@ import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
 import { limitStop, type Schedule } from './schedule.ts';
 import {
-  type Attempt,
-  finish,
-  leave,
   mayStart,
   type OpenTick,
   type Outcome,
@@ -37,16 +35,7 @@ import {
   start,
   type TickReport,
 } from './state.ts';
-import {
-  addPeriod,
-  type Change,
-  changeState,
-  deleteRunning,
-  isReported,
-  isRunning,
-  noteRefusal,
-  storeRunning,
-} from './store.ts';
+import { addPeriod, type Change, changeState, isRunning, storeRunning } from './store.ts';
 import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
 
 /** The settings of a schedule, checked and with defaults. */
@@ -65,8 +54,6 @@ interface RunningAttempt {
 const REQUESTS_CHECK_MS = 100;
 /** Others trigger a tick after this time if the leader does not. */
 const STANDBY_MS = 1_000;
-/** The pause after a failure, or while the lock is taken. */
-export const RETRY_MS = 1_000;
 /** Later ticks get their timer in one of the next rounds, because the wall clock may change until then. */
 export const ROUND_MS = 30_000;
 
@@ -82,6 +69,8 @@ export class ScheduleRunner implements Schedule {
   readonly #settings: Settings;
   readonly #job: Job;
   readonly #reporter: ScheduleReporter;
+  readonly #recorder: AttemptRecorder;
+  readonly #starts: ConcurrencyLimit;
   /** The attempts of this process, by tick. */
   readonly #attempts = new Map<number, RunningAttempt>();
   /** The ticks that any process runs. */
@@ -102,12 +91,31 @@ export class ScheduleRunner implements Schedule {
   #dueSinceMs = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => {};
 
-  constructor(name: string, settings: Settings, job: Job, context: ClientContext) {
+  /** `starts` limits how many schedules of the client start a tick at a time. */
+  constructor(
+    name: string,
+    settings: Settings,
+    job: Job,
+    context: ClientContext,
+    starts: ConcurrencyLimit,
+  ) {
+    this.#starts = starts;
     this.name = name;
     this.#settings = settings;
     this.#job = job;
     this.#context = context;
     this.#reporter = new ScheduleReporter(name, settings.delayMs, context);
+    this.#recorder = new AttemptRecorder({
+      context,
+      name,
+      rules: settings,
+      reporter: this.#reporter,
+      isStopped: () => this.isStopped,
+      onChange: (change) => {
+        this.#reporter.onChange(change);
+        this.update(change.state);
+      },
+    });
   }
 
   get isStopped(): boolean {
@@ -187,8 +195,12 @@ export class ScheduleRunner implements Schedule {
     return this.#defining;
   }
 
-  async ensureStored(options?: WaitOptions): Promise<void> {
-    if (!this.#definition) await this.#store(options);
+  get mustBeStored(): boolean {
+    return !this.#definition && !this.isStopped;
+  }
+
+  async ensureStored(options: WaitOptions): Promise<void> {
+    if (this.mustBeStored) await this.#store(options);
   }
 
   async #store(options: WaitOptions = {}, ended?: string): Promise<void> {
@@ -297,14 +309,21 @@ export class ScheduleRunner implements Schedule {
     }
     this.#isStarting = true;
     try {
-      if (!(await this.#start())) this.#pause();
+      await this.#starts.run(() => this.#startIfDue(), this.#stopped.signal);
     } catch (error) {
+      if (this.#stopped.signal.aborted) return;
       this.#pause();
       this.#reporter.onError(error, 'cannot start a tick, trying again');
     } finally {
       this.#isStarting = false;
       this.setTimer();
     }
+  }
+
+  /** Another process may have started the tick while this one waited for its turn. */
+  async #startIfDue(): Promise<void> {
+    if (this.isStopped || this.#dueMs() > this.#context.authority.clock.wall()) return;
+    if (!(await this.#start())) this.#pause();
   }
 
   #pause(ms = RETRY_MS): void {
@@ -339,7 +358,7 @@ export class ScheduleRunner implements Schedule {
       };
       const change = await changeState(context, this.name, step, { grant }).catch((error) => {
         // It may have been stored, and every process would wait for the end of the tick.
-        if (chosen) void this.#leave(grant, chosen.atMs);
+        if (chosen) void this.#recorder.leave(grant, chosen.atMs);
         throw error;
       });
       this.#reporter.onChange(change);
@@ -381,7 +400,7 @@ export class ScheduleRunner implements Schedule {
       return this.#attempt(grant, tick, stop);
     };
     // If it has begun, the grant was lost, which the attempt has reported.
-    const onFailure = (): unknown => hasBegun || this.#leave(grant, tick.atMs);
+    const onFailure = (): unknown => hasBegun || this.#recorder.leave(grant, tick.atMs);
     const end = (): void => {
       this.#attempts.delete(tick.atMs);
       resolve();
@@ -401,75 +420,18 @@ export class ScheduleRunner implements Schedule {
     const endedMs = Math.max(clock.wall(), startedMs);
     const by = grant.holder;
     const about = { tick, startedMs, endedMs, by, token: String(grant.token) };
-    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
-      const isRecorded = !(await deleteRunning(at, this.name, atMs, grant));
-      if (!present || isRecorded) return { state: present };
-      return finish(present, this.#settings, about, outcome);
-    };
-    const record = async (): Promise<void> => {
-      grant.ensureHeld();
-      const change = await changeState(this.#context, this.name, step, { grant });
-      this.#reporter.onChange(change);
-      this.update(change.state);
-    };
     try {
-      await this.#persist(record, () => grant.held);
+      await this.#recorder.record(grant, about, outcome);
     } catch (error) {
       const isRefused = !wasReleased(grant);
       const id = tickId(this.name, atMs);
-      if (isRefused && isComplete && (await this.#recordLate(grant, about, outcome))) return;
+      if (isRefused && isComplete && (await this.#recorder.recordLate(grant, about, outcome)))
+        return;
       if (isRefused) this.#reporter.onRefused(id, grant, error);
       else this.#reporter.log('info', `its job has left ${id} to the next process`);
-      await this.#leave(grant, atMs, isRefused);
+      await this.#recorder.leave(grant, atMs, isRefused);
       // The others start the tick meanwhile.
       if (!isRefused) this.#pause(2 * STANDBY_MS);
-    }
-  }
-
-  /** Records a job that has finished although its lock was lost, as in an outage. False if another attempt has started. */
-  async #recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
-    const { atMs, attempts } = attempt.tick;
-    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
-      if (await isReported(at, this.name, attempt)) return { state: present };
-      if (present?.open.find((tick) => tick.atMs === atMs)?.attempts !== attempts) return {};
-      await deleteRunning(at, this.name, atMs, grant);
-      return finish(present, this.#settings, attempt, outcome);
-    };
-    let change: Change | undefined;
-    const record = async (): Promise<void> => {
-      change = await changeState(this.#context, this.name, step, { wait: 0 });
-    };
-    await this.#persist(record, () => !this.isStopped).catch(() => {});
-    if (!change?.state) return false;
-    this.#reporter.onChange(change);
-    this.update(change.state);
-    return true;
-  }
-
-  /** Records that an attempt has ended, so that the tick runs again. Otherwise it counts as running until the session ends. */
-  async #leave(grant: Grant, atMs: number, isRefused = false): Promise<void> {
-    const remove = (): Promise<unknown> =>
-      changeState(this.#context, this.name, async (present, at) => {
-        const isOpen = await deleteRunning(at, this.name, atMs, grant);
-        if (isRefused) return await noteRefusal(at, this.name, { atMs, present });
-        return present && isOpen ? { state: leave(present, atMs) } : {};
-      });
-    const removing = this.#persist(remove, () => grant.session.alive);
-    // Afterwards only the refusal is missing, and `stop` does not wait for that during an outage.
-    await abortable(removing, grant.session.signal).catch(() => {});
-  }
-
-  /** Repeats a write while `isUseful`, for instance until a full store has space again. */
-  async #persist(write: () => Promise<unknown>, isUseful: () => boolean): Promise<void> {
-    for (;;) {
-      try {
-        await write();
-        return;
-      } catch (error) {
-        if (!isUseful()) throw error;
-        this.#reporter.onError(error, 'cannot store a change, trying again');
-        await sleep(this.#context.authority.clock, RETRY_MS);
-      }
     }
   }
 

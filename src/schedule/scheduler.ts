@@ -5,20 +5,22 @@
 import { binaryString, utf8 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
 import { sleep } from '../base/clock.ts';
+import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName } from '../recipes/authority/keys.ts';
-import { type ClientContext, followWhileOpen } from '../recipes/call/context.ts';
-import { type Duration, longMilliseconds } from '../recipes/call/duration.ts';
+import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
+import { type Duration, longMilliseconds, milliseconds } from '../recipes/call/duration.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
 import { checkExpression } from './expression.ts';
+import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
-import { RETRY_MS, ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
+import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
 import { OPEN_MAX, type Rules } from './state.ts';
 import { deleteRemoved, forgetReports, readSchedules } from './store.ts';
@@ -68,6 +70,8 @@ const OVERLAP: readonly string[] = [
 ] satisfies Rules['overlap'][];
 
 const DEFINED_AT_ONCE = 50;
+/** Thousands of ticks may be due at midnight. If all started at once, each try would time out in the queue. */
+export const STARTED_AT_ONCE = 50;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 /** Reports are kept for this time, and so are schedules that were removed. */
@@ -84,6 +88,7 @@ export class Scheduler {
   /** Schedules that are not stored yet, or whose expression may have changed. */
   readonly #unstored = new Set<ScheduleRunner>();
   #isDefining = false;
+  readonly #starts = new ConcurrencyLimit(STARTED_AT_ONCE);
   #running: Promise<void> | undefined;
   #cleanUpAtMs: number;
 
@@ -103,7 +108,7 @@ export class Scheduler {
     }
     const settings = readSettings(name, cron, options);
     this.#checkMoments(name, settings);
-    const schedule = new ScheduleRunner(name, settings, job, this.#context);
+    const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
     this.#schedules.set(name, schedule);
     for (const key of this.#runningKeys) {
       const { name: running, atMs = 0 } = parseScheduleKey(key);
@@ -114,11 +119,23 @@ export class Scheduler {
     return schedule;
   }
 
-  /** Stores the schedule of this name, or all of them, unless that has happened in the background. */
-  async ensureStored(name: string | undefined, options?: WaitOptions): Promise<void> {
-    const own = name === undefined ? this.#schedules.values() : [this.#schedules.get(name)];
-    for (const schedule of own)
-      if (schedule && !schedule.isStopped) await schedule.ensureStored(options);
+  /**
+   * Stores the schedule of this name, or all of them, unless that has happened in the background. Returns the options
+   * with the time that is left for the rest of the call.
+   */
+  async ensureStored(name: string | undefined, options: WaitOptions = {}): Promise<WaitOptions> {
+    const { clock } = this.#context.authority;
+    const own = name === undefined ? [...this.#schedules.values()] : [this.#schedules.get(name)];
+    const unstored = own.filter((schedule) => schedule?.mustBeStored);
+    if (unstored.length === 0) return options;
+    const startMs = clock.now();
+    await withLimits(this.#context, options, async (interruption) => {
+      const signal = interruption.toSignal();
+      for (const schedule of unstored) await schedule!.ensureStored({ signal });
+    });
+    const waitMs = milliseconds(options.wait ?? 0, 'wait');
+    const leftMs = Math.max(Math.round(startMs + waitMs - clock.now()), 1);
+    return waitMs === 0 ? options : { ...options, wait: leftMs };
   }
 
   #checkMoments(name: string, settings: Settings): void {

@@ -31,9 +31,9 @@ export class Schedules {
   }
 
   async list(options?: WaitOptions): Promise<ScheduleStatus[]> {
-    await this.#scheduler.ensureStored(undefined, options);
+    const limits = await this.#scheduler.ensureStored(undefined, options);
     const wallMs = this.#context.authority.clock.wall();
-    const found = await readSchedules(this.#context, options);
+    const found = await readSchedules(this.#context, limits);
     return found.map((schedule) => statusOf(schedule, wallMs));
   }
 
@@ -62,8 +62,8 @@ export class Schedules {
    * it has ended. Errors: `job-failed`; `invalid-argument`. A time limit ends the wait, but not the tick.
    */
   async run(name: string, options?: WaitOptions): Promise<TickReport> {
-    await this.#scheduler.ensureStored(name, options);
-    return await runNow(this.#context, name, options);
+    const limits = await this.#scheduler.ensureStored(name, options);
+    return await runNow(this.#context, name, limits);
   }
 
   /**
@@ -72,8 +72,8 @@ export class Schedules {
    * of a schedule can wait. Errors: `invalid-argument`, also if the history of this time was removed.
    */
   async backfill(name: string, from: Date, until: Date, options?: WaitOptions): Promise<Date[]> {
-    await this.#scheduler.ensureStored(name, options);
-    return await addPeriod(this.#context, name, { from, until }, options);
+    const limits = await this.#scheduler.ensureStored(name, options);
+    return await addPeriod(this.#context, name, { from, until }, limits);
   }
 
   /**
@@ -81,11 +81,11 @@ export class Schedules {
    * still has the schedule makes it again within a minute. Errors: `invalid-argument`.
    */
   async remove(name: string, options?: WaitOptions): Promise<void> {
-    await this.#scheduler.ensureStored(name, options);
+    const limits = await this.#scheduler.ensureStored(name, options);
     const { clock } = this.#context.authority;
     const step = (present: ScheduleState | undefined): Change =>
       remove(ensureExists(present, name), clock.wall());
-    await changeState(this.#context, name, step, options);
+    await changeState(this.#context, name, step, limits);
   }
 
   async #change(
@@ -93,10 +93,10 @@ export class Schedules {
     change: (state: ScheduleState) => ScheduleState,
     options?: WaitOptions,
   ): Promise<void> {
-    await this.#scheduler.ensureStored(name, options);
+    const limits = await this.#scheduler.ensureStored(name, options);
     const step = (present: ScheduleState | undefined): Change => ({
       state: change(ensureExists(present, name)),
     });
-    await changeState(this.#context, name, step, options);
+    await changeState(this.#context, name, step, limits);
   }
 }
