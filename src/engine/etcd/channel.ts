@@ -6,7 +6,7 @@
  * connection does not answer in time, a new one to the next member replaces it, or to the same one if there
  * is only one. So a dead connection costs one wait of limited length.
  */
-import { abortable } from '../../base/abort.ts';
+import { abortable, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import { LAST_TOKEN_HEADER } from '../../model/last-token.ts';
@@ -277,15 +277,13 @@ export class Channel {
 
   async #pause(signal: AbortSignal | undefined): Promise<void> {
     await new Promise<void>((resolve) => {
-      const cancel = this.#clock.wakeAt(this.#clock.now() + ROUND_PAUSE_MS, resolve);
-      signal?.addEventListener(
-        'abort',
-        () => {
-          cancel();
-          resolve();
-        },
-        { once: true },
-      );
+      const end = (): void => {
+        cancel();
+        removeListener?.();
+        resolve();
+      };
+      const cancel = this.#clock.wakeAt(this.#clock.now() + ROUND_PAUSE_MS, end);
+      const removeListener = signal && onAbort(signal, end);
     });
     if (signal?.aborted) throw abortError(signal, 'rejected');
   }
