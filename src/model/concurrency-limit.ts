@@ -7,13 +7,14 @@ import { abortError } from './errors.ts';
 type OnCancel = (fail: (error: unknown) => void) => () => void;
 
 export class ConcurrencyLimit {
-  readonly #max: number;
+  /** A change takes effect with the next call of `enter` or `leave`. */
+  max: number;
   #running = 0;
   /** Created when it is used: most limits are never reached. */
   #waiting: RoundRobin<() => void> | undefined;
 
   constructor(max: number) {
-    this.#max = max;
+    this.max = max;
   }
 
   get isIdle(): boolean {
@@ -35,15 +36,17 @@ export class ConcurrencyLimit {
 
   /** Takes a place, or returns a promise that resolves when it has taken one. Call `leave` to give it up. */
   enter(onCancel?: OnCancel): Promise<void> | undefined {
-    if (this.#running >= this.#max) return this.#wait(onCancel);
+    if (this.#running >= this.max) return this.#wait(onCancel);
     this.#running++;
     return undefined;
   }
 
   leave(): void {
-    const next = this.#waiting?.next();
-    if (next) next();
-    else this.#running--;
+    this.#running--;
+    while (this.#running < this.max && this.#waiting?.isEmpty === false) {
+      this.#running++;
+      this.#waiting.next()!();
+    }
   }
 
   #wait(onCancel: OnCancel | undefined): Promise<void> {

@@ -33,6 +33,7 @@ import {
   type WaitReport,
   withAcquireLimits,
 } from './line/lock-claim.ts';
+import { readOldest } from './line/read-oldest.ts';
 import { logWait } from './line/wait-log.ts';
 import type { Session } from './session/session.ts';
 
@@ -142,9 +143,7 @@ export class Semaphore {
 
   /** Reads the holder of the oldest permit, and the number of permits that are held. */
   async #readHeld(permits: Bytes): Promise<HeldPermits> {
-    const { engine } = this.#context.authority;
-    const range = { ...prefixRange(permits), sortTarget: 'create', limit: 1 } as const;
-    const { kvs, count } = await engine.range(range);
+    const { kvs, count } = await readOldest(this.#context.authority, permits);
     const claim = kvs[0] && toClaim(kvs[0]);
     return { oldest: claim && { ...claim, heldSinceMs: claim.sinceMs }, count };
   }
@@ -154,10 +153,8 @@ export class Semaphore {
   }
 
   /** Each call reads all permits, and again after it has lost a race for a slot. */
-  async #takeFreeInTurn(call: Call): Promise<Permit | undefined> {
-    const { joinLimit } = call.line;
-    await joinLimit.enter(call.interruption.onInterrupt);
-    return await this.#takeFree(call).finally(() => joinLimit.leave());
+  #takeFreeInTurn(call: Call): Promise<Permit | undefined> {
+    return call.line.joinLimit.run(() => this.#takeFree(call), call.interruption);
   }
 
   async #waitInLine(call: Call): Promise<Permit> {

@@ -1,10 +1,12 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { text } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
 import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { JOINS_MAX } from './join-limit.ts';
+import { JOINS_AT_FIRST, JOINS_MAX } from './join-limit.ts';
 
 test('a burst of calls on a semaphore reads its permits in parts', async () => {
   await using engine = await openMemoryEngine();
@@ -19,7 +21,8 @@ test('a burst of calls on a semaphore reads its permits in parts', async () => {
   };
   await using hf = new Client(counting, {});
   await Promise.all(Array.from({ length: 3 * JOINS_MAX }, () => hf.semaphore('s', 500).acquire()));
-  expect(reads.most).toBe(JOINS_MAX);
+  expect(reads.most).toBeGreaterThanOrEqual(JOINS_AT_FIRST);
+  expect(reads.most).toBeLessThanOrEqual(JOINS_MAX);
 });
 
 test('a burst of calls joins a line in parts and in order, also if some give up', async () => {
@@ -53,5 +56,87 @@ test('a burst of calls joins a line in parts and in order, also if some give up'
   await holder.release();
   await ended;
   expect(order).toEqual(staying);
-  expect(joins.most).toBe(JOINS_MAX);
+  expect(joins.most).toBeLessThanOrEqual(JOINS_MAX);
+});
+
+test.each([
+  { answerMs: 0, calls: 6 * JOINS_MAX, most: JOINS_MAX },
+  { answerMs: 31_000, calls: 8, most: JOINS_AT_FIRST },
+])(
+  'with answers after $answerMs ms, $most claims join at a time',
+  async ({ answerMs, calls, most }) => {
+    const clock = new ManualClock();
+    await using engine = await openMemoryEngine({ clock });
+    const slow = new EngineWrapper(engine);
+    const joins = { now: 0, most: 0 };
+    slow.txn = async (request, options) => {
+      if (!request.failure) return await engine.txn(request, options);
+      joins.most = Math.max(joins.most, ++joins.now);
+      const answerAtMs = clock.now() + answerMs;
+      await nextTurn();
+      clock.advanceTo(Math.max(clock.now(), answerAtMs));
+      return await engine.txn(request, options).finally(() => joins.now--);
+    };
+    await using hf = new Client(slow, { clock, ttl: '10m' });
+    await Promise.all(Array.from({ length: calls }, () => hf.lock('x').run(() => {})));
+    expect(joins.most).toBe(most);
+  },
+);
+
+test.each(['an abort', 'a timeout'])(
+  'waiters that give up after %s share their requests',
+  async (how) => {
+    const clock = new ManualClock();
+    await using engine = await openMemoryEngine({ clock });
+    const counting = new EngineWrapper(engine);
+    await using holder = new Client(engine, { clock, holder: 'ann' });
+    await using hf = new Client(counting, { clock });
+    await holder.lock('x').acquire();
+    const stop = new AbortController();
+    const options = { signal: stop.signal, wait: '1s' } as const;
+    const calls = Array.from({ length: 200 }, () =>
+      hf
+        .lock('x')
+        .acquire(options)
+        .catch((error) => error),
+    );
+    const claims = async (): Promise<number> => (await holder.lock('x').inspect()).claims.length;
+    await expect.poll(claims, { timeout: 30_000 }).toBe(201);
+    let requests = 0;
+    counting.txn = (...given) => engine.txn(...given).finally(() => requests++);
+    counting.range = (...given) => engine.range(...given).finally(() => requests++);
+
+    if (how === 'an abort') stop.abort();
+    else clock.advance(1_000);
+
+    const details = how === 'an abort' ? {} : { holder: 'ann' };
+    for (const error of await Promise.all(calls))
+      expect(error).toMatchObject({ outcome: 'rejected', details });
+    expect(requests).toBeLessThan(20);
+    expect(await claims()).toBe(1);
+  },
+);
+
+test('a call that gives up before it has sent anything writes nothing', async () => {
+  await using engine = await openMemoryEngine();
+  const silent = new EngineWrapper(engine);
+  await using hf = new Client(silent, {});
+  await hf.session();
+  const answer = deferred<void>();
+  let requests = 0;
+  silent.txn = (...given) => {
+    requests++;
+    return answer.promise.then(() => engine.txn(...given));
+  };
+  const others = Array.from({ length: JOINS_AT_FIRST }, () => hf.lock('x').run(() => {}));
+  const stop = new AbortController();
+  const waiting = hf.lock('x').acquire({ signal: stop.signal });
+  await nextTurn();
+
+  stop.abort();
+
+  await expect(waiting).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
+  expect(requests).toBe(JOINS_AT_FIRST);
+  answer.resolve();
+  await Promise.all(others);
 });

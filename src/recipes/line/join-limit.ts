@@ -1,18 +1,55 @@
 /**
- * Limits how many claims of a session join one line at a time. The authority sorts the line for each of them, so
- * thousands at once would delay the renewals until the session is lost.
+ * Limits how many requests of a session make the authority sort one line at a time, such as those that join it. Too
+ * many would delay the renewals of all clients until their sessions are lost.
+ *
+ * The cost of a request depends on the number of keys below the name. So the limit begins low, rises with each
+ * fast answer, and falls with each slow one.
  */
+import type { Clock } from '../../base/clock.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import type { Interruption } from '../call/interruption.ts';
 import type { Session } from '../session/session.ts';
 
+/** More than one, so that a lost request does not stop all others. */
+const JOINS_MIN = 2;
+export const JOINS_AT_FIRST = 4;
 export const JOINS_MAX = 32;
+/** An answer is slow if it takes longer than this part of the session's TTL. */
+const SLOW_SHARE = 1 / 20;
 /** The number of lines whose limits a session remembers. */
 const LINES_MAX = 1_000;
-const LIMITS = new WeakMap<Session, Map<string, ConcurrencyLimit>>();
+const LIMITS = new WeakMap<Session, Map<string, JoinLimit>>();
 
-export function joinLimitOf(session: Session, lockPrefix: string): ConcurrencyLimit {
-  const limits = LIMITS.get(session) ?? new Map<string, ConcurrencyLimit>();
-  const limit = limits.get(lockPrefix) ?? new ConcurrencyLimit(JOINS_MAX);
+export class JoinLimit {
+  readonly #limit = new ConcurrencyLimit(JOINS_AT_FIRST);
+  readonly #clock: Clock;
+  readonly #slowMs: number;
+
+  constructor({ authority, ttlMs }: Session) {
+    this.#clock = authority.clock;
+    this.#slowMs = ttlMs * SLOW_SHARE;
+  }
+
+  async run<T>(send: () => Promise<T>, interruption: Interruption | undefined): Promise<T> {
+    const limit = this.#limit;
+    const place = limit.enter(interruption?.onInterrupt);
+    if (place) await place;
+    const sentAtMs = this.#clock.now();
+    try {
+      return await send();
+    } finally {
+      const isSlow = this.#clock.now() - sentAtMs > this.#slowMs;
+      if (isSlow) limit.max = Math.max(limit.max - 1, JOINS_MIN);
+      // A limit that was never reached has not been tested.
+      else if (place) limit.max = Math.min(limit.max + 1, JOINS_MAX);
+      limit.leave();
+    }
+  }
+}
+
+export function joinLimitOf(session: Session, lockPrefix: string): JoinLimit {
+  const limits = LIMITS.get(session) ?? new Map<string, JoinLimit>();
+  const limit = limits.get(lockPrefix) ?? new JoinLimit(session);
   if (limits.size >= LINES_MAX) limits.clear();
   LIMITS.set(session, limits.set(lockPrefix, limit));
   return limit;

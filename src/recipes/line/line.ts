@@ -17,7 +17,6 @@
  */
 import { backOff } from '../../base/backoff.ts';
 import { type Bytes, binaryString, startsWith } from '../../base/bytes.ts';
-import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type {
@@ -36,7 +35,7 @@ import type { Interruption } from '../call/interruption.ts';
 import type { Attempt } from '../session/attempt.ts';
 import type { Session } from '../session/session.ts';
 import { decodeClaim, isClaim } from './claim.ts';
-import { joinLimitOf } from './join-limit.ts';
+import { type JoinLimit, joinLimitOf } from './join-limit.ts';
 import { type ClaimsRead, readClaims } from './read-claims.ts';
 
 /** The number of newest claims that joining reads. The predecessor is nearly always among them. */
@@ -60,7 +59,7 @@ export interface Line {
   readonly prefix: Bytes;
   /** Identifies the lock in `grantsOfCall`. A read-write lock has several lines. */
   readonly lockPrefix: string;
-  readonly joinLimit: ConcurrencyLimit;
+  readonly joinLimit: JoinLimit;
   readonly blocks: Blocks;
   /** Whether holders mark their claims. In elections the value belongs to the user. */
   readonly marksHolds: boolean;
@@ -111,11 +110,6 @@ export function emptyLine(prefix: Bytes): Compare {
 /** True while the key that was created at this revision exists. */
 export function hasCreateRevision(key: Bytes, createRevision: Revision): Compare {
   return { key, target: 'create', result: '=', value: createRevision };
-}
-
-/** Reads the oldest claims. Some of them may belong to locks below this name. */
-export function oldestClaims(prefix: Bytes): RangeOperation {
-  return { ...newestClaims(prefix), sortOrder: 'ascend' };
 }
 
 function newestClaims(prefix: Bytes): RangeOperation {
@@ -278,13 +272,16 @@ export async function findPredecessor(
   };
   const known = read && findIn(read);
   if (known || (read && read.kvs.length < CLAIMS_READ)) return known;
-  const request = { ...line.newest, maxCreateRevision: createRevision - 1 };
-  const newest = await session.call(() => engine.range(request), interruption);
-  const found = findIn(newest);
-  if (found || !newest.more) return found;
-  const txn = (request: TxnRequest): Promise<TxnResult> =>
-    session.call(() => engine.txn(request), interruption);
-  return findIn(await readClaims(txn, prefix));
+  // Thousands of claims may need this at once, when those before them give up.
+  return await line.joinLimit.run(async () => {
+    const request = { ...line.newest, maxCreateRevision: createRevision - 1 };
+    const newest = await session.call(() => engine.range(request), interruption);
+    const found = findIn(newest);
+    if (found || !newest.more) return found;
+    const txn = (request: TxnRequest): Promise<TxnResult> =>
+      session.call(() => engine.txn(request), interruption);
+    return findIn(await readClaims(txn, prefix));
+  }, interruption);
 }
 
 export interface Waiting {

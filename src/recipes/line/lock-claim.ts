@@ -5,7 +5,7 @@
  * One transaction puts a claim into the lines of all its locks, so it has the same create revision in each of
  * them. It waits only for older claims. So claims on several locks cannot deadlock with each other.
  */
-import type { Bytes } from '../../base/bytes.ts';
+import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { OptionNames } from '../../model/options.ts';
@@ -41,10 +41,10 @@ import {
   isBlocked,
   joinLines,
   type Line,
-  oldestClaims,
   type Place,
   waitForTurn,
 } from './line.ts';
+import { readOldest } from './read-oldest.ts';
 import { logWait } from './wait-log.ts';
 
 export interface AcquireOptions extends WaitOptions {
@@ -141,15 +141,8 @@ export class LockClaim {
     const session = this.#session;
     try {
       // A claim that may not wait leaves nothing in the line, so it needs no turn.
-      const limit = this.#mayWait ? this.#parts[0]!.line.joinLimit : undefined;
-      const turn = limit?.enter(call?.onInterrupt);
-      if (turn) await turn;
-      let place: Place | undefined;
-      try {
-        place = await this.#join(call);
-      } finally {
-        limit?.leave();
-      }
+      const join = (): Promise<Place | undefined> => this.#join(call);
+      let place = await (this.#mayWait ? this.#parts[0]!.line.joinLimit.run(join, call) : join());
       if (!place) {
         this.#attempt.free();
         return undefined;
@@ -314,10 +307,10 @@ export class LockClaim {
   }
 
   /** Deletes the claim and closes the attempt, even if the first request has not arrived yet. */
-  #end(reads?: readonly Operation[]): Promise<TxnResult> {
+  #end(): Promise<TxnResult> {
     const deletes = this.#parts.map(({ key }): Operation => ({ type: 'delete', key }));
     if (this.#second) deletes.push({ type: 'delete', key: this.#second.key });
-    return this.#attempt.end(deletes, reads);
+    return this.#attempt.end(deletes);
   }
 
   /** Closes the attempt on the authority. Returns the error for the caller. */
@@ -325,15 +318,17 @@ export class LockClaim {
     const { authority } = this.#session;
     const { name } = this.#target;
     if (!this.#session.alive) return this.#lossError(error, call);
-    const ending = this.#end(this.#parts.map(({ line }) => oldestClaims(line.prefix)));
-    const ended = await call.confirm(authority.clock, ending).catch(() => undefined);
+    const isUnsent = !this.#attempt.isBegun && this.#attempt.timesSent === 0;
+    const ending = isUnsent ? undefined : this.#end();
+    const reading = call.timedOut ? this.#readFirstClaim() : undefined;
+    const ended = !ending || (await call.confirm(authority.clock, ending).catch(() => undefined));
     if (!ended) {
       if (!call.interrupted && !this.#session.alive) return this.#lossError(error, call);
       const known = this.#isCandidate ? undefined : this.#predecessor;
       return unconfirmedEndError(error, call, name, known && toClaim(known));
     }
-    if (!call.timedOut) return error;
-    const first = this.#firstClaim(ended);
+    if (!reading) return error;
+    const first = await call.confirm(authority.clock, reading);
     // Without a holder, the time was spent on a slow authority.
     if (!first && !call.timedOutWaiting) return withOutcome(error, 'rejected');
     const found = first && this.#describe(first);
@@ -350,14 +345,17 @@ export class LockClaim {
     return sessionLossError(this.#attempt, lost);
   }
 
-  /** The first claim of another client, from the reads of `#end`. */
-  #firstClaim({ results }: TxnResult): KeyValue | undefined {
-    for (const [i, read] of results.slice(-this.#parts.length).entries()) {
-      const { line } = this.#parts[i]!;
-      const found = read.type === 'range' ? read.kvs.find(line.blocks) : undefined;
-      if (found) return found;
-    }
-    return undefined;
+  /** Reads the first claim that blocks this one. Returns `undefined` also if the read fails. */
+  async #readFirstClaim(): Promise<KeyValue | undefined> {
+    const { authority } = this.#session;
+    const reads = this.#parts.map(async ({ line, key }) => {
+      const { kvs } = await readOldest(authority, line.prefix);
+      // The keys of this claim may not be deleted yet.
+      const own = kvs.find((kv) => equalBytes(kv.key, key));
+      return kvs.find((kv) => kv.createRevision !== own?.createRevision && line.blocks(kv));
+    });
+    const found = await Promise.all(reads).catch(() => []);
+    return found.find((claim) => claim !== undefined);
   }
 }
 

@@ -131,8 +131,9 @@ export class Attempts {
       if (!isRefusal(error)) throw error;
       const toClose: KeysToClose = new Map(attemptKey && open && [[attemptKey, open]]);
       // One of the operations was refused. Each attempt now ends in a request of its own.
-      if (batch.attempts > 1) return this.send(attempt, operations, toClose);
-      this.#refusedEnds.set(attempt, () => this.#close(operations, toClose));
+      const end = (): Promise<TxnResult> => this.#close(operations, toClose);
+      if (batch.attempts > 1) return this.sendEnd(attempt, end, operations);
+      this.#refusedEnds.set(attempt, end);
       throw error;
     });
   }
@@ -160,14 +161,6 @@ export class Attempts {
     });
     const batch: EndBatch = { attempts: 0, operations, toClose, sent };
     return batch;
-  }
-
-  send(
-    attempt: Attempt,
-    operations: readonly Operation[],
-    toClose: KeysToClose,
-  ): Promise<TxnResult> {
-    return this.sendEnd(attempt, () => this.#close(operations, toClose), operations);
   }
 
   /**
@@ -345,13 +338,7 @@ export class Attempt {
   }
 
   /** Closes the attempt on the authority and applies `operations`, possibly twice. */
-  end(operations: readonly Operation[], reads?: readonly Operation[]): Promise<TxnResult> {
-    const attemptKey = this.isOpen ? this.#key : undefined;
-    if (!reads) return this.#attempts.end(this, operations, attemptKey);
-    return this.#attempts.send(
-      this,
-      [...operations, ...reads],
-      new Map(attemptKey && [[attemptKey, attemptKey.open]]),
-    );
+  end(operations: readonly Operation[]): Promise<TxnResult> {
+    return this.#attempts.end(this, operations, this.isOpen ? this.#key : undefined);
   }
 }
