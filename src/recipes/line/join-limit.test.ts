@@ -128,7 +128,7 @@ test('a call that gives up before it has sent anything writes nothing', async ()
     requests++;
     return answer.promise.then(() => engine.txn(...given));
   };
-  const others = Array.from({ length: JOINS_AT_FIRST }, () => hf.lock('x').run(() => {}));
+  const first = hf.lock('x').acquire();
   const stop = new AbortController();
   const waiting = hf.lock('x').acquire({ signal: stop.signal });
   await nextTurn();
@@ -136,7 +136,38 @@ test('a call that gives up before it has sent anything writes nothing', async ()
   stop.abort();
 
   await expect(waiting).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
-  expect(requests).toBe(JOINS_AT_FIRST);
+  expect(requests).toBe(1);
   answer.resolve();
-  await Promise.all(others);
+  await first;
+});
+
+test('a claim tries the short request only if the last one found the line empty', async () => {
+  await using engine = await openMemoryEngine();
+  const recording = new EngineWrapper(engine);
+  await using hf = new Client(recording, {});
+  await using other = new Client(engine, {});
+  await hf.session();
+  const sent: string[] = [];
+  recording.txn = (request, options) => {
+    if (request.compare?.some(({ end }) => end)) sent.push(request.failure ? 'whole' : 'short');
+    return engine.txn(request, options);
+  };
+  const giveUp = () =>
+    hf
+      .lock('x')
+      .acquire({ wait: 0 })
+      .catch(() => {});
+
+  await hf.lock('x').run(() => {});
+  expect(sent.splice(0)).toEqual(['short']);
+
+  const held = await other.lock('x').acquire();
+  await giveUp();
+  await giveUp();
+  expect(sent.splice(0)).toEqual(['short', 'whole', 'whole']);
+
+  await held.release();
+  await hf.lock('x').run(() => {});
+  await hf.lock('x').run(() => {});
+  expect(sent).toEqual(['whole', 'short']);
 });

@@ -24,10 +24,39 @@ export class JoinLimit {
   readonly #limit = new ConcurrencyLimit(JOINS_AT_FIRST);
   readonly #clock: Clock;
   readonly #slowMs: number;
+  /** Whether the last claim found the line empty. */
+  #wasEmpty = true;
 
   constructor({ authority, ttlMs }: Session) {
     this.#clock = authority.clock;
     this.#slowMs = ttlMs * SLOW_SHARE;
+  }
+
+  /**
+   * Like `run`, for the requests with which a claim joins the line. If the line is probably empty, `send` may first try
+   * a shorter request. Later claims wait for it then, because they would overtake its second request.
+   */
+  async join<T extends { readonly isFirst: boolean } | undefined>(
+    send: (isProbablyEmpty: boolean) => Promise<T>,
+    interruption: Interruption | undefined,
+  ): Promise<T> {
+    const limit = this.#limit;
+    const isAlone = this.#wasEmpty && limit.isIdle;
+    const { max } = limit;
+    if (isAlone) {
+      limit.max = 1;
+      void limit.enter();
+    }
+    try {
+      const place = await (isAlone ? send(true) : this.run(() => send(false), interruption));
+      this.#wasEmpty = place?.isFirst === true;
+      return place;
+    } finally {
+      if (isAlone) {
+        limit.max = max;
+        limit.leave();
+      }
+    }
   }
 
   async run<T>(send: () => Promise<T>, interruption: Interruption | undefined): Promise<T> {

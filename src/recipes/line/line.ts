@@ -131,7 +131,7 @@ export interface LineEntry {
   /** The writes that take the lock. */
   readonly holdWrites: readonly Operation[];
   /** The writes that join the lines. */
-  readonly waitWrites: readonly Operation[];
+  readonly waitWrites: () => readonly Operation[];
   /** If false and one of the lines is not empty, the attempt is closed instead. */
   readonly mayWait: boolean;
   readonly interruption?: Interruption | undefined;
@@ -142,45 +142,70 @@ export interface LineEntry {
  * changes nothing. Returns `undefined` if a line is not empty and the claim may not wait.
  */
 export function joinLines(session: Session, entry: LineEntry): Promise<Place | undefined> {
+  entry.attempt.timesSent = 0;
+  return sendJoin(session, entry);
+}
+
+/**
+ * Like `joinLines`, but first sends only the branch for empty lines, which costs the authority much less. A late copy of
+ * that request does nothing that a copy of the whole request would not do.
+ */
+export function joinEmptyLines(session: Session, entry: LineEntry): Promise<Place | undefined> {
+  const request = { compare: comparisonsToHold(entry), success: entry.holdWrites };
+  return send(session, entry, request, () => {
+    // This one was answered, so it is no longer on its way.
+    entry.attempt.timesSent--;
+    return sendJoin(session, entry);
+  });
+}
+
+function sendJoin(session: Session, entry: LineEntry): Promise<Place | undefined> {
+  return send(session, entry, joinRequest(entry), (answer) => joined(session, entry, answer));
+}
+
+function send(
+  session: Session,
+  { attempt, parts, interruption }: LineEntry,
+  request: TxnRequest,
+  onNotEmpty: (answer: TxnResult) => Promise<Place | undefined>,
+): Promise<Place | undefined> {
   const { engine } = session.authority;
-  const request = joinRequest(entry);
   // No other claim on this line can share the revision: the comparison covers the key.
-  const shareRevision = entry.parts.length === 1 && entry.parts[0]!.line.coversOwnKeys;
-  const { attempt } = entry;
-  attempt.timesSent = 0;
-  const send = (): Promise<TxnResult> => {
+  const shareRevision = parts.length === 1 && parts[0]!.line.coversOwnKeys;
+  const sendOnce = (): Promise<TxnResult> => {
     attempt.timesSent++;
     return engine.txn(request, { shareRevision });
   };
-  return session.call(send, entry.interruption).then((answer) => {
+  return session.call(sendOnce, interruption).then((answer) => {
     attempt.isBegun = true;
-    if (!answer.succeeded) return joined(session, entry, answer);
+    if (!answer.succeeded) return onNotEmpty(answer);
     const { header } = answer;
     return { createRevision: header.revision, header, isFirst: true, newest: [] };
   });
 }
 
-function joinRequest({ attempt, parts, holdWrites, waitWrites, mayWait }: LineEntry): TxnRequest {
-  const { open } = attempt;
-  const isNew: Compare[] = [open];
-  const readOwn: Operation[] = [];
-  for (const { key } of parts) {
-    isNew.push({ key, target: 'create', result: '=', value: 0 });
-    readOwn.push({ type: 'range', key });
-  }
+/** True while the attempt is open, and the claim does not exist. */
+function comparisonsOfNewClaim({ attempt, parts }: LineEntry): Compare[] {
+  return [attempt.open, ...parts.map(({ key }) => hasCreateRevision(key, 0))];
+}
+
+function comparisonsToHold(entry: LineEntry): Compare[] {
+  const { attempt, parts } = entry;
+  const compare = parts[0]!.line.coversOwnKeys ? [attempt.open] : comparisonsOfNewClaim(entry);
+  for (const { line } of parts) compare.push(line.empty);
+  return compare;
+}
+
+function joinRequest(entry: LineEntry): TxnRequest {
+  const { attempt, parts, holdWrites, waitWrites, mayWait } = entry;
   const joining: Operation = {
     type: 'txn',
-    compare: isNew,
-    success: mayWait ? waitWrites : [attempt.close()],
-    failure: readOwn,
+    compare: comparisonsOfNewClaim(entry),
+    success: mayWait ? waitWrites() : [attempt.close()],
+    failure: parts.map(({ key }) => ({ type: 'range', key })),
   };
-  const compare: Compare[] = parts[0]!.line.coversOwnKeys ? [open] : [...isNew];
-  const failure: Operation[] = [joining];
-  for (const { line } of parts) {
-    compare.push(line.empty);
-    failure.push(line.newest);
-  }
-  return { compare, success: holdWrites, failure };
+  const failure = [joining, ...parts.map(({ line }) => line.newest)];
+  return { compare: comparisonsToHold(entry), success: holdWrites, failure };
 }
 
 async function joined(

@@ -39,6 +39,7 @@ import {
   confirmHold,
   findPredecessor,
   isBlocked,
+  joinEmptyLines,
   joinLines,
   type Line,
   type Place,
@@ -141,8 +142,8 @@ export class LockClaim {
     const session = this.#session;
     try {
       // A claim that may not wait leaves nothing in the line, so it needs no turn.
-      const join = (): Promise<Place | undefined> => this.#join(call);
-      let place = await (this.#mayWait ? this.#parts[0]!.line.joinLimit.run(join, call) : join());
+      const join = (isProbablyEmpty = false) => this.#join(call, isProbablyEmpty);
+      let place = await (this.#mayWait ? this.#parts[0]!.line.joinLimit.join(join, call) : join());
       if (!place) {
         this.#attempt.free();
         return undefined;
@@ -168,14 +169,17 @@ export class LockClaim {
     }
   }
 
-  #join(interruption: Interruption | undefined): Promise<Place | undefined> {
+  #join(
+    interruption: Interruption | undefined,
+    isProbablyEmpty: boolean,
+  ): Promise<Place | undefined> {
     // Another claim with the same attempt key may have ended while this one waited for its turn.
     if (this.#attempt.mayBeClosed) this.#attempt.restart();
-    return joinLines(this.#session, {
+    return (isProbablyEmpty ? joinEmptyLines : joinLines)(this.#session, {
       attempt: this.#attempt,
       parts: this.#parts,
       holdWrites: this.#writes(this.#sinceMs),
-      waitWrites: this.#writes(),
+      waitWrites: () => this.#writes(),
       mayWait: this.#mayWait,
       interruption,
     });
