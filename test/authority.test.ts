@@ -12,7 +12,7 @@ import { JobGuard, MemoryJobs } from '../src/guard/job.ts';
 import { adoptAuthority } from '../src/recipes/authority/authority-name.ts';
 import type { Grant } from '../src/recipes/grant.ts';
 import { AuthorityService, AuthService, KVService } from '../src/wire/messages/methods.ts';
-import { PASSWORDS, refusedCall, Stage } from './security/stage.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from './security/server-fixture.ts';
 
 let root: string;
 const closing: (() => Promise<unknown>)[] = [];
@@ -94,19 +94,19 @@ it('a copy of the store is the same authority, with higher tokens', async () => 
 });
 
 describe('a server with users', () => {
-  let stage: Stage;
+  let fixture: ServerFixture;
   beforeEach(async () => {
-    stage = await Stage.open();
-    closing.push(() => stage[Symbol.asyncDispose]());
-    await stage.withAccessControl();
+    fixture = await ServerFixture.open();
+    closing.push(() => fixture[Symbol.asyncDispose]());
+    await fixture.withAccessControl();
   });
 
   it('reports one authority name to all its users, and a different one to each tenant', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(AuthService.UserAdd, { name: 'acme/ann', password: PASSWORDS.ann });
     const nameFor = async (user: string, password: string): Promise<string | undefined> => {
       const login = `${encodeURIComponent(user)}:${password}`;
-      const hf = await client(`etcd://${login}@127.0.0.1:${stage.server.port}`);
+      const hf = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
       return await hf.engine.authorityName?.();
     };
     const own = await nameFor('root', PASSWORDS.root);
@@ -117,7 +117,7 @@ describe('a server with users', () => {
   });
 
   it('keeps its name when a user deletes all keys, or may not write all of them', async () => {
-    const [root, ann] = [await stage.as('root'), await stage.as('ann')];
+    const [root, ann] = [await fixture.as('root'), await fixture.as('ann')];
     const permit = (range: { key: Uint8Array; rangeEnd: Uint8Array }) =>
       root.unary(AuthService.RoleGrantPermission, { name: 'ab', perm: { permType: 2, ...range } });
     const name = async () => (await ann.unary(AuthorityService.Identify, {})).name;

@@ -10,7 +10,7 @@ import { locate } from '../scripts/packages.mjs';
 import { utf8 } from '../src/base/bytes.ts';
 import { type Client, connect } from '../src/client.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
-import { PASSWORDS, Stage } from './security/stage.ts';
+import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 import { installed } from './servers/daemon.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from './support/network-lock.ts';
 
@@ -26,7 +26,7 @@ const OVERFLOW = `Math.max(...['html', 'header', 'main', '.rows']
 
 describe.skipIf(!installed('chromium'))('the console', () => {
   let browser: Browser;
-  let stage: Stage;
+  let fixture: ServerFixture;
   let hf: Client;
   /** The errors that the browser logged. */
   let errors: string[];
@@ -42,15 +42,15 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   afterAll(() => browser?.close());
 
   beforeEach(async () => {
-    stage = await Stage.open();
-    hf = await connect(stage.engine, { holder: 'api-7' });
+    fixture = await ServerFixture.open();
+    hf = await connect(fixture.engine, { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;
   });
   afterEach(async () => {
     await Promise.all(browser.contexts().map((context) => context.close()));
     await hf.close();
-    await stage[Symbol.asyncDispose]();
+    await fixture[Symbol.asyncDispose]();
     expect(errors.filter((line) => !expectedErrors?.test(line))).toEqual([]);
   });
 
@@ -65,14 +65,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       if (line.type() === 'error') errors.push(line.text());
     });
     page.on('pageerror', (error) => errors.push(error.message));
-    await page.goto(`${stage.server.url}/${hash === '' ? '' : `console/${hash}`}`);
+    await page.goto(`${fixture.server.url}/${hash === '' ? '' : `console/${hash}`}`);
     return page;
   }
 
   test('shows first steps without locks, and a lock as soon as there is one', async () => {
     const page = await open();
     await page.getByText('No lock is held yet').waitFor();
-    await page.getByText(`etcdctl --endpoints=${stage.server.url} lock orders/42`).waitFor();
+    await page.getByText(`etcdctl --endpoints=${fixture.server.url} lock orders/42`).waitFor();
     const grant = await hf.lock('orders/42').acquire();
     const row = page.locator('a.row', { hasText: 'orders/42' });
     await row.getByText('api-7').waitFor();
@@ -110,11 +110,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('ten thousand locks show as about thirty rows, and / finds one', async () => {
-    const { id } = await stage.engine.grantLease({ ttlMs: 600_000 });
+    const { id } = await fixture.engine.grantLease({ ttlMs: 600_000 });
     for (let from = 0; from < 10_000; from += 100) {
       const keys = Array.from({ length: 100 }, (_, i) => `seats/${from + i}/${id.toString(16)}`);
       const put = (key: string) => ({ type: 'put' as const, key: utf8(key), value: utf8('') });
-      await stage.engine.txn({ success: keys.map((key) => ({ ...put(key), lease: id })) });
+      await fixture.engine.txn({ success: keys.map((key) => ({ ...put(key), lease: id })) });
     }
     const page = await open('#/locks');
     await page.getByText('10,000 shown').waitFor();
@@ -132,10 +132,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       Array.from({ length: 100 }, (_, i) => utf8(`a/${String(from + i).padStart(6, '0')}`));
     for (let from = 0; from < 20_100; from += 100) {
       const success = puts(from).map((key) => ({ type: 'put' as const, key, value: utf8('') }));
-      await stage.engine.txn({ success });
+      await fixture.engine.txn({ success });
     }
     await hf.lock('z').acquire();
-    const other = await connect(stage.engine, { holder: 'api-8' });
+    const other = await connect(fixture.engine, { holder: 'api-8' });
     const page = await open('#/line/z%2F');
     await page.getByText('Only the first 20,000 keys are searched').waitFor();
     const waiting = other.lock('z').acquire();
@@ -155,7 +155,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const { revision } = await hf.engine.status().then(({ header }) => header);
     await hf.cell('x').compareAndSet(0, 'x');
     await hf.engine.compact(revision + 1);
-    const other = await connect(stage.engine, { holder: 'api-8' });
+    const other = await connect(fixture.engine, { holder: 'api-8' });
     const page = await open('#/line/printer%2F');
     await page.locator('.tenure.held').waitFor();
     const waiting = other.lock('printer').acquire();
@@ -189,7 +189,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   test('a signed-in user sees the keys that this user may read, and no others', async () => {
     await hf.lock('a/1').acquire();
     await hf.lock('z/1').acquire();
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     const page = await open('#/locks');
     const signIn = async (name: string, password: string): Promise<void> => {
       // Types as slowly as people do, because a repeated request must not replace the form
@@ -214,7 +214,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await signIn('root', PASSWORDS.root);
     await page.locator('a.row', { hasText: 'z/1' }).waitFor();
     // The new password invalidates the token, while the watch opened with it continues.
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(AuthService.UserChangePassword, { name: 'root', password: 'another-4714' });
     await page.getByLabel('Name', { exact: true }).waitFor();
     expect(await page.getByText('z/1').count()).toBe(0);
@@ -257,10 +257,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('a user without write permission sees a schedule without buttons', async () => {
-    const shop = await connect(stage.engine, { namespace: 'a/', holder: 'api-8' });
+    const shop = await connect(fixture.engine, { namespace: 'a/', holder: 'api-8' });
     await shop.schedule('billing', '0 2 1 * *', () => {}).run();
-    await stage.withAccessControl();
-    const root = await stage.as('root');
+    await fixture.withAccessControl();
+    const root = await fixture.as('root');
     const perm = { permType: 0, key: utf8('a/'), rangeEnd: utf8('a0') };
     await root.unary(AuthService.RoleAdd, { name: 'reader' });
     await root.unary(AuthService.RoleGrantPermission, { name: 'reader', perm });
@@ -411,10 +411,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       '-keyout',
       key,
     ]);
-    await stage[Symbol.asyncDispose]();
-    stage = await Stage.open({ tls: { cert: readFileSync(cert), key: readFileSync(key) } });
+    await fixture[Symbol.asyncDispose]();
+    fixture = await ServerFixture.open({
+      tls: { cert: readFileSync(cert), key: readFileSync(key) },
+    });
     rmSync(directory, { recursive: true });
-    const other = await connect(stage.engine, { holder: 'api-8' });
+    const other = await connect(fixture.engine, { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
     await page.getByText('No lock is held yet').waitFor();
     await other.lock('orders/42').acquire();
@@ -425,19 +427,19 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('shows a lost connection and reconnects by itself', async () => {
-    const { port } = stage.server;
+    const { port } = fixture.server;
     await hf.lock('printer').acquire();
     const page = await open('#/line/printer%2F');
     await page.locator('.connection.live').waitFor();
-    await stage.server.close();
+    await fixture.server.close();
     await page.locator('.connection.failed').waitFor();
     await page.locator('.claim', { hasText: 'api-7' }).waitFor();
     await hf.close();
-    await stage.engine.close();
-    stage = await Stage.open({ listen: { port } });
+    await fixture.engine.close();
+    fixture = await ServerFixture.open({ listen: { port } });
     await page.locator('.connection.live').waitFor();
     await page.locator('.claim').waitFor({ state: 'detached' });
-    const other = await connect(stage.engine, { holder: 'api-8' });
+    const other = await connect(fixture.engine, { holder: 'api-8' });
     await other.lock('printer').acquire();
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();

@@ -8,7 +8,7 @@ import { prefixRange } from '../src/model/range.ts';
 import type { LeaseId } from '../src/model/transaction.ts';
 import { type RunningServer, serve } from '../src/server/serve.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
-import { Stage } from './security/stage.ts';
+import { ServerFixture } from './security/server-fixture.ts';
 
 const READ = 0;
 const READWRITE = 2;
@@ -25,14 +25,14 @@ const USERS: Readonly<Record<string, readonly (readonly [type: number, prefix: s
   'acme/mallory': [[READWRITE, 'reports/']],
 };
 
-let stage: Stage;
+let fixture: ServerFixture;
 /** Another server of the same store, which it reaches over the network: it cannot answer at once. */
 let other: RunningServer;
 const clients: Client[] = [];
 
 beforeAll(async () => {
-  stage = await Stage.openWithAccessControl();
-  const root = await stage.as('root');
+  fixture = await ServerFixture.openWithAccessControl();
+  const root = await fixture.as('root');
   for (const [name, permissions] of Object.entries(USERS)) {
     await root.unary(AuthService.UserAdd, { name, password: 'pw' });
     await root.unary(AuthService.RoleAdd, { name });
@@ -43,19 +43,19 @@ beforeAll(async () => {
     }
     await root.unary(AuthService.UserGrantRole, { user: name, role: name });
   }
-  const { synchronous: _synchronous, ...remote } = stage.engine;
+  const { synchronous: _synchronous, ...remote } = fixture.engine;
   const leaseInfo: Engine['leaseInfo'] = (id, { keys = false } = {}) =>
-    stage.engine.leaseInfo(id, { keys });
+    fixture.engine.leaseInfo(id, { keys });
   other = await serve({ engine: { ...remote, leaseInfo }, listen: { port: 0 } });
 });
 
 afterAll(async () => {
   for (const client of clients) await client.close();
   await other.close();
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
 });
 
-async function as(user: string, { port }: RunningServer = stage.server): Promise<Client> {
+async function as(user: string, { port }: RunningServer = fixture.server): Promise<Client> {
   const client = await connect(`etcd://${encodeURIComponent(user)}:pw@127.0.0.1:${port}`);
   clients.push(client);
   return client;
@@ -95,7 +95,7 @@ const USES: Readonly<Record<string, (engine: Engine, lease: LeaseId) => Promise<
 };
 
 describe.each(['the same server', 'another server'])('on %s', (where) => {
-  const server = (): RunningServer => (where === 'the same server' ? stage.server : other);
+  const server = (): RunningServer => (where === 'the same server' ? fixture.server : other);
 
   test.each([
     ['owner', 'mallory'],
@@ -147,7 +147,7 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
 test.each(['leaver', 'acme/leaver'])(
   'the leases of a deleted user end, and a new user %s has none of them',
   async (name) => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const add = async (): Promise<void> => {
       await root.unary(AuthService.UserAdd, { name, password: 'pw' });
       await root.unary(AuthService.UserGrantRole, { user: name, role: 'owner' });
@@ -156,7 +156,7 @@ test.each(['leaver', 'acme/leaver'])(
       const { engine } = await as(user);
       return (await engine.grantLease({ ttlMs: 1e12 })).id;
     };
-    const exists = (id: LeaseId): Promise<string> => outcomeOf(stage.engine.leaseInfo(id));
+    const exists = (id: LeaseId): Promise<string> => outcomeOf(fixture.engine.leaseInfo(id));
     await add();
     const [own, foreign] = [await leaseOf(name), await leaseOf('owner')];
     await expect(add()).rejects.toThrow('already exists');
@@ -165,9 +165,9 @@ test.each(['leaver', 'acme/leaver'])(
     expect([await exists(own), await exists(foreign)]).toEqual(['does not exist', 'done']);
 
     // As if the server had stopped before it revoked the lease.
-    const { id: left } = await stage.engine.grantLease({ ttlMs: 1e12 });
+    const { id: left } = await fixture.engine.grantLease({ ttlMs: 1e12 });
     const record = { key: utf8(`\0lease/${leaseHex(left)}`), value: utf8(name), lease: left };
-    await stage.engine.txn({ success: [{ type: 'put', ...record }] });
+    await fixture.engine.txn({ success: [{ type: 'put', ...record }] });
     await add();
     expect(await exists(left)).toBe('does not exist');
   },
@@ -187,7 +187,7 @@ test('a user cannot write attempt keys of its own lease where it has no write pe
 
 test('a client learns from its attempt keys that its lease has ended, also from a server that did not know it', async () => {
   const { id } = await (await as('owner')).engine.grantLease({ ttlMs: 60_000 });
-  await stage.engine.revokeLease(id);
+  await fixture.engine.revokeLease(id);
   const { engine } = await as('owner', other);
   expect(await outcomeOf(put(engine, attemptKey(id, '0'), id))).toBe('lease not found');
 });

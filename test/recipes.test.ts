@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterAll, describe, it } from 'vitest';
 import { ManualClock } from '../src/base/clock.ts';
 import type { Open } from '../src/testing/conformance/suite.ts';
-import { passByClock } from '../src/testing/recipes/manual-time.ts';
+import { advanceManualClock } from '../src/testing/recipes/manual-time.ts';
 import { runRecipes } from '../src/testing/recipes/run.ts';
 import type { OpenFixture } from '../src/testing/recipes/world.ts';
 import { openFileIn, openMemory } from './engines.ts';
@@ -14,7 +14,7 @@ function withManualClock(open: Open): OpenFixture {
   return async () => {
     const { engine, clock, dispose } = await open({});
     if (!(clock instanceof ManualClock)) throw new Error('the recipe suite needs a manual clock');
-    const pass = passByClock(clock);
+    const pass = advanceManualClock(clock);
     return { engine, clock, namespace: 'suite/', ttlMs: 1_000, pass, dispose };
   };
 }

@@ -6,7 +6,7 @@ import { utf8 } from '../src/base/bytes.ts';
 import { type Client, connect } from '../src/client.ts';
 import { prefixEnd } from '../src/model/range.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
-import { PASSWORDS, Stage } from './security/stage.ts';
+import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const NAME = 'orders/42';
 const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
@@ -43,10 +43,10 @@ const documented = new Map(
   ),
 );
 
-let stage: Stage;
+let fixture: ServerFixture;
 beforeAll(async () => {
-  stage = await Stage.openWithAccessControl();
-  const root = await stage.as('root');
+  fixture = await ServerFixture.openWithAccessControl();
+  const root = await fixture.as('root');
   for (const [recipe, prefixes] of documented) {
     await root.unary(AuthService.UserAdd, { name: recipe, password: 'pw' });
     await root.unary(AuthService.RoleAdd, { name: recipe });
@@ -58,10 +58,10 @@ beforeAll(async () => {
     await root.unary(AuthService.UserGrantRole, { user: recipe, role: recipe });
   }
 });
-afterAll(() => stage[Symbol.asyncDispose]());
+afterAll(() => fixture[Symbol.asyncDispose]());
 
 function connectAs(user: string, password = 'pw'): Promise<Client> {
-  const address = `127.0.0.1:${stage.server.port}`;
+  const address = `127.0.0.1:${fixture.server.port}`;
   return connect(`etcd://${encodeURIComponent(user)}:${password}@${address}`);
 }
 
@@ -102,7 +102,7 @@ it('a holder notices that its key was deleted, also if it may not read another k
   const { key, session, signal } = await holder.lock(NAME).acquire();
   const ended = once(signal, 'abort');
   const other = { key: utf8('secret'), value: utf8(''), lease: session.id };
-  await stage.engine.txn({
+  await fixture.engine.txn({
     success: [
       { type: 'put', ...other },
       { type: 'delete', key },

@@ -24,10 +24,10 @@ async function ours(): Promise<number> {
   const handler: StreamHandler = {
     onHeaders() {},
     onData(stream, bytes, end) {
-      const held = stream.user as Bytes | undefined;
+      const held = stream.context as Bytes | undefined;
       const whole = held ? concatBytes(held, bytes) : bytes;
       if (!end) {
-        stream.user = whole;
+        stream.context = whole;
         return;
       }
       stream.sendHeaders(headers);

@@ -19,7 +19,7 @@ function watched(ask: () => Promise<unknown>): {
   return { clock, ends, stop };
 }
 
-async function pass(clock: ManualClock, ms: number): Promise<void> {
+async function advance(clock: ManualClock, ms: number): Promise<void> {
   for (let at = 0; at < ms; at += 50) {
     clock.advance(50);
     await settled();
@@ -29,7 +29,7 @@ async function pass(clock: ManualClock, ms: number): Promise<void> {
 describe('a heartbeat', () => {
   test('goes on as long as there are answers', async () => {
     const { clock, ends, stop } = watched(() => Promise.resolve());
-    await pass(clock, 20 * TIMEOUT_MS);
+    await advance(clock, 20 * TIMEOUT_MS);
     expect(ends).toEqual([]);
     stop();
     expect(clock.pending).toBe(0);
@@ -37,9 +37,9 @@ describe('a heartbeat', () => {
 
   test('fails when a question stays unanswered for the timeout, and not before', async () => {
     const { clock, ends } = watched(() => new Promise(() => {}));
-    await pass(clock, TIMEOUT_MS - 50);
+    await advance(clock, TIMEOUT_MS - 50);
     expect(ends).toEqual([]);
-    await pass(clock, TIMEOUT_MS);
+    await advance(clock, TIMEOUT_MS);
     expect(ends).toEqual(['unresponsive']);
     expect(clock.pending).toBe(0);
   });
@@ -61,9 +61,9 @@ describe('a heartbeat', () => {
       ask: () => new Promise(() => {}),
       failed: (how) => ends.push(how),
     });
-    await pass(clock, BUSY_FACTOR * TIMEOUT_MS - 50);
+    await advance(clock, BUSY_FACTOR * TIMEOUT_MS - 50);
     expect(ends).toEqual([]);
-    await pass(clock, TIMEOUT_MS / 2);
+    await advance(clock, TIMEOUT_MS / 2);
     expect(ends).toEqual(['unresponsive']);
   });
 
@@ -78,11 +78,11 @@ describe('a heartbeat', () => {
       ask: async () => void asked++,
       failed: () => {},
     });
-    await pass(clock, 2 * TIMEOUT_MS);
+    await advance(clock, 2 * TIMEOUT_MS);
     expect(asked).toBeLessThan(10);
     const before = asked;
     isStopped = true;
-    await pass(clock, TIMEOUT_MS / 8 + 50);
+    await advance(clock, TIMEOUT_MS / 8 + 50);
     expect(asked).toBeGreaterThan(before);
     stop();
   });

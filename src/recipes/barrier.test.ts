@@ -7,7 +7,7 @@ import { openMemoryEngine } from '../engine/memory/engine.ts';
 import type { Watch, WatchBatch } from '../model/watch.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
-import { passByClock } from '../testing/recipes/manual-time.ts';
+import { advanceManualClock } from '../testing/recipes/manual-time.ts';
 import { trackSettlement } from '../testing/recipes/world.ts';
 import { delayAnswer, type EngineMethod, failWith, onMethod } from '../testing/verdicts.ts';
 import { eventually, turn, within } from '../testing/waiting.ts';
@@ -55,7 +55,7 @@ it('a read without an answer is repeated', async () => {
   const lost = engine.inject(onMethod('range', delayAnswer(3_600_000), 1));
   const waiting = trackSettlement(hf.barrier('x').wait());
   await eventually(() => lost.hits === 1, 'the first read');
-  await passByClock(clock)(
+  await advanceManualClock(clock)(
     10_000,
     () => turn(),
     () => true,
@@ -100,13 +100,13 @@ it('a release whose answer was lost is not repeated after the barrier was closed
   const releasing = trackSettlement(hf.barrier('x').release());
   await other.barrier('x').wait();
   await other.barrier('x').hold();
-  const pass = (ms: number) => passByClock(clock)(ms, turn, () => true);
-  await pass(2_000);
+  const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
+  await advance(2_000);
   outage.uninstall();
   loss.uninstall();
-  await pass(10_000);
+  await advance(10_000);
   expect(releasing.error).toMatchObject({ outcome: 'unknown' });
   const waiting = trackSettlement(other.barrier('x').wait());
-  await pass(1_000);
+  await advance(1_000);
   expect(waiting.settled).toBe(false);
 });

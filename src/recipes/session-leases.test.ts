@@ -10,7 +10,7 @@ import type { LeaseGrant, LeaseGrantRequest } from '../model/lease.ts';
 import type { LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
-import { passByClock } from '../testing/recipes/manual-time.ts';
+import { advanceManualClock } from '../testing/recipes/manual-time.ts';
 import { trackSettlement } from '../testing/recipes/world.ts';
 import { dropRequest, failWith, onMethod } from '../testing/verdicts.ts';
 import { turn } from '../testing/waiting.ts';
@@ -124,33 +124,33 @@ it('a run that loses its grant during the work does not say that nothing happene
 
 it('a process that has lost its lock as unhealthy can write, but takes no lock until it is healthy', async () => {
   const clock = new ManualClock();
-  const pass = (ms: number) => passByClock(clock)(ms, turn, () => true);
+  const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
   let isHealthy = false;
   const hf = new Client(engine, { clock, health: { healthy: () => isHealthy }, log: () => {} });
   onTestFinished(() => hf.close());
   const grant = await hf.lock('x').acquire();
-  await pass(11_000);
+  await advance(11_000);
   expect(grant.lossReason).toBe('unhealthy');
   const again = trackSettlement(hf.lock('x').acquire());
-  await pass(30_000);
+  await advance(30_000);
   expect(again.settled).toBe(false);
   expect(await hf.counter('c').add(1)).toBe(1n);
   isHealthy = true;
-  await pass(10_000);
+  await advance(10_000);
   expect(again).toMatchObject({ settled: true, error: undefined });
 });
 
 it('in a new era, a holder has time to stop before its lock is free', async () => {
   const clock = new ManualClock();
-  const pass = (ms: number) => passByClock(clock)(ms, turn, () => true);
+  const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
   const hf = new Client(engine, { clock, ttl: 60_000, log: () => {} });
   onTestFinished(() => hf.close());
   const grant = await hf.lock('x').acquire();
   await engine.raiseEra(grant.session.era + 1);
-  while (grant.held) await pass(1_000);
-  await pass(12_000);
+  while (grant.held) await advance(1_000);
+  await advance(12_000);
   expect(await hf.lock('x').tryAcquire()).toBeUndefined();
-  await pass(3_000);
+  await advance(3_000);
   expect(await hf.lock('x').tryAcquire()).toBeDefined();
 });
 

@@ -8,7 +8,7 @@ import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
-import { passByClock } from '../testing/recipes/manual-time.ts';
+import { advanceManualClock } from '../testing/recipes/manual-time.ts';
 import { trackSettlement } from '../testing/recipes/world.ts';
 import { delay, delayAnswer, failWith, onMethod } from '../testing/verdicts.ts';
 import { turn, within } from '../testing/waiting.ts';
@@ -88,7 +88,7 @@ it('`refresh` has one limit for its request and for the watch', async () => {
   engine.inject(onMethod('range', delayAnswer(900)));
   await inner.txn({ success: [{ type: 'put', key: utf8('k/a') }] });
   const refreshing = trackSettlement(view.refresh({ wait: 1_000 }));
-  await passByClock(clock)(
+  await advanceManualClock(clock)(
     1_000,
     () => turn(),
     () => true,

@@ -179,7 +179,7 @@ export class Endpoints {
       if (!shared.isMade) return;
       if (shared.requests < number) continue;
       const response = await shared.page;
-      return exchange.whenRoom(() => respond(exchange, response));
+      return exchange.whenWritable(() => respond(exchange, response));
     }
   }
 

@@ -41,7 +41,7 @@ export interface Exchange extends Ending {
    * Calls `begin` when the client has read enough of earlier responses, or has left. What it sends
    * counts before the next exchange begins.
    */
-  whenRoom(begin: () => void): void;
+  whenWritable(begin: () => void): void;
 
   readonly headSent: boolean;
   /** Whether nothing can be sent any more. */

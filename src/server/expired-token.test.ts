@@ -1,6 +1,6 @@
 import { createSecretKey, randomBytes } from 'node:crypto';
 import { expect, test } from 'vitest';
-import { Stage } from '../../test/security/stage.ts';
+import { ServerFixture } from '../../test/security/server-fixture.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { eventually } from '../testing/waiting.ts';
@@ -10,9 +10,9 @@ import { signedTokens } from './access/tokens.ts';
 test('a stream whose token has expired still accepts long messages', async () => {
   const clock = new ManualClock({ wallMs: 1_800_000_000_000 });
   const tokens = signedTokens({ secret: createSecretKey(randomBytes(32)), ttlMs: 60_000, clock });
-  await using stage = await Stage.openWithAccessControl({ tokens });
-  const token = await stage.token('root');
-  const client = stage.client({ metadata: [['token', token]] });
+  await using fixture = await ServerFixture.openWithAccessControl({ tokens });
+  const token = await fixture.token('root');
+  const client = fixture.client({ metadata: [['token', token]] });
   let [created, isEnded] = [0, false];
   const listener = {
     onMessage() {

@@ -170,7 +170,7 @@ export class Gateway {
       await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
       const room = deferred<void>();
       let hasBegun = false;
-      exchange.whenRoom(() => {
+      exchange.whenWritable(() => {
         hasBegun = true;
         room.resolve();
       });

@@ -2,7 +2,7 @@
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { expect, test } from 'vitest';
-import { Stage } from '../../test/security/stage.ts';
+import { ServerFixture } from '../../test/security/server-fixture.ts';
 import { utf8 } from '../base/bytes.ts';
 import { prefixRange } from '../model/range.ts';
 import { eventually } from '../testing/waiting.ts';
@@ -13,13 +13,13 @@ const open = (port: number): Socket => connect({ port, host: '127.0.0.1', allowH
 test.each(['1.0', '1.1'])(
   'a probe over HTTP/%s gets its page, and then the end',
   async (version) => {
-    await using stage = await Stage.open();
-    const { range } = stage.engine;
-    stage.engine.range = async (...given) => {
+    await using fixture = await ServerFixture.open();
+    const { range } = fixture.engine;
+    fixture.engine.range = async (...given) => {
       await new Promise((resolve) => setTimeout(resolve, 50));
       return await range(...given);
     };
-    const socket = open(stage.server.port).end(
+    const socket = open(fixture.server.port).end(
       `GET /health HTTP/${version}\r\nhost: localhost\r\n\r\n`,
     );
     expect(await text(socket)).toMatch(/^HTTP\/1.1 200 .*"health":"true"/s);
@@ -27,12 +27,12 @@ test.each(['1.0', '1.1'])(
 );
 
 test('a client that waits for a lock loses its claim', async () => {
-  await using stage = await Stage.open();
+  await using fixture = await ServerFixture.open();
   const claims = async (): Promise<number> =>
-    (await stage.engine.range(prefixRange(utf8('a/')))).count;
-  await stage.client().unary(LockService.Lock, { name: utf8('a') });
+    (await fixture.engine.range(prefixRange(utf8('a/')))).count;
+  await fixture.client().unary(LockService.Lock, { name: utf8('a') });
   const body = '{"name":"YQ=="}';
-  const socket = open(stage.server.port);
+  const socket = open(fixture.server.port);
   socket.write(
     `POST /v3/lock/lock HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
   );

@@ -259,7 +259,7 @@ class Http1Exchange implements Exchange {
   }
 
   /** Calls `begin` at once: earlier responses were sent before this request began. */
-  whenRoom(begin: () => void): void {
+  whenWritable(begin: () => void): void {
     begin();
   }
 

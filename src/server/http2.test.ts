@@ -12,7 +12,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { queryObjects } from 'node:v8';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { rawFrame } from '../../test/http2/frame-codec.ts';
-import { PASSWORDS, Stage } from '../../test/security/stage.ts';
+import { PASSWORDS, ServerFixture } from '../../test/security/server-fixture.ts';
 import { concatBytes, text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { eventually, within } from '../testing/waiting.ts';
@@ -20,21 +20,21 @@ import { PREFACE } from '../wire/http2/frame.ts';
 import { Stream } from '../wire/http2/stream.ts';
 import { EXCHANGE_BYTES } from './exchange.ts';
 
-let stage: Stage;
+let fixture: ServerFixture;
 let session: ClientHttp2Session;
 const sessions: ClientHttp2Session[] = [];
 
 beforeEach(async () => {
-  stage = await Stage.open({ messageBytesMax: 100_000 });
+  fixture = await ServerFixture.open({ messageBytesMax: 100_000 });
   session = opened();
 });
 
 afterEach(async () => {
   for (const one of sessions.splice(0)) one.destroy();
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
 });
 
-function opened(url = stage.server.url): ClientHttp2Session {
+function opened(url = fixture.server.url): ClientHttp2Session {
   const one = connect(url);
   one.on('error', () => {});
   sessions.push(one);
@@ -83,7 +83,7 @@ describe('plain HTTP/2', () => {
     expect([put.status, put.headers['content-type']]).toEqual([200, 'application/json']);
     const range = await post('/v3/kv/range', { key: base64('k') });
     expect(JSON.parse(range.body)).toMatchObject({ kvs: [{ value: base64('v') }], count: '1' });
-    const other = await stage.json('/v3/kv/range', JSON.stringify({ key: base64('k') }));
+    const other = await fixture.json('/v3/kv/range', JSON.stringify({ key: base64('k') }));
     expect(await other.json()).toEqual(JSON.parse(range.body));
   });
 
@@ -98,7 +98,7 @@ describe('plain HTTP/2', () => {
     '/v3/kv/put',
   ])('GET %s has the same response as over HTTP/1.1', async (path) => {
     const reply = await send(path);
-    const other = await fetch(`${stage.server.url}${path}`);
+    const other = await fetch(`${fixture.server.url}${path}`);
     const [type, allow] = [other.headers.get('content-type'), other.headers.get('allow')];
     expect([reply.status, reply.headers['content-type'], reply.headers.allow ?? null]).toEqual([
       other.status,
@@ -137,7 +137,7 @@ describe('plain HTTP/2', () => {
   });
 
   test('requires a token while access control is on', async () => {
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     const range = { key: base64('a') };
     expect(JSON.parse((await post('/v3/kv/range', range)).body)).toMatchObject({
       message: 'etcdserver: user name is empty',
@@ -175,7 +175,7 @@ describe('plain HTTP/2', () => {
 
   test('a body that does not arrive in time is aborted', async () => {
     const clock = new ManualClock();
-    await using slow = await Stage.open({ clock });
+    await using slow = await ServerFixture.open({ clock });
     const stream = opened(slow.server.url).request({ ':path': '/v3/kv/put', ':method': 'POST' });
     stream.on('error', () => {});
     stream.write('{"key":');
@@ -193,7 +193,7 @@ describe('plain HTTP/2', () => {
   test('a large response waits for a slow client and arrives completely', async () => {
     const value = 'x'.repeat(90_000);
     for (let i = 0; i < 20; i++) {
-      await stage.engine.txn({
+      await fixture.engine.txn({
         success: [{ type: 'put', key: utf8(`big/${i}`), value: utf8(value) }],
       });
     }
@@ -211,8 +211,8 @@ describe('plain HTTP/2', () => {
   test('pages are made once for requests that come together, and sent as the client reads', async () => {
     const requests = 40;
     let renders = 0;
-    stage.server.metrics.gauge('large', 'x'.repeat(1_000_000), () => ++renders);
-    const reader = connect(stage.server.url, { settings: { initialWindowSize: 0 } });
+    fixture.server.metrics.gauge('large', 'x'.repeat(1_000_000), () => ++renders);
+    const reader = connect(fixture.server.url, { settings: { initialWindowSize: 0 } });
     sessions.push(reader);
     let responses = 0;
     for (let i = 0; i < requests; i++) {
@@ -240,7 +240,7 @@ describe('plain HTTP/2', () => {
     const before = queryObjects(Stream, { format: 'count' });
     const get = Uint8Array.of(0x82, 0x86, 0x84);
     const frames = Array.from({ length: requests }, (_, i) => rawFrame(1, 5, 2 * i + 1, get));
-    const { port, backend } = stage.server;
+    const { port, backend } = fixture.server;
     const sockets = Array.from({ length: connections }, () => {
       const socket = connectTcp(port, '127.0.0.1').on('error', () => {});
       socket.write(concatBytes(PREFACE, rawFrame(4, 0, 0, new Uint8Array(0)), ...frames));
@@ -263,7 +263,7 @@ describe('plain HTTP/2', () => {
       received += part;
     });
     await eventually(() => received.includes('"created":true'), 'the watch');
-    await within(stage.server.drain(60_000), 'the server to close');
+    await within(fixture.server.drain(60_000), 'the server to close');
     expect(received.trim().split('\n').at(-1)).toContain('"grpc_code":14');
   });
 });

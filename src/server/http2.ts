@@ -38,7 +38,7 @@ export class PlainStreams implements StreamHandler {
   onHeaders(stream: Stream, headers: HeaderList, end: boolean): void {
     const { endpoints, grpcPaths, onFault } = this.#options;
     const exchange = new Http2Exchange(this, stream, headers);
-    stream.user = exchange;
+    stream.context = exchange;
     if (end) exchange.bodyEnded();
     if (grpcPaths.has(exchange.target)) {
       exchange.head(415, {});
@@ -71,8 +71,8 @@ export class PlainStreams implements StreamHandler {
 }
 
 /** Returns undefined for a stream that was answered before it got an exchange. */
-function exchangeOn({ user }: Stream): Http2Exchange | undefined {
-  return user instanceof Http2Exchange ? user : undefined;
+function exchangeOn({ context }: Stream): Http2Exchange | undefined {
+  return context instanceof Http2Exchange ? context : undefined;
 }
 
 class Http2Exchange implements Exchange {
@@ -183,7 +183,7 @@ class Http2Exchange implements Exchange {
     return session.budget.waitForTurn(session, bytes, this);
   }
 
-  whenRoom(begin: () => void): void {
+  whenWritable(begin: () => void): void {
     const { session } = this.#streams;
     if (this.isOver || !session.isCongested) {
       begin();

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { Stage } from '../../test/security/stage.ts';
+import { ServerFixture } from '../../test/security/server-fixture.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openFileEngine } from '../engine/file/engine.ts';
@@ -15,22 +15,22 @@ async function privateRecords(engine: Engine): Promise<string[]> {
   return results.flatMap(({ kvs }) => kvs.map(({ value }) => text(value)));
 }
 
-async function snapshot(stage: Stage): Promise<Buffer> {
-  const authorization = await stage.token('root');
-  const response = await stage.json('/v3/maintenance/snapshot', '{}', { authorization });
+async function snapshot(fixture: ServerFixture): Promise<Buffer> {
+  const authorization = await fixture.token('root');
+  const response = await fixture.json('/v3/maintenance/snapshot', '{}', { authorization });
   const lines = (await response.text()).trim().split('\n');
   return Buffer.concat(lines.map((line) => Buffer.from(JSON.parse(line).result.blob, 'base64')));
 }
 
 test('a snapshot holds no private keys, neither present nor former, and can be restored', async () => {
-  await using stage = await (await Stage.open()).withAccessControl();
+  await using fixture = await (await ServerFixture.open()).withAccessControl();
   const keys: string[] = [];
   for (let i = 0; i < 2; i++) {
-    await stage.server.backend.sealKeys.rotate(true);
-    keys.push(...(await privateRecords(stage.engine)));
+    await fixture.server.backend.sealKeys.rotate(true);
+    keys.push(...(await privateRecords(fixture.engine)));
   }
   expect(new Set(keys).size).toBe(3);
-  const backup = await snapshot(stage);
+  const backup = await snapshot(fixture);
   for (const record of keys) expect(backup.includes(record)).toBe(false);
 
   const directory = await mkdtemp(join(tmpdir(), 'holdfast-'));
@@ -40,7 +40,7 @@ test('a snapshot holds no private keys, neither present nor former, and can be r
     expect(await privateRecords(engine)).toEqual([]);
     const users = { key: utf8('\0auth') };
     expect((await engine.range(users)).kvs[0]?.value).toEqual(
-      (await stage.engine.range(users)).kvs[0]!.value,
+      (await fixture.engine.range(users)).kvs[0]!.value,
     );
   } finally {
     await rm(directory, { recursive: true });

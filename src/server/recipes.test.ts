@@ -8,7 +8,7 @@ import type { Engine } from '../engine/contract.ts';
 import { open as openEtcd } from '../engine/etcd/open.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { recipeCases } from '../testing/recipes/cases.ts';
-import { passInRealTime } from '../testing/recipes/real-time.ts';
+import { advanceRealTime } from '../testing/recipes/real-time.ts';
 import { runRecipeCase } from '../testing/recipes/run.ts';
 import type { Fixture, OpenFixture } from '../testing/recipes/world.ts';
 import { AuthService } from '../wire/messages/methods.ts';
@@ -100,7 +100,14 @@ function register({ name, open, oneEngine = false, skip = {} }: Suite): void {
 
 function fixtureOn(engine: Engine, dispose: () => Promise<void>): Fixture {
   const namespace = `case-${++fixtures}/`;
-  return { engine, clock: systemClock, namespace, ttlMs: TTL_MS, pass: passInRealTime, dispose };
+  return {
+    engine,
+    clock: systemClock,
+    namespace,
+    ttlMs: TTL_MS,
+    advance: advanceRealTime,
+    dispose,
+  };
 }
 
 register({ name: 'our server through the etcd engine', open });

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { refusedCall, Stage } from '../../test/security/stage.ts';
+import { refusedCall, ServerFixture } from '../../test/security/server-fixture.ts';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../test/servers/etcd.ts';
 import { utf8 } from '../base/bytes.ts';
@@ -77,9 +77,9 @@ test('the ids of the leases of users cannot be guessed, whatever ids the engine 
   let next = 1n;
   const grantLease: Engine['grantLease'] = (request, call) =>
     engine.grantLease({ ...request, id: request.id || next++ }, call);
-  await using stage = await Stage.open({ engine: { ...engine, grantLease } });
-  await stage.withAccessControl();
-  const client = await stage.as('ann');
+  await using fixture = await ServerFixture.open({ engine: { ...engine, grantLease } });
+  await fixture.withAccessControl();
+  const client = await fixture.as('ann');
   const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
   expect(ID).toBeGreaterThan(next);
 });
@@ -145,8 +145,10 @@ describe('a user has a limited number of requests in flight to a remote engine',
   ])('with %s', async ([, method, request]) => {
     await using engine = await openMemoryEngine();
     const remote = slowed(engine);
-    await using stage = await (await Stage.open({ engine: remote.engine })).withAccessControl();
-    const client = await stage.as('ann', { deadlineMs: 60_000 });
+    await using fixture = await (
+      await ServerFixture.open({ engine: remote.engine })
+    ).withAccessControl();
+    const client = await fixture.as('ann', { deadlineMs: 60_000 });
     remote.delayMs = 150;
     const calls = Array.from({ length: CALLS }, (_, i) =>
       refusedCall(client, method, request(i + 1)),

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { Stage } from '../../test/security/stage.ts';
+import { ServerFixture } from '../../test/security/server-fixture.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { openFileEngine } from '../engine/file/engine.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
@@ -15,7 +15,7 @@ const KEY = utf8('leader');
 
 describe.each(['memory', 'file'])('on %s', (kind) => {
   let directory: string;
-  let stage: Stage;
+  let fixture: ServerFixture;
   let client: GrpcClient;
   const engineRange = vi.fn();
 
@@ -29,13 +29,13 @@ describe.each(['memory', 'file'])('on %s', (kind) => {
         return range(request);
       },
     });
-    stage = await Stage.open({ engine });
-    client = stage.client();
+    fixture = await ServerFixture.open({ engine });
+    client = fixture.client();
     engineRange.mockClear();
   });
   afterEach(async () => {
-    const { engine } = stage.server.backend;
-    await stage[Symbol.asyncDispose]();
+    const { engine } = fixture.server.backend;
+    await fixture[Symbol.asyncDispose]();
     await engine.close();
     rmSync(directory, { recursive: true, force: true });
   });
@@ -80,9 +80,9 @@ describe.each(['memory', 'file'])('on %s', (kind) => {
   test('with access control on, a cached response does not reach users without permission', async () => {
     await put('ann');
     expect(await read()).toBe('ann at 2');
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     await expect(read()).rejects.toMatchObject({ code: 'unauthenticated' });
-    const ann = await stage.as('ann');
+    const ann = await fixture.as('ann');
     await expect(ann.unary(KVService.Range, { key: KEY })).rejects.toMatchObject({
       code: 'permission-denied',
     });

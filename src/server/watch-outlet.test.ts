@@ -14,7 +14,7 @@ test('an outlet is full while its stream or the connection has much unread data'
     backlog: 0,
     session: { isBacklogged: false },
     drained: () => new Promise<void>((resolve) => (drained = resolve)),
-    whenRoom: (begin: () => void) => began.push(begin),
+    whenWritable: (begin: () => void) => began.push(begin),
   };
   const outlet = new FramedOutlet(
     call as unknown as StreamCall,

@@ -276,7 +276,7 @@ export class FramedOutlet implements WatchOutlet {
       call.drained().then(this.#hasRoom, () => {});
     } else if (call.session.isBacklogged) {
       this.#full = true;
-      call.whenRoom(this.#hasRoom);
+      call.whenWritable(this.#hasRoom);
     }
     return this.#full;
   }

@@ -67,20 +67,20 @@ export class Echo implements StreamHandler {
     this.handled++;
     stream.sendHeaders(ANSWER);
     stream.holdCredit = true;
-    stream.user = 0;
+    stream.context = 0;
     if (end) stream.sendTrailers(OK);
   }
 
   onData(stream: Stream, bytes: Bytes, end: boolean): void {
     stream.sendData(bytes);
-    if (stream.blocked) stream.user = (stream.user as number) + bytes.length;
+    if (stream.blocked) stream.context = (stream.context as number) + bytes.length;
     else stream.credit(bytes.length);
     if (end) stream.sendTrailers(OK);
   }
 
   onDrain(stream: Stream): void {
-    stream.credit(stream.user as number);
-    stream.user = 0;
+    stream.credit(stream.context as number);
+    stream.context = 0;
   }
 
   onTrailers(stream: Stream): void {

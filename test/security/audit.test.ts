@@ -27,15 +27,15 @@ import {
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { PASSWORDS, refusedCall, Stage } from './stage.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from './server-fixture.ts';
 
-let stage: Stage;
+let fixture: ServerFixture;
 
 beforeEach(async () => {
-  stage = await Stage.open();
+  fixture = await ServerFixture.open();
 });
 
-afterEach(() => stage[Symbol.asyncDispose]());
+afterEach(() => fixture[Symbol.asyncDispose]());
 
 async function logOf(server: RunningServer): Promise<AuditEntry[]> {
   const log = server.backend.audit.log!;
@@ -44,7 +44,7 @@ async function logOf(server: RunningServer): Promise<AuditEntry[]> {
   return log.entries(1, 0);
 }
 
-const log = (): Promise<AuditEntry[]> => logOf(stage.server);
+const log = (): Promise<AuditEntry[]> => logOf(fixture.server);
 const acts = async (): Promise<string[]> => (await log()).map(({ act }) => act);
 
 function judged(entries: readonly AuditEntry[]): Verdict {
@@ -55,9 +55,9 @@ function judged(entries: readonly AuditEntry[]): Verdict {
 
 describe('the audit log records', () => {
   test('nothing before the first action', async () => {
-    expect((await stage.engine.status()).header.revision).toBe(1);
-    expect(await stage.server.backend.audit.log!.entries(1, 0)).toEqual([]);
-    await stage.client().unary(AuthService.UserAdd, { name: 'tim', password: 'pw' });
+    expect((await fixture.engine.status()).header.revision).toBe(1);
+    expect(await fixture.server.backend.audit.log!.entries(1, 0)).toEqual([]);
+    await fixture.client().unary(AuthService.UserAdd, { name: 'tim', password: 'pw' });
     expect(await acts()).toEqual(['user.add']);
     const [added] = await log();
     const from = { server: 'default', address: '127.0.0.1' };
@@ -65,15 +65,15 @@ describe('the audit log records', () => {
   });
 
   test('changes of users, roles and access control, each in the revision of the change', async () => {
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     expect(await acts()).toEqual([
       ...['user.add', 'user.add', 'user.add', 'user.grant-role'],
       ...['role.add', 'role.grant-permission', 'user.grant-role', 'auth.enable'],
     ]);
-    const { kvs } = await stage.engine.range({ key: utf8('\0auth') });
-    const head = await stage.engine.range({ key: AUDIT_KEY });
+    const { kvs } = await fixture.engine.range({ key: utf8('\0auth') });
+    const head = await fixture.engine.range({ key: AUDIT_KEY });
     expect(head.kvs[0]!.modRevision).toBe(kvs[0]!.modRevision);
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(AuthService.UserDelete, { name: 'ann' });
     expect((await log()).at(-1)).toMatchObject({
       user: 'root',
@@ -84,8 +84,8 @@ describe('the audit log records', () => {
   });
 
   test('actions outside of transactions with one entry before and one after', async () => {
-    await stage.withAccessControl();
-    const root = await stage.as('root');
+    await fixture.withAccessControl();
+    const root = await fixture.as('root');
     const before = (await log()).length;
     await root.unary(KVService.Compact, { revision: 3 });
     await refusedCall(root, KVService.Compact, { revision: 2 });
@@ -112,7 +112,7 @@ describe('the audit log records', () => {
   });
 
   test('the creation, rotation and discarding of seal keys', async () => {
-    const client = stage.client();
+    const client = fixture.client();
     await client.unary(AuditService.Head, {});
     const { keyId } = await client.unary(AuthorityService.RotateSealKeys, {});
     await client.unary(AuthorityService.RotateSealKeys, { discard: true });
@@ -126,8 +126,8 @@ describe('the audit log records', () => {
   });
 
   test('snapshots, also aborted ones', async () => {
-    await stage.withAccessControl();
-    const root = await stage.as('root');
+    await fixture.withAccessControl();
+    const root = await fixture.as('root');
     for (const whole of [true, false]) {
       const call = root.stream(MaintenanceService.Snapshot);
       call.send({});
@@ -140,7 +140,7 @@ describe('the audit log records', () => {
   });
 
   test('the forced release of a lock, with the reason and its author', async () => {
-    const url = `etcd://127.0.0.1:${stage.server.port}`;
+    const url = `etcd://127.0.0.1:${fixture.server.port}`;
     await using holder = await connect(url);
     await using operator = await connect(url, { holder: 'the operator' });
     await holder.lock('orders/42').acquire();
@@ -155,7 +155,7 @@ describe('the audit log records', () => {
   });
 
   test('the forced release of a lock, whatever another user has released before', async () => {
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     const release = async (client: GrpcClient, key: string): Promise<void> => {
       const { ID: lease } = await client.unary(LeaseService.LeaseGrant, { TTL: 600 });
       await client.unary(KVService.Put, { key: utf8(key) });
@@ -167,18 +167,18 @@ describe('the audit log records', () => {
       ];
       await client.unary(KVService.Txn, { success });
     };
-    const ann = await stage.as('ann');
+    const ann = await fixture.as('ann');
     for (let at = 0; at < 70; at++) await release(ann, `a/${at}`);
-    await release(await stage.as('root'), 'payments/lock');
+    await release(await fixture.as('root'), 'payments/lock');
     const entries = await log();
     expect(entries.find(({ user }) => user === 'root')?.subject).toBe('payments/lock');
-    await stage.server.close();
+    await fixture.server.close();
     const own = (await log()).filter(({ user }) => user === 'ann');
     expect(own.reduce((sum, { times }) => sum + times, 0)).toBe(70);
   });
 
   test('a forced release with a huge note, which is not parsed', async () => {
-    await using hf = await connect(`etcd://127.0.0.1:${stage.server.port}`);
+    await using hf = await connect(`etcd://127.0.0.1:${fixture.server.port}`);
     await hf.lock('a').acquire();
     await hf.lock('a').forceRelease({ reason: 'x'.repeat(100_000) });
     await expect.poll(acts).toContain('lock.break');
@@ -191,14 +191,14 @@ describe('the audit log records', () => {
       { requestDeleteRange: { key: utf8('nothing') } },
       { requestPut: { key: utf8('.holdfast/broken/1'), value: utf8(JSON.stringify(note)) } },
     ];
-    await stage.client().unary(KVService.Txn, { success });
-    await stage.client().unary(AuthService.UserAdd, { name: 'tim', password: 'pw' });
+    await fixture.client().unary(KVService.Txn, { success });
+    await fixture.client().unary(AuthService.UserAdd, { name: 'tim', password: 'pw' });
     expect(await acts()).not.toContain('lock.break');
   });
 
   test('that a server runs without it', async () => {
-    await stage.client().unary(AuthService.UserAdd, { name: 'tim', password: 'pw' });
-    const silent = await serve({ engine: stage.engine, listen: { port: 0 }, audit: false });
+    await fixture.client().unary(AuthService.UserAdd, { name: 'tim', password: 'pw' });
+    const silent = await serve({ engine: fixture.engine, listen: { port: 0 }, audit: false });
     await silent.close();
     expect((await acts()).at(-1)).toBe('audit.off');
   });
@@ -206,20 +206,23 @@ describe('the audit log records', () => {
 
 describe('refusals', () => {
   test('of logins and permissions are recorded once, and then counted', async () => {
-    await stage.withAccessControl();
-    const eve = await stage.as('eve');
+    await fixture.withAccessControl();
+    const eve = await fixture.as('eve');
     for (let i = 0; i < 4; i++) {
       await refusedCall(eve, AuthService.UserAdd, { name: 'mallory', password: 'p' });
-      await refusedCall(stage.client(), AuthService.Authenticate, { name: 'root', password: 'no' });
+      await refusedCall(fixture.client(), AuthService.Authenticate, {
+        name: 'root',
+        password: 'no',
+      });
     }
-    await refusedCall(stage.client(), KVService.Compact, { revision: 1 });
+    await refusedCall(fixture.client(), KVService.Compact, { revision: 1 });
     const refused = (await log()).filter(({ outcome }) => outcome === 'refused');
     expect(refused.map(({ user, act, subject }) => [user, act, subject])).toEqual([
       ['eve', 'user.add', 'mallory'],
       ['', 'login', 'root'],
       ['', 'store.compact', 'before revision 1'],
     ]);
-    await stage.server.close();
+    await fixture.server.close();
     const counted = (await log()).filter(({ times }) => times > 1);
     expect(counted.map(({ act, times }) => [act, times])).toEqual([
       ['user.add', 3],
@@ -228,10 +231,14 @@ describe('refusals', () => {
   });
 
   test('a flood of guesses from ever new addresses adds few entries', async () => {
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     const before = (await log()).length;
     for (let i = 0; i < 200; i++) {
-      stage.server.backend.audit.loginRefused({ address: `10.0.${i % 256}.1` }, undefined, 'wrong');
+      fixture.server.backend.audit.loginRefused(
+        { address: `10.0.${i % 256}.1` },
+        undefined,
+        'wrong',
+      );
     }
     expect((await log()).length - before).toBe(64);
   });
@@ -239,20 +246,20 @@ describe('refusals', () => {
 
 describe('the audit log omits', () => {
   test('passwords and tokens, even a password that was entered as a user name', async () => {
-    await stage.withAccessControl();
-    const root = await stage.as('root');
-    const token = await stage.token('root');
+    await fixture.withAccessControl();
+    const root = await fixture.as('root');
+    const token = await fixture.token('root');
     await root.unary(AuthService.UserAdd, { name: 'tim', password: 'tim-secret-1' });
-    await stage.token('root');
-    const again = await stage.as('root');
+    await fixture.token('root');
+    const again = await fixture.as('root');
     await again.unary(AuthService.UserChangePassword, { name: 'tim', password: 'tim-secret-2' });
-    await refusedCall(stage.client(), AuthService.Authenticate, {
+    await refusedCall(fixture.client(), AuthService.Authenticate, {
       name: 'secret-as-a-name',
       password: 'wrong-secret-3',
     });
-    const eve = await stage.as('eve');
+    const eve = await fixture.as('eve');
     await refusedCall(eve, AuthService.UserAdd, { name: 'x', password: 'secret-of-x' });
-    const { kvs } = await stage.engine.range({ key: AUDIT_KEY, end: utf8('\0b') });
+    const { kvs } = await fixture.engine.range({ key: AUDIT_KEY, end: utf8('\0b') });
     const stored = kvs.map(({ value }) => Buffer.from(value).toString()).join('\n');
     expect(stored).toContain('user.password');
     for (const secret of [...Object.values(PASSWORDS), token, 'secret']) {
@@ -261,8 +268,8 @@ describe('the audit log omits', () => {
   });
 
   test('ordinary requests, and reads of an operator', async () => {
-    await stage.withAccessControl();
-    const [ann, root] = [await stage.as('ann'), await stage.as('root')];
+    await fixture.withAccessControl();
+    const [ann, root] = [await fixture.as('ann'), await fixture.as('root')];
     const before = await acts();
     await ann.unary(KVService.Put, { key: utf8('a') });
     await ann.unary(KVService.DeleteRange, { key: utf8('a') });
@@ -298,8 +305,8 @@ describe('the audit log omits', () => {
 
 describe('the chain of entries', () => {
   test('has no gap when two servers write to one engine concurrently', async () => {
-    await using second = await serve({ engine: stage.engine, listen: { port: 0 }, name: 'two' });
-    const ports = [stage.server.port, second.port];
+    await using second = await serve({ engine: fixture.engine, listen: { port: 0 }, name: 'two' });
+    const ports = [fixture.server.port, second.port];
     const clients = ports.map((port) => new GrpcClient({ port, deadlineMs: 10_000 }));
     const work = Array.from({ length: 24 }, (_, i) => {
       const client = clients[i % 2]!;
@@ -320,7 +327,7 @@ describe('the chain of entries', () => {
   });
 
   test('contains no duplicate after a lost answer', async () => {
-    const losing = losingAnswers(stage.engine, 2);
+    const losing = losingAnswers(fixture.engine, 2);
     const options = { clock: new ManualClock(), server: 'a', onFailure: () => {} };
     const chain = new AuditLog({ engine: losing, ...options });
     for (let i = 0; i < 6; i++) await chain.note({ act: 'x.y', subject: `${i}` });
@@ -331,9 +338,9 @@ describe('the chain of entries', () => {
 
   test('is reported as corrupt and not overwritten if entries exist beyond its head', async () => {
     const options = { clock: new ManualClock(), server: 'a', onFailure: () => {} };
-    const chain = new AuditLog({ engine: stage.engine, ...options });
+    const chain = new AuditLog({ engine: fixture.engine, ...options });
     for (let i = 0; i < 3; i++) await chain.note({ act: 'x.y' });
-    await stage.engine.txn({ success: [{ type: 'delete', key: AUDIT_KEY }] });
+    await fixture.engine.txn({ success: [{ type: 'delete', key: AUDIT_KEY }] });
     const act = chain.begin({ act: 'x.z' });
     await expect(act).rejects.toMatchObject({ code: 'corrupt' });
     expect(await chain.entries(1, 0)).toHaveLength(3);
@@ -342,18 +349,18 @@ describe('the chain of entries', () => {
 
 describe('if the audit log cannot be written', () => {
   test('an administrative action is refused with the reason', async () => {
-    await stage.withAccessControl();
-    await stage.engine.operator.arm('no-space');
-    const root = await stage.as('root');
+    await fixture.withAccessControl();
+    await fixture.engine.operator.arm('no-space');
+    const root = await fixture.as('root');
     const said = await refusedCall(root, AuthorityService.RaiseEra, { era: 9 });
     expect(said?.message).toContain('database space exceeded');
-    expect((await stage.engine.status()).header.era).toBe(0);
+    expect((await fixture.engine.status()).header.era).toBe(0);
   });
 
   test('actions that free space in a full store work, and are recorded later', async () => {
-    await stage.withAccessControl();
-    await stage.engine.operator.arm('no-space');
-    const root = await stage.as('root');
+    await fixture.withAccessControl();
+    await fixture.engine.operator.arm('no-space');
+    const root = await fixture.as('root');
     await root.unary(KVService.Compact, { revision: 2 });
     expect(await acts()).not.toContain('store.compact');
     await root.unary(MaintenanceService.Alarm, { action: 2, alarm: 1 });
@@ -378,18 +385,18 @@ describe('if the audit log cannot be written', () => {
 
 describe('the audit log can be read', () => {
   test('by root over gRPC and JSON, and not by tenants', async () => {
-    const client = stage.client();
+    const client = fixture.client();
     await client.unary(AuthService.UserAdd, { name: 'acme/root', password: 'pw' });
     await client.unary(AuthService.UserGrantRole, { user: 'acme/root', role: 'root' });
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     const login = { name: 'acme/root', password: 'pw' };
-    const { token } = await stage.client().unary(AuthService.Authenticate, login);
-    const tenant = stage.client({ metadata: [['token', token]] });
+    const { token } = await fixture.client().unary(AuthService.Authenticate, login);
+    const tenant = fixture.client({ metadata: [['token', token]] });
     for (const method of [AuditService.List, AuditService.Head, AuditService.Prune]) {
       expect((await refusedCall(tenant, method, {}))?.message).toContain('permission denied');
     }
-    const authorization = await stage.token('root');
-    const answer = await stage.json('/v3/audit/list', '{"limit":"2"}', { authorization });
+    const authorization = await fixture.token('root');
+    const answer = await fixture.json('/v3/audit/list', '{"limit":"2"}', { authorization });
     const { entries } = (await answer.json()) as { entries: { seq: string; act: string }[] };
     expect(entries.map(({ seq, act }) => [seq, act])).toEqual([
       ['1', 'user.add'],
@@ -398,8 +405,8 @@ describe('the audit log can be read', () => {
   });
 
   test('after pruning, when an entry holds the hash of the removed ones', async () => {
-    await stage.withAccessControl();
-    const root = await stage.as('root');
+    await fixture.withAccessControl();
+    const root = await fixture.as('root');
     const all = await log();
     expect(await root.unary(AuditService.Prune, { before: 5 })).toMatchObject({ removed: 4 });
     const { entries } = await root.unary(AuditService.List, {});

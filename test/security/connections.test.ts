@@ -13,25 +13,25 @@ import {
   LeaseService,
   WatchService,
 } from '../../src/wire/messages/methods.ts';
-import { PASSWORDS, Stage } from './stage.ts';
+import { PASSWORDS, ServerFixture } from './server-fixture.ts';
 
 const CONNECTIONS_MAX = 8;
 
 const cleanups: (() => unknown)[] = [];
-let stage: Stage;
+let fixture: ServerFixture;
 
 afterEach(async () => {
   for (const cleanup of cleanups.splice(0)) cleanup();
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
 });
 
-function connectionsOf({ server }: Stage): number {
+function connectionsOf({ server }: ServerFixture): number {
   return Number(/^holdfast_connections (\d+)/m.exec(server.metrics.render())![1]);
 }
 
 /** Opens a stream. Without a token it sends no message. */
 async function overHttp2(token?: string): Promise<void> {
-  const session: ClientHttp2Session = connectHttp2(stage.server.url);
+  const session: ClientHttp2Session = connectHttp2(fixture.server.url);
   cleanups.push(() => session.destroy());
   session.on('error', () => {});
   const stream = session.request({
@@ -49,7 +49,7 @@ async function overHttp2(token?: string): Promise<void> {
 
 /** Announces a request body and does not send it; with a token, a watch that lasts. */
 async function overHttp1(token?: string): Promise<void> {
-  const socket = connect(stage.server.port, '127.0.0.1');
+  const socket = connect(fixture.server.port, '127.0.0.1');
   cleanups.push(() => socket.destroy());
   socket.on('error', () => {});
   socket.write('GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n');
@@ -76,23 +76,23 @@ async function expectRoomForUsers(occupy: () => Promise<void>): Promise<void> {
   const onDisconnect = (): void => {
     isLost = true;
   };
-  const ann = await stage.as('ann', { onDisconnect });
+  const ann = await fixture.as('ann', { onDisconnect });
   const watch = ann.stream(WatchService.Watch);
   watch.send({ createRequest: { key: utf8('a') } });
   await watch.responses()[Symbol.asyncIterator]().next();
   for (let i = 0; i < 2 * CONNECTIONS_MAX; i++) await occupy();
-  await eventually(() => connectionsOf(stage) === CONNECTIONS_MAX, 'the server to be full');
+  await eventually(() => connectionsOf(fixture) === CONNECTIONS_MAX, 'the server to be full');
   expect(isLost).toBe(false);
   // Another user can connect.
-  await (await stage.as('root')).unary(KVService.Range, { key: utf8('a') });
+  await (await fixture.as('root')).unary(KVService.Range, { key: utf8('a') });
   expect(isLost).toBe(false);
-  expect(connectionsOf(stage)).toBeLessThanOrEqual(CONNECTIONS_MAX);
+  expect(connectionsOf(fixture)).toBeLessThanOrEqual(CONNECTIONS_MAX);
 }
 
 test.each(CASES)(
   'anonymous clients with all connections of $of over $over keep no user out, and take no connection of a user',
   async ({ limit, begin }) => {
-    stage = await (await Stage.open(limit)).withAccessControl();
+    fixture = await (await ServerFixture.open(limit)).withAccessControl();
     await expectRoomForUsers(begin);
   },
 );
@@ -100,8 +100,8 @@ test.each(CASES)(
 test.each(CASES)(
   'a user with all connections of $of over $over keeps no other user out',
   async ({ limit, begin }) => {
-    stage = await (await Stage.open(limit)).withAccessControl();
-    const token = await stage.token('eve');
+    fixture = await (await ServerFixture.open(limit)).withAccessControl();
+    const token = await fixture.token('eve');
     await expectRoomForUsers(() => begin(token));
   },
 );
@@ -109,8 +109,10 @@ test.each(CASES)(
 test.each(WAYS)(
   'a user who opens too many connections over $over loses the newest, and not the one at work',
   async ({ begin }) => {
-    stage = await (await Stage.open({ maxConnections: CONNECTIONS_MAX })).withAccessControl();
-    const token = await stage.token('ann');
+    fixture = await (
+      await ServerFixture.open({ maxConnections: CONNECTIONS_MAX })
+    ).withAccessControl();
+    const token = await fixture.token('ann');
     await expectRoomForUsers(() => begin(token));
   },
 );
@@ -118,14 +120,14 @@ test.each(WAYS)(
 test('a login has time to finish while one user has all other connections, and anonymous clients connect', async () => {
   // The login takes as long as in production.
   const options = { maxConnections: 40, passwordCost: PASSWORD_COST };
-  stage = await (await Stage.open(options)).withAccessControl();
-  const token = await stage.token('eve');
+  fixture = await (await ServerFixture.open(options)).withAccessControl();
+  const token = await fixture.token('eve');
   for (let i = 0; i < 50; i++) await overHttp2(token);
   let isLost = false;
   const onDisconnect = (): void => {
     isLost = true;
   };
-  const ann = stage.client({ onDisconnect });
+  const ann = fixture.client({ onDisconnect });
   await ann.unary(HealthService.Check, {});
   for (let i = 0; i < 3; i++) await overHttp2();
   await ann.unary(AuthService.Authenticate, { name: 'ann', password: PASSWORDS.ann });
@@ -134,7 +136,7 @@ test('a login has time to finish while one user has all other connections, and a
 
 /** Streams for which no message ever comes. */
 async function manyStreams(count: number): Promise<ClientHttp2Session> {
-  const session = connectHttp2(stage.server.url);
+  const session = connectHttp2(fixture.server.url);
   cleanups.push(() => session.destroy());
   session.on('error', () => {});
   for (let i = 0; i < count; i++) {
@@ -147,12 +149,12 @@ async function manyStreams(count: number): Promise<ClientHttp2Session> {
 }
 
 test('anonymous clients that fill the memory with many small connections close none of a user', async () => {
-  stage = await (await Stage.open({ clientMemoryBytesMax: 2 ** 20 })).withAccessControl();
+  fixture = await (await ServerFixture.open({ clientMemoryBytesMax: 2 ** 20 })).withAccessControl();
   let isLost = false;
   const onDisconnect = (): void => {
     isLost = true;
   };
-  const watches = (await stage.as('ann', { onDisconnect })).stream(WatchService.Watch);
+  const watches = (await fixture.as('ann', { onDisconnect })).stream(WatchService.Watch);
   for (let i = 0; i < 60; i++) watches.send({ createRequest: { key: utf8(`a/${i}`) } });
   const answers = watches.responses()[Symbol.asyncIterator]();
   for (let i = 0; i < 60; i++) await answers.next();

@@ -13,7 +13,7 @@ import { eventually } from '../../src/testing/waiting.ts';
 import { KVService, LeaseService } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { refusedCall, refusedJson, Stage } from './stage.ts';
+import { refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
 
 const TOO_MANY = {
   code: INVALID_ARGUMENT,
@@ -21,13 +21,13 @@ const TOO_MANY = {
 };
 
 describe('a transaction', () => {
-  let stage: Stage;
+  let fixture: ServerFixture;
 
   beforeEach(async () => {
-    stage = await Stage.open();
+    fixture = await ServerFixture.open();
   });
 
-  afterEach(() => stage[Symbol.asyncDispose]());
+  afterEach(() => fixture[Symbol.asyncDispose]());
 
   test.each([
     ['empty operations', '{"success":[', '{}', ']}'],
@@ -36,13 +36,13 @@ describe('a transaction', () => {
     ['deep values in an unknown field', '{"x":[', `${'['.repeat(80)}${']'.repeat(80)}`, ']}'],
   ])('of a million values is refused as JSON: %s', async (_what, before, item, after) => {
     const items = new Array(Math.floor(2e6 / (item.length + 1))).fill(item).join();
-    const response = await stage.json('/v3/kv/txn', `${before}${items}${after}`);
+    const response = await fixture.json('/v3/kv/txn', `${before}${items}${after}`);
     expect(await response.json()).toMatchObject(TOO_MANY);
   });
 
   test('of many empty operations is refused over gRPC', async () => {
     const success = new Array(500_000).fill({});
-    expect(await refusedCall(stage.client(), KVService.Txn, { success })).toEqual(TOO_MANY);
+    expect(await refusedCall(fixture.client(), KVService.Txn, { success })).toEqual(TOO_MANY);
   });
 
   test('control: a transaction at the limit of operations is accepted over gRPC and JSON', async () => {
@@ -56,18 +56,18 @@ describe('a transaction', () => {
       success: Array.from({ length: 128 }, (_, i) => put(`k${i}`)),
       failure: new Array(128).fill(range),
     };
-    expect(await refusedCall(stage.client(), KVService.Txn, flat)).toBeUndefined();
-    expect(await refusedJson(stage, '/v3/kv/txn', KVService.Txn, flat)).toBeUndefined();
+    expect(await refusedCall(fixture.client(), KVService.Txn, flat)).toBeUndefined();
+    expect(await refusedJson(fixture, '/v3/kv/txn', KVService.Txn, flat)).toBeUndefined();
     const nested = Array.from({ length: 60 }, (_, i) => ({
       requestTxn: { success: Array.from({ length: 60 }, (_, j) => put(`n${i}/${j}`)) },
     }));
-    expect(await refusedCall(stage.client(), KVService.Txn, { success: nested })).toBeUndefined();
+    expect(await refusedCall(fixture.client(), KVService.Txn, { success: nested })).toBeUndefined();
   });
 });
 
 describe('a transaction of many ranges', () => {
   let memory: EmbeddedEngine;
-  let stage: Stage;
+  let fixture: ServerFixture;
   /** Transactions that reached the engine. */
   let begun: number;
   /** Those that waited for their turn. */
@@ -83,12 +83,12 @@ describe('a transaction of many ranges', () => {
       };
       return memory.txn(request, call?.inTurn ? { ...call, inTurn } : call);
     };
-    stage = await (await Stage.open({ engine: { ...memory, txn } })).withAccessControl();
+    fixture = await (await ServerFixture.open({ engine: { ...memory, txn } })).withAccessControl();
     [begun, waited] = [0, 0];
   });
 
   afterEach(async () => {
-    await stage[Symbol.asyncDispose]();
+    await fixture[Symbol.asyncDispose]();
     await memory.close();
   });
 
@@ -99,9 +99,9 @@ describe('a transaction of many ranges', () => {
     const success = ranges(100);
     const message = (client: GrpcClient, request: object): Promise<string | undefined> =>
       refusedCall(client, KVService.Txn, request).then((denial) => denial?.message);
-    expect(await message(stage.client(), { success })).toContain('user name is empty');
-    expect(await message(await stage.as('eve'), { success })).toContain('permission denied');
-    const ann = await stage.as('ann');
+    expect(await message(fixture.client(), { success })).toContain('user name is empty');
+    expect(await message(await fixture.as('eve'), { success })).toContain('permission denied');
+    const ann = await fixture.as('ann');
     expect(await message(ann, { success: ranges(129) })).toContain('too many operations');
     expect(begun).toBe(0);
     expect(await message(ann, { success })).toBeUndefined();
@@ -112,7 +112,7 @@ describe('a transaction of many ranges', () => {
     const nested = { requestTxn: { success: ranges(60) } };
     const write = { requestPut: { key: utf8('b') } };
     const request = { success: [write, ...new Array(60).fill(nested)] };
-    expect(await refusedCall(await stage.as('ann'), KVService.Txn, request)).toBeUndefined();
+    expect(await refusedCall(await fixture.as('ann'), KVService.Txn, request)).toBeUndefined();
     expect([begun, waited]).toEqual([1, 1]);
   });
 });

@@ -12,19 +12,19 @@ import { NO_ACCESS_CONTROL } from '../../src/server/access/users.ts';
 import { callers } from '../../src/server/callers.ts';
 import { AuthService, KVService, LeaseService } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
-import { PASSWORDS, refusedCall, Stage } from './stage.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from './server-fixture.ts';
 
 const READ = { key: utf8('a') };
 const authorizer = new Authorizer(() => ({ ...NO_ACCESS_CONTROL, enabled: true }));
 const tokensOf = (clock: Clock): Tokens =>
   signedTokens({ secret: createSecretKey(Buffer.alloc(32, 1)), ttlMs: 60_000, clock });
-let stage: Stage;
+let fixture: ServerFixture;
 
 beforeAll(async () => {
-  stage = await (await Stage.open({ passwordLengthMin: 8 })).withAccessControl();
+  fixture = await (await ServerFixture.open({ passwordLengthMin: 8 })).withAccessControl();
 });
 
-afterAll(() => stage[Symbol.asyncDispose]());
+afterAll(() => fixture[Symbol.asyncDispose]());
 
 describe('tokens', () => {
   test('an odd token is unauthenticated, not a crash', async () => {
@@ -43,7 +43,7 @@ describe('tokens', () => {
     const none = Buffer.from('{"alg":"none"}').toString('base64url');
     odd.push(jwt.issue({ user: 'root', revision: 99 }), `${none}.e30.`, `${none}.bnVsbA.AA`);
     for (const token of odd) {
-      const client = stage.client({ metadata: [['token', token]] });
+      const client = fixture.client({ metadata: [['token', token]] });
       const said = await refusedCall(client, KVService.Range, READ);
       expect([token.slice(0, 20), said?.message]).toEqual([
         token.slice(0, 20),
@@ -55,10 +55,10 @@ describe('tokens', () => {
   });
 
   test('a token is never accepted outside its scope: another server does not know it', async () => {
-    await using other = await (await Stage.open()).withAccessControl();
+    await using other = await (await ServerFixture.open()).withAccessControl();
     const token = await other.token('root');
     const said = await refusedCall(
-      stage.client({ metadata: [['token', token]] }),
+      fixture.client({ metadata: [['token', token]] }),
       KVService.Range,
       READ,
     );
@@ -83,7 +83,7 @@ describe('tokens', () => {
     const loggedIn: string[] = [];
     const identification = callers({
       tokens: tokensOf(new ManualClock()),
-      authorizer: stage.server.backend.authorizer,
+      authorizer: fixture.server.backend.authorizer,
       certificates: true,
       onUser: (_socket, user) => void loggedIn.push(user),
     });
@@ -118,8 +118,8 @@ describe('tokens', () => {
   });
 
   test('a refused deletion or password change does not invalidate tokens', async () => {
-    const root = await stage.as('root');
-    for (const client of [stage.client(), await stage.as('eve')]) {
+    const root = await fixture.as('root');
+    for (const client of [fixture.client(), await fixture.as('eve')]) {
       expect(await refusedCall(client, AuthService.UserDelete, { name: 'root' })).toBeDefined();
       const password = 'another-secret';
       const change = { name: 'root', password };
@@ -129,8 +129,8 @@ describe('tokens', () => {
   });
 
   test('a token outlives changes of other users, and ends with a new password', async () => {
-    const ann = await stage.as('ann');
-    const root = await stage.as('root');
+    const ann = await fixture.as('ann');
+    const root = await fixture.as('root');
     await root.unary(AuthService.UserAdd, { name: 'tim', password: 'long-enough' });
     await root.unary(AuthService.RoleAdd, { name: 'spare' });
     await ann.unary(KVService.Range, READ);
@@ -143,19 +143,19 @@ describe('tokens', () => {
 
 describe('passwords', () => {
   test('a short password is refused', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const short = { name: 'kim', password: '1234567' };
     for (const method of [AuthService.UserAdd, AuthService.UserChangePassword]) {
       const said = await refusedCall(root, method, { ...short, name: 'ann' });
       expect(said?.message).toContain('a password must have 8 to 1024 characters');
     }
-    await using open = await Stage.open();
+    await using open = await ServerFixture.open();
     const said = await refusedCall(open.client(), AuthService.UserAdd, { name: 'x', password: '' });
     expect(said?.code).toBe(INVALID_ARGUMENT);
   });
 
   test('role and user queries never return secrets or hashes', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const answers = [
       await root.unary(AuthService.UserGet, { name: 'ann' }),
       await root.unary(AuthService.UserList, {}),
@@ -170,23 +170,23 @@ describe('passwords', () => {
   });
 
   test('no password, token or key appears in logs, errors, metrics or debug output', async () => {
-    const token = await stage.token('ann');
+    const token = await fixture.token('ann');
     const said = [
-      await refusedCall(stage.client(), AuthService.Authenticate, {
+      await refusedCall(fixture.client(), AuthService.Authenticate, {
         name: 'ann',
         password: 'wrong-password-99',
       }),
       await refusedCall(
-        stage.client({ metadata: [['token', `${token}x`]] }),
+        fixture.client({ metadata: [['token', `${token}x`]] }),
         KVService.Range,
         READ,
       ),
-      await refusedCall(await stage.as('eve'), KVService.Range, { key: utf8('hidden-key-77') }),
-      await refusedCall(await stage.as('eve'), LeaseService.LeaseRevoke, { ID: 5n }),
+      await refusedCall(await fixture.as('eve'), KVService.Range, { key: utf8('hidden-key-77') }),
+      await refusedCall(await fixture.as('eve'), LeaseService.LeaseRevoke, { ID: 5n }),
     ];
-    await stage.json('/v3/auth/authenticate', '{"name":"ann","password":"wrong-password-99"');
-    const metrics = await (await fetch(`http://127.0.0.1:${stage.server.port}/metrics`)).text();
-    const everything = [JSON.stringify(said), metrics, ...stage.logged].join('\n');
+    await fixture.json('/v3/auth/authenticate', '{"name":"ann","password":"wrong-password-99"');
+    const metrics = await (await fetch(`http://127.0.0.1:${fixture.server.port}/metrics`)).text();
+    const everything = [JSON.stringify(said), metrics, ...fixture.logged].join('\n');
     for (const secret of [
       ...Object.values(PASSWORDS),
       'wrong-password-99',

@@ -19,7 +19,7 @@ import {
 } from '../../src/wire/messages/methods.ts';
 import { connect } from '../../src/wire/net/client.ts';
 import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { PASSWORDS, refusedCall, refusedJson, Stage } from './stage.ts';
+import { PASSWORDS, refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
 
 /** Methods that need no login. */
 const OPEN_TO_ALL = new Set([
@@ -73,22 +73,22 @@ const REQUESTS: Readonly<Record<string, object>> = {
 const requestFor = ({ path }: Method): object => REQUESTS[path] ?? {};
 const needingLogin = METHODS.filter(({ path }) => !OPEN_TO_ALL.has(path));
 
-let stage: Stage;
+let fixture: ServerFixture;
 let token: string;
 let eve: GrpcClient;
 
 beforeAll(async () => {
-  stage = await Stage.open();
-  const { id } = await stage.engine.grantLease({ id: LEASE, ttlMs: 600_000 });
-  await stage.engine.txn({
+  fixture = await ServerFixture.open();
+  const { id } = await fixture.engine.grantLease({ id: LEASE, ttlMs: 600_000 });
+  await fixture.engine.txn({
     success: [{ type: 'put', key, value: utf8('kept-secret'), lease: id }],
   });
-  await stage.withAccessControl();
-  token = await stage.token('eve');
-  eve = stage.client({ metadata: [['token', token]] });
+  await fixture.withAccessControl();
+  token = await fixture.token('eve');
+  eve = fixture.client({ metadata: [['token', token]] });
 });
 
-afterAll(() => stage[Symbol.asyncDispose]());
+afterAll(() => fixture[Symbol.asyncDispose]());
 
 describe('every method of every service descriptor denies the unauthenticated caller and the wrong role', () => {
   test('the request table names only methods that exist', () => {
@@ -99,10 +99,10 @@ describe('every method of every service descriptor denies the unauthenticated ca
   test.each(needingLogin.map((method) => [method.path, method] as const))(
     '%s denies a caller without a login, over gRPC and JSON',
     async (_path, method) => {
-      const said = await refusedCall(stage.client(), method, requestFor(method));
+      const said = await refusedCall(fixture.client(), method, requestFor(method));
       expect(said?.message).toContain('user name is empty');
       for (const path of method.json) {
-        const json = await refusedJson(stage, path, method, requestFor(method));
+        const json = await refusedJson(fixture, path, method, requestFor(method));
         expect([path, json?.message]).toEqual([
           path,
           expect.stringContaining('user name is empty'),
@@ -119,7 +119,7 @@ describe('every method of every service descriptor denies the unauthenticated ca
     const said = await refusedCall(eve, method, requestFor(method));
     expect(said?.message).toContain('permission denied');
     for (const path of method.json) {
-      const json = await refusedJson(stage, path, method, requestFor(method), token);
+      const json = await refusedJson(fixture, path, method, requestFor(method), token);
       expect([path, json?.message]).toEqual([path, expect.stringContaining('permission denied')]);
     }
   });
@@ -127,10 +127,10 @@ describe('every method of every service descriptor denies the unauthenticated ca
   test.each([...OPEN_TO_ALL])('%s needs no login and ignores an expired token', async (path) => {
     const method = METHOD_BY_PATH.get(path)!;
     const request = method === AuthService.Authenticate ? ANN : {};
-    const client = stage.client({ metadata: [['token', 'expired']] });
+    const client = fixture.client({ metadata: [['token', 'expired']] });
     expect(await refusedCall(client, method, request)).toBeUndefined();
     for (const json of method.json) {
-      expect(await refusedJson(stage, json, method, request, 'expired')).toBeUndefined();
+      expect(await refusedJson(fixture, json, method, request, 'expired')).toBeUndefined();
     }
   });
 
@@ -143,16 +143,16 @@ describe('every method of every service descriptor denies the unauthenticated ca
   });
 
   test('nothing that was denied had an effect', async () => {
-    expect(await stage.values('a')).toEqual(['kept-secret']);
-    expect((await stage.engine.status()).alarms).toEqual([]);
-    expect((await stage.engine.leaseInfo(LEASE)).id).toBe(LEASE);
+    expect(await fixture.values('a')).toEqual(['kept-secret']);
+    expect((await fixture.engine.status()).alarms).toEqual([]);
+    expect((await fixture.engine.leaseInfo(LEASE)).id).toBe(LEASE);
   });
 });
 
 describe('the names of methods and routes', () => {
   /** Calls a path exactly as given. Returns the gRPC status, or how the stream ended. */
   const answer = async (path: string): Promise<string> => {
-    const session = await connect({ port: stage.server.port });
+    const session = await connect({ port: fixture.server.port });
     const headers = clientHeaders({
       path,
       scheme: 'http',
@@ -215,7 +215,7 @@ describe('the names of methods and routes', () => {
   const status = (path: string): Promise<number> =>
     new Promise((resolve, reject) => {
       const sent = httpRequest(
-        { port: stage.server.port, host: '127.0.0.1', method: 'POST', path },
+        { port: fixture.server.port, host: '127.0.0.1', method: 'POST', path },
         (response) => {
           response.resume();
           resolve(response.statusCode ?? 0);
@@ -226,7 +226,7 @@ describe('the names of methods and routes', () => {
     });
 
   test('every HTTP route is in the method table, or shows no data', async () => {
-    const base = `http://127.0.0.1:${stage.server.port}`;
+    const base = `http://127.0.0.1:${fixture.server.port}`;
     const routes = [
       ...['/health', '/healthz', '/livez', '/readyz', '/version', '/metrics'],
       '/.well-known/holdfast-keys',
@@ -268,9 +268,9 @@ describe('the names of methods and routes', () => {
 
   test('nothing joins without a credential: there is one listener, and adding a member is root’s', async () => {
     const add = METHOD_BY_PATH.get('/etcdserverpb.Cluster/MemberAdd')!;
-    const said = await refusedCall(stage.client(), add, { peerURLs: ['http://127.0.0.1:1'] });
+    const said = await refusedCall(fixture.client(), add, { peerURLs: ['http://127.0.0.1:1'] });
     expect(said?.message).toContain('user name is empty');
-    const root = await refusedCall(await stage.as('root'), add, { peerURLs: ['http://x:1'] });
+    const root = await refusedCall(await fixture.as('root'), add, { peerURLs: ['http://x:1'] });
     expect(root?.message).toContain('this server has one member');
   });
 });

@@ -13,21 +13,21 @@ import { serve } from '../../src/server/serve.ts';
 import { PREFACE } from '../../src/wire/http2/frame.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { encodeFrame, rawFrame } from '../http2/frame-codec.ts';
-import { Stage } from './stage.ts';
+import { ServerFixture } from './server-fixture.ts';
 
-let stage: Stage;
+let fixture: ServerFixture;
 
 beforeAll(async () => {
-  stage = await Stage.open({ maxConnectionsPerAddress: 64 });
+  fixture = await ServerFixture.open({ maxConnectionsPerAddress: 64 });
 });
 
-afterAll(() => stage[Symbol.asyncDispose]());
+afterAll(() => fixture[Symbol.asyncDispose]());
 
 function ask(
   path: string,
   headers: Record<string, string>,
   method = 'GET',
-  port = stage.server.port,
+  port = fixture.server.port,
 ): Promise<number> {
   return new Promise((resolve, reject) => {
     const sent = request(
@@ -44,17 +44,17 @@ function ask(
 
 describe('a browser', () => {
   test('a foreign Host or Origin is refused', async () => {
-    const own = `127.0.0.1:${stage.server.port}`;
+    const own = `127.0.0.1:${fixture.server.port}`;
     for (const [path, method] of [
       ['/health', 'GET'],
       ['/metrics', 'GET'],
       ['/v3/kv/range', 'POST'],
     ] as const) {
       expect(await ask(path, {}, method)).toBe(200);
-      expect(await ask(path, { host: `localhost:${stage.server.port}` }, method)).toBe(200);
+      expect(await ask(path, { host: `localhost:${fixture.server.port}` }, method)).toBe(200);
       expect(await ask(path, { host: own, origin: `http://${own}` }, method)).toBe(200);
       expect(await ask(path, { host: 'evil.example' }, method)).toBe(403);
-      expect(await ask(path, { host: `evil.example:${stage.server.port}` }, method)).toBe(403);
+      expect(await ask(path, { host: `evil.example:${fixture.server.port}` }, method)).toBe(403);
       for (const origin of ['http://evil.example', 'null', 'http://127.0.0.1:1', 'file://', 'x']) {
         expect([origin, await ask(path, { host: own, origin }, method)]).toEqual([origin, 403]);
       }
@@ -62,7 +62,7 @@ describe('a browser', () => {
   });
 
   test('names are not decoded, because that takes milliseconds for a long one', async () => {
-    const own = `localhost:${stage.server.port}`;
+    const own = `localhost:${fixture.server.port}`;
     const encoded = own.replace('l', '%6c');
     expect(await ask('/health', { host: encoded }, 'GET')).toBe(403);
     expect(await ask('/health', { host: own, origin: `http://${encoded}` }, 'GET')).toBe(403);
@@ -71,7 +71,11 @@ describe('a browser', () => {
   test('a name that resolves to this server is refused on every address, unless it is advertised', async () => {
     const advertise = ['http://holdfast.internal:2379'];
     for (const host of ['127.0.0.1', '0.0.0.0']) {
-      await using open = await Stage.open({ listen: { host, port: 0 }, insecure: true, advertise });
+      await using open = await ServerFixture.open({
+        listen: { host, port: 0 },
+        insecure: true,
+        advertise,
+      });
       const { port } = open.server;
       const as = (name: string): Promise<number> =>
         ask(
@@ -90,10 +94,12 @@ describe('a browser', () => {
 
   test('an advertised address without a scheme is refused at the start', async () => {
     for (const address of ['MyHost:2379', 'myhost', 'ftp://myhost']) {
-      const opening = Stage.open({ advertise: [address] });
+      const opening = ServerFixture.open({ advertise: [address] });
       await expect(opening).rejects.toThrow(`"${address}" is not a URL of this server`);
     }
-    await using open = await Stage.open({ advertise: ['http://MyHost:2379', 'unix:///run/x'] });
+    await using open = await ServerFixture.open({
+      advertise: ['http://MyHost:2379', 'unix:///run/x'],
+    });
     const { port } = open.server;
     expect(await ask('/version', { host: 'myhost' }, 'GET', port)).toBe(200);
     expect(await ask('/version', { host: 'a b' }, 'GET', port)).toBe(403);
@@ -101,7 +107,7 @@ describe('a browser', () => {
 
   test('the port for probes refuses the same names', async () => {
     const advertise = ['http://holdfast.internal:2379'];
-    await using open = await Stage.open({ probes: { port: 0 }, advertise });
+    await using open = await ServerFixture.open({ probes: { port: 0 }, advertise });
     const { probesPort } = open.server;
     const as = (name: string, origin?: string): Promise<number> => {
       const headers = { host: `${name}:${probesPort}`, ...(origin ? { origin } : {}) };
@@ -115,7 +121,7 @@ describe('a browser', () => {
   });
 
   test('forwarding headers do not change the caller’s address', async () => {
-    await using small = await Stage.open({ maxConnectionsPerAddress: 2 });
+    await using small = await ServerFixture.open({ maxConnectionsPerAddress: 2 });
     const open = async (address: string): Promise<Socket> => {
       const socket = connect(small.server.port, '127.0.0.1');
       await once(socket, 'connect');
@@ -144,7 +150,7 @@ async function ended(socket: Socket): Promise<string> {
 
 describe('connections', () => {
   test('connections per address are bounded before authentication', async () => {
-    await using small = await Stage.open({ maxConnectionsPerAddress: 3 });
+    await using small = await ServerFixture.open({ maxConnectionsPerAddress: 3 });
     const sockets = Array.from({ length: 5 }, () => connect(small.server.port, '127.0.0.1'));
     const ends = sockets.map(ended);
     await Promise.race([ends[3], ends[4]]);
@@ -188,7 +194,7 @@ describe('connections', () => {
   });
 
   test('a client that resets streams at once is bounded, and others are served', async () => {
-    const socket = connect(stage.server.port, '127.0.0.1');
+    const socket = connect(fixture.server.port, '127.0.0.1');
     await once(socket, 'connect');
     const end = ended(socket);
     socket.write(PREFACE);
@@ -201,11 +207,11 @@ describe('connections', () => {
       if (stream % 500 === 1) await nextTurn();
     }
     expect(await end).toBe('closed');
-    await stage.client().unary(KVService.Range, { key: utf8('a') });
+    await fixture.client().unary(KVService.Range, { key: utf8('a') });
   });
 
   test('endless header frames close the session, not the server', async () => {
-    const socket = connect(stage.server.port, '127.0.0.1');
+    const socket = connect(fixture.server.port, '127.0.0.1');
     await once(socket, 'connect');
     const end = ended(socket);
     socket.write(PREFACE);
@@ -217,7 +223,7 @@ describe('connections', () => {
       if (frame % 20 === 0) await nextTurn();
     }
     expect(await end).toBe('closed');
-    await stage.client().unary(KVService.Range, { key: utf8('a') });
+    await fixture.client().unary(KVService.Range, { key: utf8('a') });
   });
 
   test('malformed HTTP and JSON get an answer or an end, and are no fault of the software', async () => {
@@ -226,7 +232,7 @@ describe('connections', () => {
       'GET http://[ HTTP/1.1',
       'POST /v3/kv/put?%zz HTTP/1.1',
     ]) {
-      const socket = connect(stage.server.port, '127.0.0.1');
+      const socket = connect(fixture.server.port, '127.0.0.1');
       const end = ended(socket);
       socket.end(`${line}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`);
       await end;
@@ -241,16 +247,16 @@ describe('connections', () => {
       '{"key":"%%"}',
       '{"__proto__":{}}',
     ]) {
-      const { status } = await stage.json('/v3/kv/range', body);
+      const { status } = await fixture.json('/v3/kv/range', body);
       expect([body, status]).not.toEqual([body, 500]);
     }
-    expect(stage.logged.filter((line) => line.includes('fault'))).toEqual([]);
+    expect(fixture.logged.filter((line) => line.includes('fault'))).toEqual([]);
   });
 });
 
 describe('open addresses', () => {
   test('no configuration falls back to plain text in silence: an open address is refused', async () => {
-    await using plain = await Stage.open();
+    await using plain = await ServerFixture.open();
     for (const host of ['0.0.0.0', '::']) {
       const started = serve({ engine: plain.engine, listen: { host, port: 0 } });
       await expect(started).rejects.toMatchObject({ code: 'invalid-argument' });
@@ -259,7 +265,7 @@ describe('open addresses', () => {
 
   test('a proxy or engine endpoint that points to ourselves is detected: nobody answers there yet', async () => {
     const { openEngine } = await import('../../src/open-engine.ts');
-    await using held = await Stage.open();
+    await using held = await ServerFixture.open();
     const port = held.server.port;
     await held.server.close();
     const opened = openEngine(`etcd://127.0.0.1:${port}`, { callTimeoutMs: 500, failFast: true });

@@ -24,7 +24,7 @@ import {
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { refusedCall, Stage } from './stage.ts';
+import { refusedCall, ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;
 const CALLS = 50;
@@ -33,14 +33,14 @@ const NAME = new Uint8Array(KIB).fill(0x61);
 setFlagsFromString('--expose-gc');
 const collect = runInNewContext('gc') as () => void;
 
-let stage: Stage;
+let fixture: ServerFixture;
 let json: ClientHttp2Session | undefined;
 
 beforeEach(async () => {
-  stage = await Stage.open();
+  fixture = await ServerFixture.open();
 });
 
-afterEach(() => stage[Symbol.asyncDispose]());
+afterEach(() => fixture[Symbol.asyncDispose]());
 
 function campaign(client: GrpcClient, valueBytes: number): void {
   const request = { name: NAME, value: new Uint8Array(valueBytes) };
@@ -58,7 +58,7 @@ const begin: Readonly<Record<string, (client: GrpcClient) => void>> = {
   'watch of the health': (client) =>
     client.stream(HealthService.Watch).send({ service: 'unknown' }),
   'JSON stream over HTTP/2': () => {
-    json ??= connectHttp2(stage.server.url);
+    json ??= connectHttp2(fixture.server.url);
     json.request({ ':method': 'POST', ':path': '/v3/watch' }).on('error', () => {});
   },
 };
@@ -73,9 +73,9 @@ test.each([
   ['JSON stream over HTTP/2', 9],
 ])('each %s counts with at least %i KiB', async (what, kib) => {
   // Its clock stands still, so it sends no pings.
-  const client = stage.client({ clock: new ManualClock() });
+  const client = fixture.client({ clock: new ManualClock() });
   for (let i = 0; i < CALLS; i++) begin[what]!(client);
-  const { clientMemory } = stage.server.backend;
+  const { clientMemory } = fixture.server.backend;
   await eventually(() => clientMemory.heldBytes > CALLS * kib * KIB, 'the calls to be counted');
   client.destroy();
   json?.destroy();
@@ -83,8 +83,8 @@ test.each([
 });
 
 test('nobody can observe an election whose name is longer than a key', async () => {
-  const name = new Uint8Array(stage.engine.capabilities.keyBytesMax).fill(0x61);
-  const refused = await refusedCall(stage.client(), ElectionService.Observe, { name });
+  const name = new Uint8Array(fixture.engine.capabilities.keyBytesMax).fill(0x61);
+  const refused = await refusedCall(fixture.client(), ElectionService.Observe, { name });
   expect(refused).toMatchObject({
     code: INVALID_ARGUMENT,
     message: expect.stringContaining('name'),
@@ -143,9 +143,9 @@ test('a stream keeps nothing of the requests that it has handed on', async () =>
 });
 
 test('the audit log keeps no long texts of clients while it limits their entries', async () => {
-  const { engine } = stage;
+  const { engine } = fixture;
   const log = new AuditLog({ engine, clock: systemClock, server: 'test', onFailure: () => {} });
-  const { authorizer } = stage.server.backend;
+  const { authorizer } = fixture.server.backend;
   const call = { identity: { user: undefined }, address: '192.0.2.1' } as Call;
   const bytes = await retainedBytes(async () => {
     const recorder = new AuditRecorder({ log, authorizer, clock: systemClock });
@@ -164,7 +164,7 @@ test('the audit log keeps no long texts of clients while it limits their entries
 test('a lock whose answer does not arrive before the deadline of the client is free again', async () => {
   let isAnswering = true;
   const proxy = createServer((near) => {
-    const far = connect(stage.server.port, '127.0.0.1');
+    const far = connect(fixture.server.port, '127.0.0.1');
     near.pipe(far);
     far.on('data', (bytes) => isAnswering && near.write(bytes));
     for (const socket of [near, far]) socket.on('error', () => {});
@@ -176,21 +176,23 @@ test('a lock whose answer does not arrive before the deadline of the client is f
   isAnswering = false;
   const locked = client.unary(LockService.Lock, { name: NAME }, { deadlineMs: 500 });
   await expect(locked).rejects.toMatchObject({ code: 'deadline-exceeded' });
-  const isFree = async (): Promise<boolean> => (await stage.engine.operator!.leases()).length === 0;
+  const isFree = async (): Promise<boolean> =>
+    (await fixture.engine.operator!.leases()).length === 0;
   await eventually(isFree, 'the end of the lock');
   client.destroy();
   proxy.close();
 });
 
 test('a lock whose answer waits for the client to read is free again when the client gives up', async () => {
-  const session = connectHttp2(stage.server.url, { settings: { initialWindowSize: 0 } });
+  const session = connectHttp2(fixture.server.url, { settings: { initialWindowSize: 0 } });
   const headers = { 'content-type': 'application/grpc', te: 'trailers' };
   const lock = session.request({ ':method': 'POST', ':path': LockService.Lock.path, ...headers });
   lock.on('error', () => {});
   lock.end(encodeFramed(LockService.Lock.request, { name: NAME }));
   await once(lock, 'response');
   lock.close(constants.NGHTTP2_CANCEL);
-  const isFree = async (): Promise<boolean> => (await stage.engine.operator!.leases()).length === 0;
+  const isFree = async (): Promise<boolean> =>
+    (await fixture.engine.operator!.leases()).length === 0;
   await eventually(isFree, 'the end of the lock');
   session.destroy();
 });

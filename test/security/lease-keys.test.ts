@@ -4,7 +4,7 @@ import { text, utf8 } from '../../src/base/bytes.ts';
 import type { Engine } from '../../src/engine/contract.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { LeaseService } from '../../src/wire/messages/methods.ts';
-import { Stage } from './stage.ts';
+import { ServerFixture } from './server-fixture.ts';
 
 test.each([1, 3_000])(
   'a forbidden key that is attached after the check is not shown behind %i others',
@@ -18,10 +18,10 @@ test.each([1, 3_000])(
       if (options?.inTurn) await beforeList();
       return await engine.leaseInfo(lease, options);
     };
-    await using stage = await (
-      await Stage.open({ engine: { ...engine, leaseInfo } })
+    await using fixture = await (
+      await ServerFixture.open({ engine: { ...engine, leaseInfo } })
     ).withAccessControl();
-    const ann = await stage.as('ann');
+    const ann = await fixture.as('ann');
     const list = () => ann.unary(LeaseService.LeaseTimeToLive, { ID: id, keys: true });
     await Promise.all(Array.from({ length: count }, (_, i) => attach(`a${i}`)));
     expect((await list()).keys.map(text)).toContain('a0');

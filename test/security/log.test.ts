@@ -8,7 +8,7 @@ import { EngineWrapper } from '../../src/testing/engine-wrapper.ts';
 import { ElectionService, HealthService, KVService } from '../../src/wire/messages/methods.ts';
 import { attachedStatus, INTERNAL, INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { Stage } from './stage.ts';
+import { ServerFixture } from './server-fixture.ts';
 
 const cleanups: (() => unknown)[] = [];
 
@@ -19,13 +19,13 @@ afterEach(async () => {
 test.each([KVService.RangeStream, ElectionService.Observe, HealthService.Watch])(
   '$path without a message is refused, and not logged',
   async (method) => {
-    await using stage = await Stage.open();
-    const call = stage.client().stream(method);
+    await using fixture = await ServerFixture.open();
+    const call = fixture.client().stream(method);
     call.halfClose();
     const answer = call.responses()[Symbol.asyncIterator]().next();
     const status = await answer.then(() => undefined, attachedStatus);
     expect(status).toMatchObject({ code: INVALID_ARGUMENT });
-    expect(stage.logged.filter((line) => line.includes('internal error'))).toEqual([]);
+    expect(fixture.logged.filter((line) => line.includes('internal error'))).toEqual([]);
   },
 );
 

@@ -10,7 +10,7 @@ import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { serve } from '../../src/server/serve.ts';
 import { AuthService, KVService } from '../../src/wire/messages/methods.ts';
-import { Stage } from './stage.ts';
+import { ServerFixture } from './server-fixture.ts';
 
 /** The key under which the server stores users and roles. */
 const ACCESS_KEY = Uint8Array.of(0, 0x61, 0x75, 0x74, 0x68);
@@ -49,17 +49,19 @@ describe('records', () => {
   });
 
   test('a crafted record is refused without a crash: a running server keeps what it knew', async () => {
-    await using stage = await (await Stage.open()).withAccessControl();
-    const before = stage.server.backend.access.state;
+    await using fixture = await (await ServerFixture.open()).withAccessControl();
+    const before = fixture.server.backend.access.state;
     for (const record of CRAFTED) {
-      await stage.engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }] });
+      await fixture.engine.txn({
+        success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }],
+      });
     }
-    const said = await stage
+    const said = await fixture
       .client()
       .unary(KVService.Range, { key: utf8('a') })
       .catch(String);
     expect(said).toContain('user name is empty');
-    expect(stage.server.backend.access.state).toBe(before);
+    expect(fixture.server.backend.access.state).toBe(before);
   });
 
   test('random bytes in place of users and roles never disable access control', async () => {
@@ -77,8 +79,8 @@ describe('records', () => {
   });
 
   test('users can reach neither the record nor another tenant through their own keys', async () => {
-    await using stage = await Stage.open();
-    const client = stage.client();
+    await using fixture = await ServerFixture.open();
+    const client = fixture.client();
     await client.unary(AuthService.RoleAdd, { name: 'x' });
     for (const key of [ACCESS_KEY, Uint8Array.of(0), utf8('\0t/a/k/x')]) {
       await expect(client.unary(KVService.Put, { key })).rejects.toMatchObject({
@@ -88,8 +90,8 @@ describe('records', () => {
     const everything = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
     expect((await client.unary(KVService.Range, everything)).kvs).toEqual([]);
     await client.unary(KVService.DeleteRange, everything);
-    expect(stage.server.backend.access.state.roles.has('x')).toBe(true);
-    expect((await stage.engine.range({ key: ACCESS_KEY })).kvs).toHaveLength(1);
+    expect(fixture.server.backend.access.state.roles.has('x')).toBe(true);
+    expect((await fixture.engine.range({ key: ACCESS_KEY })).kvs).toHaveLength(1);
   });
 });
 

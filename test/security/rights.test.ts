@@ -16,19 +16,19 @@ import {
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
 import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { type Denial, refusedCall, Stage } from './stage.ts';
+import { type Denial, refusedCall, ServerFixture } from './server-fixture.ts';
 
 const DENIED = 'etcdserver: permission denied';
 
-let stage: Stage;
+let fixture: ServerFixture;
 let ann: GrpcClient;
 
 beforeEach(async () => {
-  stage = await Stage.openWithAccessControl();
-  ann = await stage.as('ann');
+  fixture = await ServerFixture.openWithAccessControl();
+  ann = await fixture.as('ann');
 });
 
-afterEach(() => stage[Symbol.asyncDispose]());
+afterEach(() => fixture[Symbol.asyncDispose]());
 
 const put = (key: string, more: object = {}): object => ({
   requestPut: { key: utf8(key), value: utf8('x'), ...more },
@@ -43,9 +43,9 @@ const perm = (type: number, key: string, end?: string): object => ({
 });
 /** Changes the permissions of ann, which invalidates her token, and logs her in again. */
 async function allow(type: number, key: string, end?: string): Promise<void> {
-  const root = await stage.as('root');
+  const root = await fixture.as('root');
   await root.unary(AuthService.RoleGrantPermission, perm(type, key, end));
-  ann = await stage.as('ann');
+  ann = await fixture.as('ann');
 }
 
 describe('transactions', () => {
@@ -56,7 +56,7 @@ describe('transactions', () => {
       const compare = { requestTxn: { compare: [{ key: utf8('z') }] } };
       expect((await refusedTxn(nest(compare, depth)))?.message).toBe(DENIED);
     }
-    expect(await stage.values('z')).toEqual([]);
+    expect(await fixture.values('z')).toEqual([]);
   });
 
   test('nesting deeper than the limit is refused', async () => {
@@ -81,7 +81,7 @@ describe('transactions', () => {
   });
 
   test('attaching a lease needs permission on the lease and its keys', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const { ID } = await root.unary(LeaseService.LeaseGrant, { TTL: 60 });
     await root.unary(KVService.Put, { key: utf8('z'), lease: ID });
     for (const depth of [0, 1, 3]) {
@@ -144,7 +144,7 @@ describe('ranges', () => {
   });
 
   test('a range delete that leaves the permitted range deletes nothing', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     for (const key of ['a', 'b', 'c', 'd']) {
       await root.unary(KVService.Put, { key: utf8(key), value: utf8(key) });
     }
@@ -152,11 +152,11 @@ describe('ranges', () => {
       const range = { key: utf8('a'), rangeEnd: utf8(end) };
       expect((await refusedCall(ann, KVService.DeleteRange, range))?.message).toBe(DENIED);
     }
-    expect(await stage.values('a', '\0')).toEqual(['a', 'b', 'c', 'd']);
+    expect(await fixture.values('a', '\0')).toEqual(['a', 'b', 'c', 'd']);
   });
 
   test('an empty permission range grants nothing', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     for (const [key, end] of [
       ['z', 'z'],
       ['z', 'y'],
@@ -172,7 +172,7 @@ describe('ranges', () => {
   });
 
   test('lease queries show only keys the caller may read', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const { ID } = await root.unary(LeaseService.LeaseGrant, { TTL: 60 });
     await root.unary(KVService.Put, { key: utf8('a'), lease: ID });
     const own = await ann.unary(LeaseService.LeaseTimeToLive, { ID, keys: true });
@@ -195,7 +195,7 @@ describe('ranges', () => {
 
 describe('leases', () => {
   test('a lease of a tenant does not exist for users outside of it, and operators may end it', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const user = { name: 'acme/tim', password: 'tim-secret-4714' };
     await root.unary(AuthService.UserAdd, user);
     await root.unary(AuthService.RoleAdd, { name: 'all' });
@@ -205,8 +205,8 @@ describe('leases', () => {
     });
     await root.unary(AuthService.UserGrantRole, { user: user.name, role: 'all' });
     await root.unary(AuthService.UserGrantRole, { user: 'ann', role: 'all' });
-    const { token } = await stage.client().unary(AuthService.Authenticate, user);
-    const tim = stage.client({ metadata: [['token', token]] });
+    const { token } = await fixture.client().unary(AuthService.Authenticate, user);
+    const tim = fixture.client({ metadata: [['token', token]] });
     const { ID } = await tim.unary(LeaseService.LeaseGrant, { TTL: 60 });
     await tim.unary(KVService.Put, { key: utf8('job'), lease: ID });
     const missing = 'etcdserver: requested lease not found';
@@ -225,14 +225,14 @@ describe('leases', () => {
 
   test('a lease is renewed by its user whatever key another one attached to it', async () => {
     const { ID } = await ann.unary(LeaseService.LeaseGrant, { TTL: 60 });
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(KVService.Put, { key: utf8('z'), lease: ID });
     for await (const { TTL } of renewals(ann, ID)) expect(TTL).toBe(60);
     expect((await refusedCall(ann, LeaseService.LeaseRevoke, { ID }))?.message).toBe(DENIED);
   });
 
   test('a lock stays taken without the permission of its holder, but not without its user', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const { ID } = await ann.unary(LeaseService.LeaseGrant, { TTL: 60 });
     await ann.unary(LockService.Lock, { name: utf8('a'), lease: ID });
     await root.unary(AuthService.RoleDelete, { role: 'ab' });
@@ -253,9 +253,9 @@ describe('leases', () => {
 describe('calls that last', () => {
   const leave = {
     permission: () =>
-      stage.as('root').then((root) => root.unary(AuthService.RoleDelete, { role: 'ab' })),
+      fixture.as('root').then((root) => root.unary(AuthService.RoleDelete, { role: 'ab' })),
     user: () =>
-      stage.as('root').then((root) => root.unary(AuthService.UserDelete, { name: 'ann' })),
+      fixture.as('root').then((root) => root.unary(AuthService.UserDelete, { name: 'ann' })),
   };
 
   test.each(Object.entries(leave))(
@@ -264,7 +264,7 @@ describe('calls that last', () => {
       const values: string[] = [];
       const observer = ann.stream(ElectionService.Observe);
       observer.send({ name: utf8('a') });
-      const root = await stage.as('root');
+      const root = await fixture.as('root');
       const { leader } = await root.unary(ElectionService.Campaign, {
         name: utf8('a'),
         value: utf8('1'),
@@ -281,12 +281,12 @@ describe('calls that last', () => {
   );
 
   test('a call that waits for a lock ends with its permission, and its claim with it', async () => {
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     const name = utf8('a');
     await root.unary(LockService.Lock, { name });
     const { ID: lease } = await ann.unary(LeaseService.LeaseGrant, { TTL: 60 });
     const waiting = refusedCall(ann, LockService.Lock, { name, lease });
-    const claims = (): Promise<string[]> => stage.values('a/', 'a0');
+    const claims = (): Promise<string[]> => fixture.values('a/', 'a0');
     await eventually(async () => (await claims()).length === 2, 'the claim');
     await leave.permission();
     expect((await waiting)?.message).toContain('permission denied');
@@ -325,9 +325,9 @@ describe('watches', () => {
     const seen = watching(ann);
     seen.call.send({ createRequest: { key: utf8('a'), rangeEnd: utf8('b') } });
     await seen.until(() => seen.messages.length === 1);
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(AuthService.UserRevokeRole, { name: 'ann', role: 'ab' });
-    const writer = await stage.as('root');
+    const writer = await fixture.as('root');
     await writer.unary(KVService.Put, { key: utf8('a'), value: utf8('after') });
     await seen.until(() => seen.messages.length === 2);
     expect(seen.messages[1]).toMatchObject({ watchId: 0, canceled: true, keys: [] });
@@ -338,7 +338,7 @@ describe('watches', () => {
     const seen = watching(ann);
     seen.call.send({ createRequest: { key: utf8('a'), rangeEnd: utf8('c') } });
     await seen.until(() => seen.messages.length === 1);
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(KVService.Put, { key: utf8('a') });
     await seen.until(() => seen.messages.length === 2);
     await root.unary(AuthService.RoleRevokePermission, {
@@ -346,7 +346,7 @@ describe('watches', () => {
       key: utf8('a'),
       rangeEnd: utf8('c'),
     });
-    const again = await stage.as('root');
+    const again = await fixture.as('root');
     await again.unary(KVService.Put, { key: utf8('b') });
     await seen.until(() => seen.messages.some(({ canceled }) => canceled));
     expect(seen.messages.flatMap(({ keys }) => keys)).toEqual(['a']);
@@ -358,7 +358,7 @@ describe('watches', () => {
     const create = (): void => void seen.call.send({ createRequest: { key: utf8('a') } });
     create();
     await seen.until(() => seen.messages.length === 1);
-    const root = await stage.as('root');
+    const root = await fixture.as('root');
     await root.unary(AuthService.UserChangePassword, { name: 'ann', password: 'another secret' });
     await root.unary(KVService.Put, { key: utf8('a') });
     create();
@@ -396,7 +396,7 @@ describe('watches', () => {
 
 test('a user that has filled the store can be stopped', async () => {
   await using engine = await openMemoryEngine({ quotaBytes: 2 ** 21 });
-  await using full = await (await Stage.open({ engine })).withAccessControl();
+  await using full = await (await ServerFixture.open({ engine })).withAccessControl();
   const [root, user] = [await full.as('root'), await full.as('ann')];
   const value = new Uint8Array(2 ** 20);
   const fill = async (): Promise<string | undefined> => {

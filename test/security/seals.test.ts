@@ -20,27 +20,27 @@ import { serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
 import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
 import { listening } from '../support/listening.ts';
-import { PASSWORDS, Stage, type UserName } from './stage.ts';
+import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
 
 const RESOURCE = 'a/orders';
-let stage: Stage;
+let fixture: ServerFixture;
 let closing: (() => unknown)[];
 
 beforeEach(async () => {
   closing = [];
-  stage = await Stage.open();
+  fixture = await ServerFixture.open();
 });
 
 afterEach(async () => {
   for (const close of closing.reverse()) await close();
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
 });
 
-const address = (): string => `http://127.0.0.1:${stage.server.port}`;
+const address = (): string => `http://127.0.0.1:${fixture.server.port}`;
 
 async function client(user?: string, password = ''): Promise<Client> {
   const login = user === undefined ? '' : `${encodeURIComponent(user)}:${password}@`;
-  const made = await connect(`etcd://${login}127.0.0.1:${stage.server.port}`, { ttl: '20s' });
+  const made = await connect(`etcd://${login}127.0.0.1:${fixture.server.port}`, { ttl: '20s' });
   closing.push(() => made.close());
   return made;
 }
@@ -149,7 +149,7 @@ describe('a guard that requires seals', () => {
     expect(await service.send(secondSeal, 'second')).toBe(200);
     expect(await service.send(firstSeal, 'first, late')).toBe(409);
     await second.release();
-    await stage.engine.raiseEra(1);
+    await fixture.engine.raiseEra(1);
     const third = await hf.lock(RESOURCE).acquire();
     expect(tokenEra(third.token)).toBe(1);
     // The new era has new keys, and the guard may fetch them again.
@@ -187,7 +187,7 @@ describe('a guard that requires seals', () => {
     const service = await guarded({ keys, required: true }, clockAt());
     const grant = await hf.lock(RESOURCE).acquire();
     const before = await sealOf(grant);
-    const root = stage.client();
+    const root = fixture.client();
     const known = [...keys.verifiers.keys()];
     const { keyId, published } = await root.unary(AuthorityService.RotateSealKeys, {});
     // The guard already had the new key before it was used.
@@ -207,7 +207,7 @@ describe('a guard that requires seals', () => {
     const service = await guarded({ keys, required: true }, clock);
     const grant = await hf.lock(RESOURCE).acquire();
     const stolen = await sealOf(grant);
-    await stage.client().unary(AuthorityService.RotateSealKeys, { discard: true });
+    await fixture.client().unary(AuthorityService.RotateSealKeys, { discard: true });
     const { seal } = await grant.sealedToken({ refresh: true });
     // The guard limits its fetches, whatever callers send.
     expect(await service.send(seal, 'too early')).toBe(403);
@@ -224,7 +224,7 @@ describe('a guard that requires seals', () => {
     const hf = await client();
     const seal = await sealOf(await hf.lock(RESOURCE).acquire());
     await hf.close();
-    await stage.server.close();
+    await fixture.server.close();
     clock.advance(10_000);
     expect(await service.send(seal, 'offline')).toBe(200);
   });
@@ -236,7 +236,7 @@ describe('the server seals only what is true', () => {
     const holder = await hf.lock(RESOURCE).acquire();
     const other = await client();
     const waiting = other.lock(RESOURCE).acquire();
-    const root = stage.client();
+    const root = fixture.client();
     const line = { key: utf8(`${RESOURCE}/`), rangeEnd: utf8(`${RESOURCE}0`) };
     let waiter: { key: Uint8Array; lease: bigint } | undefined;
     while (!waiter) {
@@ -270,11 +270,11 @@ describe('the server seals only what is true', () => {
       expect([odd, await ask({ key: utf8(odd) })]).toEqual([odd, 'invalid-argument']);
     }
     const unheld = utf8('a/plain/7a3f');
-    await stage.client().unary(KVService.Put, { key: unheld });
+    await fixture.client().unary(KVService.Put, { key: unheld });
     expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0n })).toBe('grant-lost');
     // The key names another lease than the one it is attached to.
     const posing = utf8('a/posing/7a3f');
-    await stage.client().unary(KVService.Put, { key: posing, lease });
+    await fixture.client().unary(KVService.Put, { key: posing, lease });
     expect(await ask({ key: posing, lease: 0n, token: 0n })).toBe('grant-lost');
     await grant.release();
     expect(await ask({})).toBe('grant-lost');
@@ -297,7 +297,7 @@ describe('the server seals only what is true', () => {
     for (let at = 0; at < 20; at++) await hf.lock(`a/${at}`).acquire();
     const grant = await hf.lock('a').acquire();
     expect((await grant.sealedToken()).resource).toBe('a');
-    const second = stage.client().unary(AuthorityService.SealToken, { key: utf8('a/7a3f') });
+    const second = fixture.client().unary(AuthorityService.SealToken, { key: utf8('a/7a3f') });
     await expect(second).rejects.toThrow('no claim');
   });
 
@@ -321,12 +321,12 @@ describe('the server seals only what is true', () => {
   });
 
   test('a claim that etcd’s own Lock service made, through JSON', async () => {
-    const { ID } = JSON.parse(await (await stage.json('/v3/lease/grant', '{"TTL":20}')).text());
+    const { ID } = JSON.parse(await (await fixture.json('/v3/lease/grant', '{"TTL":20}')).text());
     const name = Buffer.from(RESOURCE).toString('base64');
     const lock = JSON.stringify({ name, lease: ID });
-    const { key } = JSON.parse(await (await stage.json('/v3/lock/lock', lock)).text());
+    const { key } = JSON.parse(await (await fixture.json('/v3/lock/lock', lock)).text());
     const body = JSON.stringify({ key, lease: ID });
-    const answer = JSON.parse(await (await stage.json('/v3/authority/seal', body)).text());
+    const answer = JSON.parse(await (await fixture.json('/v3/authority/seal', body)).text());
     expect(answer).toMatchObject({ resource: RESOURCE, token: expect.stringMatching(/^\d+$/) });
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
     expect(await service.send(answer.seal, 'by JSON')).toBe(200);
@@ -342,11 +342,11 @@ describe('the server seals only what is true', () => {
 });
 
 describe('with access control', () => {
-  beforeEach(() => stage.withAccessControl());
+  beforeEach(() => fixture.withAccessControl());
 
   /** Logs in again, because each change of users invalidates earlier logins. */
   const asRoot = async (method: Method, request: object): Promise<void> => {
-    await (await stage.as('root')).unary(method, request as never);
+    await (await fixture.as('root')).unary(method, request as never);
   };
 
   test('a seal needs write permission on the claim and read permission on its queue, and names the user', async () => {
@@ -415,7 +415,7 @@ describe('with access control', () => {
 
 describe('the public keys', () => {
   test('are served without a login, can be cached, and contain no secret', async () => {
-    await stage.withAccessControl();
+    await fixture.withAccessControl();
     const response = await fetch(address() + SEAL_KEYS_PATH);
     expect(response.status).toBe(200);
     expect(response.headers.get('cache-control')).toBe('public, max-age=300');
@@ -435,11 +435,11 @@ describe('the public keys', () => {
 
   test('cannot be read or changed by clients and tenants', async () => {
     await fetch(address() + SEAL_KEYS_PATH);
-    const root = stage.client();
+    const root = fixture.client();
     const everything = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
     expect((await root.unary(KVService.Range, everything)).kvs).toEqual([]);
     const record = utf8('\0seal');
-    expect((await stage.engine.range({ key: record })).kvs).toHaveLength(1);
+    expect((await fixture.engine.range({ key: record })).kvs).toHaveLength(1);
     for (const method of [KVService.Put, KVService.Range, KVService.DeleteRange]) {
       expect(await code(root.unary(method as typeof KVService.Put, { key: record }))).toBe(
         'invalid-argument',
@@ -452,7 +452,7 @@ describe('the public keys', () => {
 
   test('are the same from all servers on one engine', async () => {
     const servers = await Promise.all(
-      [1, 2, 3].map(() => serve({ engine: stage.engine, listen: { port: 0 } })),
+      [1, 2, 3].map(() => serve({ engine: fixture.engine, listen: { port: 0 } })),
     );
     const documents = await Promise.all(
       servers.map(async ({ port }) => {

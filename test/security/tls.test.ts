@@ -21,7 +21,7 @@ import { deleteUser } from '../../src/server/access/users.ts';
 import { AuthService, KVService, LeaseService } from '../../src/wire/messages/methods.ts';
 import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
 import { type Serving, serving } from '../servers/holdfast.ts';
-import { refusedCall, Stage } from './stage.ts';
+import { refusedCall, ServerFixture } from './server-fixture.ts';
 
 const READ = { key: utf8('a') };
 
@@ -111,8 +111,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   test('access control cannot be turned off if nothing else keeps other machines out', async () => {
     // It counts as public, but only this machine can reach it.
     const listen = { host: '::ffff:127.0.0.1', port: 0 };
-    await using stage = await Stage.openWithAccessControl({ listen, tls: own });
-    const root = await stage.as('root', { tls: { ca: authority.ca } });
+    await using fixture = await ServerFixture.openWithAccessControl({ listen, tls: own });
+    const root = await fixture.as('root', { tls: { ca: authority.ca } });
     const refused = root.unary(AuthService.AuthDisable, {});
     await expect(refused).rejects.toThrow('restart the server with --insecure');
     expect((await root.unary(AuthService.AuthStatus, {})).enabled).toBe(true);
@@ -150,8 +150,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     });
 
   test('a page that came without TLS is refused as another origin', async () => {
-    await using stage = await Stage.open({ tls: own });
-    const { port } = stage.server;
+    await using fixture = await ServerFixture.open({ tls: own });
+    const { port } = fixture.server;
     const host = `localhost:${port}`;
     const from = (origin: string): Promise<boolean> => health(port, { headers: { host, origin } });
     expect(await from(`https://${host}`)).toBe(true);
@@ -159,8 +159,12 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   });
 
   test('a client cannot show another certificate in a second handshake', async () => {
-    await using stage = await Stage.open({ tls: mutual() });
-    const options = { host: '127.0.0.1', port: stage.server.port, maxVersion: 'TLSv1.2' } as const;
+    await using fixture = await ServerFixture.open({ tls: mutual() });
+    const options = {
+      host: '127.0.0.1',
+      port: fixture.server.port,
+      maxVersion: 'TLSv1.2',
+    } as const;
     const socket = connectTls({ ...options, ...trusting(ann) }).resume();
     await once(socket, 'secureConnect');
     const outcome = await new Promise((resolve) => {
@@ -179,21 +183,21 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     ['TLS 1.2 with the longest Finished', { maxVersion: 'TLSv1.2', ciphers: 'ECDHE+AES+SHA384' }],
   ])('%s is not taken for a renegotiation', async (_, options) => {
     const tls = { ...mutual(), ecdhCurve: 'P-256', ciphers: 'HIGH' };
-    await using stage = await Stage.open({ tls });
-    expect(await health(stage.server.port, { ...ann, ...options })).toBe(true);
+    await using fixture = await ServerFixture.open({ tls });
+    expect(await health(fixture.server.port, { ...ann, ...options })).toBe(true);
   });
 
   test('a certificate with the wrong name is refused', async () => {
     const wrong = authority.issue('/CN=other.example', 'DNS:other.example');
-    await using stage = await Stage.open({ tls: wrong });
-    expect(await reads(stage.client({ tls: trusting() }))).toBe(false);
+    await using fixture = await ServerFixture.open({ tls: wrong });
+    expect(await reads(fixture.client({ tls: trusting() }))).toBe(false);
     const named = trusting({ servername: 'other.example' });
-    expect(await reads(stage.client({ tls: named }))).toBe(true);
+    expect(await reads(fixture.client({ tls: named }))).toBe(true);
   });
 
   test('no configuration falls back to plain text in silence: either side alone gets nowhere', async () => {
-    await using secure = await Stage.open({ tls: own });
-    await using plain = await Stage.open();
+    await using secure = await ServerFixture.open({ tls: own });
+    await using plain = await ServerFixture.open();
     expect(await reads(secure.client({ deadlineMs: 2_000 }))).toBe(false);
     expect(await reads(plain.client({ tls: trusting(), deadlineMs: 2_000 }))).toBe(false);
   });
@@ -202,8 +206,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     const lost = authority.issue('/CN=lost');
     const crl = authority.revoke(lost.cert);
     const path = join(authority.directory, 'server.sock');
-    await using tcp = await Stage.open({ tls: mutual(crl) });
-    await using unix = await Stage.open({ tls: mutual(crl), listen: { path } });
+    await using tcp = await ServerFixture.open({ tls: mutual(crl) });
+    await using unix = await ServerFixture.open({ tls: mutual(crl), listen: { path } });
     for (const [certificate, good] of [
       [ann, true],
       [lost, false],
@@ -250,23 +254,23 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
 
   test('a revocation list and a certificate are replaced without a restart', async () => {
     const lost = authority.issue('/CN=lost too');
-    await using stage = await Stage.open({ tls: mutual(authority.revoke(undefined)) });
+    await using fixture = await ServerFixture.open({ tls: mutual(authority.revoke(undefined)) });
     const tls = trusting(lost);
-    expect(await reads(stage.client({ tls }))).toBe(true);
-    stage.server.reload(mutual(authority.revoke(lost.cert)) as never);
-    expect(await reads(stage.client({ tls }))).toBe(false);
-    expect(await reads(stage.client({ tls: trusting(ann) }))).toBe(true);
+    expect(await reads(fixture.client({ tls }))).toBe(true);
+    fixture.server.reload(mutual(authority.revoke(lost.cert)) as never);
+    expect(await reads(fixture.client({ tls }))).toBe(false);
+    expect(await reads(fixture.client({ tls: trusting(ann) }))).toBe(true);
     const renewed = authority.issue('/CN=new', 'DNS:renewed.example');
-    stage.server.reload({ ...mutual(), ...renewed } as never);
+    fixture.server.reload({ ...mutual(), ...renewed } as never);
     const named = trusting({ ...ann, servername: 'renewed.example' });
-    expect(await reads(stage.client({ tls: named }))).toBe(true);
+    expect(await reads(fixture.client({ tls: named }))).toBe(true);
   });
 
   test('a revocation list that has expired refuses all clients, and the log has the reason', async () => {
     const crl = authority.revoke(undefined, ['20260101000000Z', '20260102000000Z']);
-    await using stage = await Stage.open({ tls: mutual(crl) });
-    expect(await reads(stage.client({ tls: trusting(ann) }))).toBe(false);
-    const logged = (): string => stage.logged.join('\n');
+    await using fixture = await ServerFixture.open({ tls: mutual(crl) });
+    expect(await reads(fixture.client({ tls: trusting(ann) }))).toBe(false);
+    const logged = (): string => fixture.logged.join('\n');
     const line = '"a TLS handshake failed",{"reason":"CRL_HAS_EXPIRED","address":"127.0.0.1"}';
     await expect.poll(logged, { timeout: 10_000 }).toContain(line);
   });
@@ -274,8 +278,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   test.each(['TLSv1.2', 'TLSv1.3'] as const)(
     'a client certificate is checked for each connection, also with %s',
     async (maxVersion) => {
-      await using stage = await Stage.open({ tls: mutual() });
-      const { port } = stage.server;
+      await using fixture = await ServerFixture.open({ tls: mutual() });
+      const { port } = fixture.server;
       const isReused = async (session?: Buffer): Promise<[boolean, Buffer | undefined]> => {
         let next: Buffer | undefined;
         const socket = connectTls({ port, session, maxVersion, ...trusting(ann) });
@@ -292,7 +296,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
       };
       const [, session] = await isReused();
       expect((await isReused(session))[0]).toBe(false);
-      stage.server.reload(mutual());
+      fixture.server.reload(mutual());
       const [, later] = await isReused();
       expect((await isReused(later))[0]).toBe(false);
     },
@@ -308,18 +312,18 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     const files = { cert: at('c1.pem'), key: at('c1.key'), 'client-ca': at('both.pem') };
     const tls = tlsFrom({ ...files, 'client-crl': at('both.crl') });
     rmSync(other.directory, { recursive: true });
-    await using stage = await Stage.open({ tls });
+    await using fixture = await ServerFixture.open({ tls });
     const asks = (client: typeof own): Promise<boolean> =>
-      health(stage.server.port, { ...client, ca });
+      health(fixture.server.port, { ...client, ca });
     expect([await asks(ann), await asks(good), await asks(lost)]).toEqual([true, true, false]);
   });
 
   test('a connection that is closed before its handshake is not logged', async () => {
-    await using stage = await Stage.open({ tls: own });
-    const closed = connect(stage.server.port, '127.0.0.1').end().resume();
+    await using fixture = await ServerFixture.open({ tls: own });
+    const closed = connect(fixture.server.port, '127.0.0.1').end().resume();
     await once(closed, 'close');
-    await expect.poll(() => stage.server.metrics.render()).toContain('holdfast_connections 0');
-    expect(stage.logged.join('\n')).not.toContain('handshake');
+    await expect.poll(() => fixture.server.metrics.render()).toContain('holdfast_connections 0');
+    expect(fixture.logged.join('\n')).not.toContain('handshake');
   });
 
   // The years before 2050 have two digits in a certificate.
@@ -350,14 +354,14 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
 
   test('a revoked certificate keeps its open connection, but not the rights of a deleted user', async () => {
     const lost = authority.issue('/CN=ann');
-    await using stage = await Stage.open({ tls: mutual(), certificateUsers: true });
-    await stage.withAccessControl({ tls: trusting(ann) });
-    const open = stage.client({ tls: trusting(lost) });
+    await using fixture = await ServerFixture.open({ tls: mutual(), certificateUsers: true });
+    await fixture.withAccessControl({ tls: trusting(ann) });
+    const open = fixture.client({ tls: trusting(lost) });
     await open.unary(KVService.Range, READ);
-    stage.server.reload(mutual(authority.revoke(lost.cert)) as never);
-    expect(await reads(stage.client({ tls: trusting(lost) }))).toBe(false);
+    fixture.server.reload(mutual(authority.revoke(lost.cert)) as never);
+    expect(await reads(fixture.client({ tls: trusting(lost) }))).toBe(false);
     await open.unary(KVService.Range, READ);
-    const { access } = stage.server.backend;
+    const { access } = fixture.server.backend;
     await access.change((state) => deleteUser(state, 'ann'));
     const said = await refusedCall(open, KVService.Range, READ);
     expect(said?.message).toBe('etcdserver: invalid auth token');
@@ -366,17 +370,17 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   test('an open address is served to clients with certificates, and probes need none', async () => {
     const listen = { host: '0.0.0.0', port: 0 };
     const probes = { port: 0 };
-    await using stage = await Stage.open({ tls: mutual(), listen, probes });
-    expect(await reads(stage.client({ tls: trusting(ann) }))).toBe(true);
-    expect(await reads(stage.client({ tls: trusting() }))).toBe(false);
-    const base = `http://127.0.0.1:${stage.server.probesPort}`;
+    await using fixture = await ServerFixture.open({ tls: mutual(), listen, probes });
+    expect(await reads(fixture.client({ tls: trusting(ann) }))).toBe(true);
+    expect(await reads(fixture.client({ tls: trusting() }))).toBe(false);
+    const base = `http://127.0.0.1:${fixture.server.probesPort}`;
     for (const path of ['/health', '/livez', '/readyz', '/metrics']) {
       expect([path, (await fetch(base + path)).status]).toEqual([path, 200]);
     }
     for (const path of ['/v3/kv/range', '/console/', '/.well-known/holdfast-keys']) {
       expect([path, (await fetch(base + path, { method: 'POST' })).status]).toEqual([path, 404]);
     }
-    const open = Stage.open({ tls: own, listen });
+    const open = ServerFixture.open({ tls: own, listen });
     await expect(open).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
@@ -431,15 +435,15 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   });
 
   test('a certificate’s common name is a user, with that user’s rights and no more', async () => {
-    await using stage = await Stage.open({ tls: mutual(), certificateUsers: true });
-    await stage.withAccessControl({ tls: trusting(ann) });
-    const client = stage.client({ tls: trusting(ann) });
+    await using fixture = await ServerFixture.open({ tls: mutual(), certificateUsers: true });
+    await fixture.withAccessControl({ tls: trusting(ann) });
+    const client = fixture.client({ tls: trusting(ann) });
     await client.unary(KVService.Put, { key: utf8('a') });
     const said = await refusedCall(client, KVService.Put, { key: utf8('z') });
     expect(said?.message).toBe('etcdserver: permission denied');
-    const stranger = stage.client({ tls: trusting(authority.issue('/CN=nobody here')) });
+    const stranger = fixture.client({ tls: trusting(authority.issue('/CN=nobody here')) });
     expect(await refusedCall(stranger, KVService.Range, READ)).toBeDefined();
-    const nameless = stage.client({ tls: trusting(authority.issue('/O=only an organisation')) });
+    const nameless = fixture.client({ tls: trusting(authority.issue('/O=only an organisation')) });
     const empty = await refusedCall(nameless, KVService.Range, READ);
     expect(empty?.message).toBe('etcdserver: user name is empty');
   });
@@ -452,8 +456,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
       if (request.success?.some(({ type }) => type === 'delete')) await left.promise;
       return result;
     };
-    await using stage = await Stage.open({ tls: mutual(), engine: { ...engine, txn } });
-    const client = stage.client({ tls: trusting(ann) });
+    await using fixture = await ServerFixture.open({ tls: mutual(), engine: { ...engine, txn } });
+    const client = fixture.client({ tls: trusting(ann) });
     const { ID: lease } = await client.unary(LeaseService.LeaseGrant, { TTL: 600 });
     const key = utf8('lock/a');
     await client.unary(KVService.Put, { key });
@@ -466,18 +470,18 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     client.unary(KVService.Txn, { success }).catch(() => {});
     await expect.poll(async () => (await engine.range({ key })).kvs.length).toBe(0);
     client.destroy();
-    await expect.poll(() => stage.server.metrics.render()).toContain('holdfast_connections 0');
+    await expect.poll(() => fixture.server.metrics.render()).toContain('holdfast_connections 0');
     left.resolve();
-    const entries = () => stage.server.backend.audit.log!.entries(1, 100);
+    const entries = () => fixture.server.backend.audit.log!.entries(1, 100);
     await expect
       .poll(entries)
       .toContainEqual(expect.objectContaining({ act: 'lock.break', certificate: 'ann' }));
   });
 
   test('the JSON interface refuses certificate users, with an empty login, too', async () => {
-    await using stage = await Stage.open({ tls: mutual(), certificateUsers: true });
-    await stage.withAccessControl({ tls: trusting(ann) });
-    const { port } = stage.server;
+    await using fixture = await ServerFixture.open({ tls: mutual(), certificateUsers: true });
+    await fixture.withAccessControl({ tls: trusting(ann) });
+    const { port } = fixture.server;
     const statusWith = (headers: Record<string, string>): Promise<number | undefined> =>
       new Promise((resolve, reject) => {
         const target = { host: '127.0.0.1', port, path: '/v3/kv/range', method: 'POST' };
@@ -493,20 +497,20 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   });
 
   test('a client certificate opens no internal method: it is a user like any other', async () => {
-    await using stage = await Stage.open({ tls: mutual(), certificateUsers: true });
-    await stage.withAccessControl({ tls: trusting(ann) });
-    const client = stage.client({ tls: trusting(ann) });
+    await using fixture = await ServerFixture.open({ tls: mutual(), certificateUsers: true });
+    await fixture.withAccessControl({ tls: trusting(ann) });
+    const client = fixture.client({ tls: trusting(ann) });
     const said = await refusedCall(client, AuthService.UserList, {});
     expect(said?.message).toBe('etcdserver: permission denied');
-    const { log } = stage.server.backend.audit;
+    const { log } = fixture.server.backend.audit;
     await log!.note({ act: 'x' });
     const [denied] = (await log!.entries(1, 0)).filter(({ act }) => act === 'user.list');
     expect(denied).toMatchObject({ user: 'ann', certificate: 'ann', outcome: 'refused' });
   });
 
   test('TLS settings apply to every endpoint, however it was found', async () => {
-    await using secure = await Stage.open({ tls: own });
-    await using plain = await Stage.open();
+    await using secure = await ServerFixture.open({ tls: own });
+    await using plain = await ServerFixture.open();
     const url = (port: number): string => `etcds://127.0.0.1:${port}`;
     const options = { tls: trusting(), callTimeoutMs: 2_000, attemptMs: 500, failFast: true };
     const engine = await openEngine(url(secure.server.port), options);

@@ -10,7 +10,7 @@ import { utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { eventually, turn } from '../../src/testing/waiting.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
-import { Stage } from './stage.ts';
+import { ServerFixture } from './server-fixture.ts';
 
 const MIB = 2 ** 20;
 const ATTACKERS = 12;
@@ -25,15 +25,15 @@ interface Attacker {
 }
 
 const sockets: (Socket | ClientHttp2Session)[] = [];
-let stage: Stage;
+let fixture: ServerFixture;
 
 afterEach(async () => {
   for (const socket of sockets.splice(0)) socket.destroy();
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
 });
 
 function overHttp2(path: string, body: Buffer, type = 'application/grpc'): Attacker {
-  const session = connectHttp2(stage.server.url);
+  const session = connectHttp2(fixture.server.url);
   sockets.push(session);
   session.on('error', () => {});
   let isClosed = false;
@@ -53,7 +53,7 @@ function overHttp2(path: string, body: Buffer, type = 'application/grpc'): Attac
 }
 
 function overHttp1(path: string, body: Buffer, isWhole = false): Attacker {
-  const socket = connect(stage.server.port, '127.0.0.1');
+  const socket = connect(fixture.server.port, '127.0.0.1');
   sockets.push(socket);
   socket.on('error', () => {});
   const length = isWhole ? body.length : 3_000_000;
@@ -74,7 +74,7 @@ const BEGUN: Readonly<Record<string, () => Attacker>> = {
 };
 
 async function honestPut(): Promise<void> {
-  const client = stage.client();
+  const client = fixture.client();
   await client.unary(KVService.Put, { key: utf8('honest'), value: new Uint8Array(100_000) });
   client.destroy();
 }
@@ -82,7 +82,7 @@ async function honestPut(): Promise<void> {
 describe('a client that does not finish', () => {
   test.each(Object.entries(BEGUN))('%s shuts out no request of 100 KB', async (_what, begin) => {
     const clock = new ManualClock();
-    stage = await Stage.open({ clock, clientMemoryBytesMax: 8 * MIB });
+    fixture = await ServerFixture.open({ clock, clientMemoryBytesMax: 8 * MIB });
     const attackers = Array.from({ length: ATTACKERS }, begin);
     // The attackers send twice the budget, so some must be closed.
     const closed = (): number => attackers.filter((attacker) => attacker.isClosed()).length;
@@ -97,12 +97,12 @@ describe('a client that does not finish', () => {
 
   test.each(Object.entries(BEGUN))('%s does not slow down long reads', async (_what, begin) => {
     // A pause between two reads would not end, because this clock stands still.
-    stage = await Stage.open({ clock: new ManualClock(), clientMemoryBytesMax: 8 * MIB });
-    const client = stage.client();
+    fixture = await ServerFixture.open({ clock: new ManualClock(), clientMemoryBytesMax: 8 * MIB });
+    const client = fixture.client();
     for (let i = 0; i < 6; i++) {
       await client.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(100_000) });
     }
-    const { clientMemory } = stage.server.backend;
+    const { clientMemory } = fixture.server.backend;
     for (let i = 0; i < 3; i++) begin();
     await eventually(() => clientMemory.isUnderPressure, 'the memory to be used');
     for (let i = 0; i < 3; i++) {
@@ -112,9 +112,9 @@ describe('a client that does not finish', () => {
 
   test.each(Object.entries(BEGUN))('%s loses it after a minute', async (_what, begin) => {
     const clock = new ManualClock();
-    stage = await Stage.open({ clock });
+    fixture = await ServerFixture.open({ clock });
     const attacker = begin();
-    const { metrics } = stage.server;
+    const { metrics } = fixture.server;
     await eventually(() => metrics.render().includes('holdfast_connections 1'), 'its connection');
     // These requests complete only after the server has read the data of the attacker.
     for (let i = 0; i < 5; i++) await honestPut();
@@ -132,8 +132,8 @@ describe('a client that does not read', () => {
   const all = { key: 'AA==', range_end: 'AA==' };
 
   beforeEach(async () => {
-    stage = await Stage.open({ clientMemoryBytesMax: 8 * MIB });
-    const client = stage.client();
+    fixture = await ServerFixture.open({ clientMemoryBytesMax: 8 * MIB });
+    const client = fixture.client();
     for (let i = 0; i < 30; i++) {
       await client.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(100_000) });
     }
@@ -145,15 +145,15 @@ describe('a client that does not read', () => {
     for (let i = 0; i < 30; i++) overHttp1('/v3/kv/range', body, true);
     await Promise.all(sockets.map((socket) => once(socket, 'connect')));
     for (let i = 0; i < 5; i++) await honestPut();
-    const held = /^holdfast_client_memory_bytes (\d+)/m.exec(stage.server.metrics.render());
+    const held = /^holdfast_client_memory_bytes (\d+)/m.exec(fixture.server.metrics.render());
     expect(Number(held?.[1])).toBeGreaterThan(100_000);
     expect(Number(held?.[1])).toBeLessThanOrEqual(8 * MIB);
   });
 });
 
 test('streams without a message count with the headers that opened them', async () => {
-  stage = await Stage.open();
-  const session = connectHttp2(stage.server.url);
+  fixture = await ServerFixture.open();
+  const session = connectHttp2(fixture.server.url);
   sockets.push(session);
   session.on('error', () => {});
   const pads = Array.from({ length: 100 }, (_, i) => [`x-${i}`, 'x'.repeat(50)]);
@@ -167,15 +167,15 @@ test('streams without a message count with the headers that opened them', async 
     });
     stream.on('error', () => {});
   }
-  const { clientMemory } = stage.server.backend;
+  const { clientMemory } = fixture.server.backend;
   await eventually(() => clientMemory.heldBytes > 50 * 10_000, 'them to be counted');
   session.destroy();
   await eventually(() => clientMemory.heldBytes === 0, 'them to be forgotten');
 });
 
 test('parts of a body that wait to be read count, however short they are', async () => {
-  stage = await Stage.open();
-  const session = connectHttp2(stage.server.url, { settings: { initialWindowSize: 0 } });
+  fixture = await ServerFixture.open();
+  const session = connectHttp2(fixture.server.url, { settings: { initialWindowSize: 0 } });
   sockets.push(session);
   session.on('error', () => {});
   const stream = session.request({ ':method': 'POST', ':path': '/v3/lease/keepalive' });
@@ -187,14 +187,14 @@ test('parts of a body that wait to be read count, however short they are', async
     stream.write(' ');
     await turn();
   }
-  const { clientMemory } = stage.server.backend;
+  const { clientMemory } = fixture.server.backend;
   await eventually(() => clientMemory.heldBytes > 50_000, 'them to be counted');
 });
 
 test('the last request of an idle JSON stream counts', async () => {
-  stage = await Stage.open();
+  fixture = await ServerFixture.open();
   const request = { cancel_request: { watch_id: 1 }, unknown: 'a'.repeat(1_000_000) };
   overHttp2('/v3/watch', Buffer.from(JSON.stringify(request)), 'application/json');
-  const { clientMemory } = stage.server.backend;
+  const { clientMemory } = fixture.server.backend;
   await eventually(() => clientMemory.heldBytes >= 2_000_000, 'it to be counted');
 });

@@ -18,18 +18,18 @@ import {
   LeaseService,
   WatchService,
 } from '../../src/wire/messages/methods.ts';
-import { Stage } from './stage.ts';
+import { ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;
 /** A request that is refused, because its range is empty. */
 const REFUSED = { createRequest: { key: utf8('b'), rangeEnd: utf8('a') } };
 
-let stage: Stage;
+let fixture: ServerFixture;
 const cleanups: (() => unknown)[] = [];
 
 afterEach(async () => {
   for (const cleanup of cleanups.splice(0)) cleanup();
-  await stage[Symbol.asyncDispose]();
+  await fixture[Symbol.asyncDispose]();
 });
 
 describe('a client that does not read its answers has to wait with its requests', () => {
@@ -38,8 +38,8 @@ describe('a client that does not read its answers has to wait with its requests'
     // An empty message is a request, too.
     ['renewals', LeaseService.LeaseKeepAlive.path, encodeFramed(LeaseKeepAliveRequest, {})],
   ])('over gRPC: %s', async (_what, path, framed) => {
-    stage = await Stage.open();
-    const session = connectHttp2(stage.server.url, { settings: { initialWindowSize: 0 } });
+    fixture = await ServerFixture.open();
+    const session = connectHttp2(fixture.server.url, { settings: { initialWindowSize: 0 } });
     cleanups.push(() => session.destroy());
     let isLost = false;
     session.on('error', () => {
@@ -57,7 +57,7 @@ describe('a client that does not read its answers has to wait with its requests'
     stream.write(sent, () => {
       isTaken = true;
     });
-    const { clientMemory } = stage.server.backend;
+    const { clientMemory } = fixture.server.backend;
     await eventually(() => clientMemory.heldBytes > 1_000 * KIB, 'what waits to be counted');
     for (let i = 0; i < 30; i++)
       await new Promise<void>((resolve) => session.ping(() => resolve()));
@@ -65,8 +65,8 @@ describe('a client that does not read its answers has to wait with its requests'
   });
 
   test('over JSON: watches', async () => {
-    stage = await Stage.open();
-    const handler = watchService(stage.server.backend)[0] as StreamHandler;
+    fixture = await ServerFixture.open();
+    const handler = watchService(fixture.server.backend)[0] as StreamHandler;
     let read = 0;
     async function* requests(): AsyncGenerator<object> {
       for (; read < 20_000; read++) {
@@ -93,13 +93,13 @@ describe('a client that does not read its answers has to wait with its requests'
 
 describe('the memory of watches', () => {
   function askForWatches(count: number) {
-    const stream = stage.client().stream(WatchService.Watch);
+    const stream = fixture.client().stream(WatchService.Watch);
     for (let i = 0; i < count; i++) stream.send({ createRequest: { key: utf8(`a/${i}`) } });
     return stream;
   }
 
   test('counts in the budget, and what is beyond is refused until others end', async () => {
-    stage = await Stage.open({ clientMemoryBytesMax: 1_000 * KIB });
+    fixture = await ServerFixture.open({ clientMemoryBytesMax: 1_000 * KIB });
     const stream = askForWatches(400);
     const answers = stream.responses()[Symbol.asyncIterator]();
     const created: number[] = [];
@@ -121,18 +121,18 @@ describe('the memory of watches', () => {
     stream.send({ createRequest: { key: utf8('a') } });
     expect((await answers.next()).value).toMatchObject({ created: true, canceled: false });
     stream.cancel();
-    const { clientMemory } = stage.server.backend;
+    const { clientMemory } = fixture.server.backend;
     await eventually(() => clientMemory.heldBytes === 0, 'the memory to be given back');
   });
 
   test('lets one connection have ten thousand, and slows no other request', async () => {
-    stage = await Stage.open();
+    fixture = await ServerFixture.open();
     let created = 0;
     for await (const answer of askForWatches(10_000).responses()) {
       if (answer.created && !answer.canceled) created++;
       if (created === 10_000) break;
     }
-    const { clientMemory } = stage.server.backend;
+    const { clientMemory } = fixture.server.backend;
     expect(clientMemory.heldBytes).toBeGreaterThan(20_000 * KIB);
     expect(clientMemory.isUnderPressure).toBe(false);
   });
@@ -164,11 +164,11 @@ class SlowToWatch extends EngineWrapper {
 
 test('a permission that ends while a watch is being created refuses it', async () => {
   const engine = new SlowToWatch(await openMemoryEngine());
-  stage = await (await Stage.open({ engine })).withAccessControl();
-  const stream = (await stage.as('ann')).stream(WatchService.Watch);
+  fixture = await (await ServerFixture.open({ engine })).withAccessControl();
+  const stream = (await fixture.as('ann')).stream(WatchService.Watch);
   stream.send({ createRequest: { key: utf8('a') } });
   await eventually(() => engine.asked === 1, 'the watch');
-  const root = await stage.as('root');
+  const root = await fixture.as('root');
   await root.unary(AuthService.UserRevokeRole, { name: 'ann', role: 'ab' });
   engine.mayCreate.resolve();
   for await (const answer of stream.responses()) {
@@ -181,13 +181,13 @@ test('a permission that ends while a watch is being created refuses it', async (
 });
 
 test('a tenant that watched the public keys while access control was off sees none of them later', async () => {
-  stage = await Stage.openWithAccessControl();
-  const root = await stage.as('root');
+  fixture = await ServerFixture.openWithAccessControl();
+  const root = await fixture.as('root');
   const admin = { name: 'acme/admin', password: 'acme-secret-4714' };
   await root.unary(AuthService.UserAdd, admin);
   await root.unary(AuthService.UserGrantRole, { user: admin.name, role: 'root' });
-  const { token } = await stage.client().unary(AuthService.Authenticate, admin);
-  const stream = stage.client({ metadata: [['token', token]] }).stream(WatchService.Watch);
+  const { token } = await fixture.client().unary(AuthService.Authenticate, admin);
+  const stream = fixture.client({ metadata: [['token', token]] }).stream(WatchService.Watch);
   const answers = stream.responses()[Symbol.asyncIterator]();
   const created = { created: true, canceled: false };
   const denied = { canceled: true, cancelReason: 'etcdserver: permission denied', events: [] };
@@ -200,6 +200,6 @@ test('a tenant that watched the public keys while access control was off sees no
   stream.send({ createRequest: { key: all, rangeEnd: all } });
   expect((await answers.next()).value).toMatchObject({ ...created, watchId: 1 });
   await root.unary(AuthService.AuthEnable, {});
-  await (await stage.as('root')).unary(KVService.Put, { key: utf8('secret') });
+  await (await fixture.as('root')).unary(KVService.Put, { key: utf8('secret') });
   expect((await answers.next()).value).toMatchObject({ ...denied, watchId: 1 });
 });

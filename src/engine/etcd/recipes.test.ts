@@ -4,7 +4,7 @@ import { installed } from '../../../test/servers/daemon.ts';
 import { startEtcd, startEtcdCluster } from '../../../test/servers/etcd.ts';
 import { systemClock } from '../../base/system.ts';
 import { recipeCases } from '../../testing/recipes/cases.ts';
-import { passInRealTime } from '../../testing/recipes/real-time.ts';
+import { advanceRealTime } from '../../testing/recipes/real-time.ts';
 import { runRecipeCase } from '../../testing/recipes/run.ts';
 import type { OpenFixture, RecipeCase } from '../../testing/recipes/world.ts';
 import { open } from './open.ts';
@@ -41,7 +41,7 @@ function fixtureOn(served: () => Served): OpenFixture {
       clock: systemClock,
       namespace: `case-${++fixtures}/`,
       ttlMs: TTL_MS,
-      pass: passInRealTime,
+      advance: advanceRealTime,
       dispose: () => engine.close(),
     };
   };

@@ -10,7 +10,7 @@ import {
 } from '../../../test/servers/postgres.ts';
 import { systemClock } from '../../base/system.ts';
 import { recipeCases } from '../../testing/recipes/cases.ts';
-import { passInRealTime } from '../../testing/recipes/real-time.ts';
+import { advanceRealTime } from '../../testing/recipes/real-time.ts';
 import { runRecipeCase } from '../../testing/recipes/run.ts';
 import type { Fixture, OpenFixture } from '../../testing/recipes/world.ts';
 import type { Engine } from '../contract.ts';
@@ -25,7 +25,14 @@ const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
 
 function fixtureOn(engine: Engine, dispose: () => Promise<void>): Fixture {
   const namespace = `case_${++fixtures}/`;
-  return { engine, clock: systemClock, namespace, ttlMs: TTL_MS, pass: passInRealTime, dispose };
+  return {
+    engine,
+    clock: systemClock,
+    namespace,
+    ttlMs: TTL_MS,
+    advance: advanceRealTime,
+    dispose,
+  };
 }
 
 function register(name: string, connection: () => PostgresConnection): void {

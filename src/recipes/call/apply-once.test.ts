@@ -8,7 +8,7 @@ import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { passByClock } from '../../testing/recipes/manual-time.ts';
+import { advanceManualClock } from '../../testing/recipes/manual-time.ts';
 import { type FaultyConnection, trackSettlement, World } from '../../testing/recipes/world.ts';
 import { eventually } from '../../testing/waiting.ts';
 import { addAbandonedWrite, closeAbandonedWrites } from './abandoned-writes.ts';
@@ -57,7 +57,7 @@ async function setUp() {
     clock,
     namespace: '',
     ttlMs: TTL_MS,
-    pass: passByClock(clock),
+    advance: advanceManualClock(clock),
     dispose,
   };
   const world = new World(fixture);
@@ -88,7 +88,7 @@ it('a transaction is not repeated only because a key that it reads is unchanged'
   );
   await eventually(() => connection.cut, 'the job');
   await other.transact((transaction) => transaction.delete('jobs/42'));
-  await world.pass(2 * TTL_MS);
+  await world.advance(2 * TTL_MS);
   connection.cut = false;
   await world.until(() => adding.settled, 'the transaction to end');
   expect(adding.error).toMatchObject({ code: 'session-lost', outcome: 'unknown' });
@@ -124,10 +124,10 @@ it.each(Object.entries(CALLS))(
       call(client, { signal: controller.signal }, () => void loseNext(connection)),
     );
     await eventually(() => connection.cut, 'the request');
-    await world.pass(2 * TTL_MS);
+    await world.advance(2 * TTL_MS);
     authority.grantsLeases = false;
     connection.cut = false;
-    await world.pass(TTL_MS);
+    await world.advance(TTL_MS);
     expect(calling.settled).toBe(false);
     controller.abort();
     await world.until(() => calling.settled, 'the call to end');
@@ -153,7 +153,7 @@ it('a unique claim whose session was lost after it was applied belongs to its cl
   const { world, client, connection, other } = await setUp();
   const claiming = trackSettlement(client.once('name').claim('ann'));
   await loseNext(connection);
-  await world.pass(2 * TTL_MS);
+  await world.advance(2 * TTL_MS);
   connection.cut = false;
   await world.until(() => claiming.settled, 'the claim');
   expect(claiming.error).toBeUndefined();

@@ -89,7 +89,7 @@ it('calls beyond the limit begin in order as others end, unless they were interr
       answers.push(deferred());
       await requests.send(() => answers.at(-1)!.promise, 0);
     };
-    return requests.whenRoom(begin, own);
+    return requests.runWithinLimit(begin, own);
   });
   expect(begun).toHaveLength(IN_FLIGHT_MAX);
   interruption.interrupt('given up');

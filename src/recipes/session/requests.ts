@@ -32,7 +32,7 @@ export class Requests {
   }
 
   /** Calls `begin` when fewer than `IN_FLIGHT_MAX` requests are in flight, after the calls that came before. */
-  whenRoom<T>(begin: () => Promise<T>, interruption?: Interruption): Promise<T> {
+  runWithinLimit<T>(begin: () => Promise<T>, interruption?: Interruption): Promise<T> {
     if (this.#pending.size < IN_FLIGHT_MAX) return begin();
     const turn = new Promise<T>((resolve) => this.#waiting.add(IN_ORDER, () => resolve(begin())));
     return interruption ? interruption.race(turn) : turn;

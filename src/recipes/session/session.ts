@@ -226,7 +226,7 @@ export class Session implements AsyncDisposable {
    * applied before. If the session is lost meanwhile, the outcome is unknown.
    */
   call<T>(send: () => Promise<T>, interruption?: Interruption): Promise<T> {
-    return this.#requests.whenRoom(() => this.#call(send, interruption, 0), interruption);
+    return this.#requests.runWithinLimit(() => this.#call(send, interruption, 0), interruption);
   }
 
   /** Sends a request that ends a claim until it succeeds; see `attempt.ts`. Each claim has one function `end`. */
@@ -345,7 +345,7 @@ export class Session implements AsyncDisposable {
     const pause = backOff(this.authority, attempt, this.ttlMs / 10);
     await (interruption ? interruption.race(pause) : pause);
     const again = (): Promise<T> => this.#call(send, interruption, attempt + 1);
-    return await this.#requests.whenRoom(again, interruption);
+    return await this.#requests.runWithinLimit(again, interruption);
   }
 
   #send<T>(send: () => Promise<T>): Promise<T> {

@@ -1,7 +1,7 @@
 import { type AddressInfo, createServer } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import { PASSWORDS, refusedCall, Stage } from '../../../test/security/stage.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -346,10 +346,10 @@ describe('guessing a password', () => {
 
 describe('a server', () => {
   test('checks the correct password of a user while others guess at the same address', async () => {
-    await using stage = await (await Stage.open()).withAccessControl();
+    await using fixture = await (await ServerFixture.open()).withAccessControl();
     let isOver = false;
     const guess = async (): Promise<void> => {
-      const client = stage.client();
+      const client = fixture.client();
       while (!isOver) {
         const refused = await refusedCall(client, AuthService.Authenticate, {
           name: 'ann',
@@ -361,7 +361,7 @@ describe('a server', () => {
     const first = Array.from({ length: FREE_FAILURES }, guess);
     const right = { name: 'ann', password: PASSWORDS.ann };
     for (const address of ['127.0.0.1', '127.0.0.2', ELSEWHERE]) {
-      expect(await logInFrom(address, stage, right)).toBe(200);
+      expect(await logInFrom(address, fixture, right)).toBe(200);
     }
     isOver = true;
     await Promise.all(first);
@@ -369,29 +369,29 @@ describe('a server', () => {
 
   test('lets clients log in again while others guess, until the password changes', async () => {
     const clock = new ManualClock({ wallMs: 1_800_000_000_000 });
-    await using stage = await Stage.openWithAccessControl({ clock });
+    await using fixture = await ServerFixture.openWithAccessControl({ clock });
     const user = `ann:${PASSWORDS.ann}`;
-    const engine = await open(`etcd://${user}@127.0.0.1:${stage.server.port}`, { clock });
+    const engine = await open(`etcd://${user}@127.0.0.1:${fixture.server.port}`, { clock });
     try {
-      const token = await stage.token('ann');
+      const token = await fixture.token('ann');
       clock.advance(25 * 3_600_000);
       const guess = { name: 'ann', password: 'a guess' };
       for (let i = 0; i < FREE_FAILURES; i++) {
-        await refusedCall(stage.client(), AuthService.Authenticate, guess);
+        await refusedCall(fixture.client(), AuthService.Authenticate, guess);
       }
       // The pause after the last guess does not end, because the clock stands still.
       await engine.range({ key: utf8('a') });
 
-      const root = await stage.as('root');
+      const root = await fixture.as('root');
       await root.unary(AuthService.UserChangePassword, { name: 'ann', password: 'new' });
       let isIn = false;
-      const login = stage
+      const login = fixture
         .client({ metadata: [['token', token]] })
         .unary(AuthService.Authenticate, { name: 'ann', password: 'new' })
         .then(() => {
           isIn = true;
         });
-      for (let i = 0; i < 3; i++) await stage.token('root');
+      for (let i = 0; i < 3; i++) await fixture.token('root');
       expect(isIn).toBe(false);
       clock.advance(PAUSE_MS);
       await login;
@@ -402,7 +402,11 @@ describe('a server', () => {
 });
 
 /** Returns the HTTP status of a login over a connection from this address. */
-async function logInFrom(address: string, { server }: Stage, login: object): Promise<number> {
+async function logInFrom(
+  address: string,
+  { server }: ServerFixture,
+  login: object,
+): Promise<number> {
   const listener = createServer((socket) => {
     Object.defineProperty(socket, 'remoteAddress', { value: address });
     server.accept(socket);

@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { PASSWORDS, refusedCall, Stage } from '../../../test/security/stage.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
@@ -121,11 +121,11 @@ test('damaged keys are replaced', async () => {
 });
 
 test('a login is valid on a server that starts later, until the password changes', async () => {
-  await using stage = await (await Stage.open()).withAccessControl();
-  const logins = { ann: await stage.token('ann'), eve: await stage.token('eve') };
+  await using fixture = await (await ServerFixture.open()).withAccessControl();
+  const logins = { ann: await fixture.token('ann'), eve: await fixture.token('eve') };
   const change = { name: 'eve', password: PASSWORDS.eve };
-  await (await stage.as('root')).unary(AuthService.UserChangePassword, change);
-  await using server = await serve({ engine: stage.engine, listen: { port: 0 } });
+  await (await fixture.as('root')).unary(AuthService.UserChangePassword, change);
+  await using server = await serve({ engine: fixture.engine, listen: { port: 0 } });
   const refusal = async (token: string): Promise<string | undefined> => {
     const client = new GrpcClient({ port: server.port, metadata: [['token', token]] });
     const denial = await refusedCall(client, KVService.Range, { key: utf8('a') });
@@ -142,24 +142,24 @@ test('a store without access control has no keys', async () => {
 });
 
 test('keys that were read while access control was off sign no login later', async () => {
-  await using stage = await (await Stage.open()).withAccessControl();
-  const earlier = await stage.token('root');
-  const thief = new StoredTokens(stage.engine, systemClock);
+  await using fixture = await (await ServerFixture.open()).withAccessControl();
+  const earlier = await fixture.token('root');
+  const thief = new StoredTokens(fixture.engine, systemClock);
   await thief.refresh();
   const refusal = async (token: string): Promise<string | undefined> => {
-    const client = stage.client({ metadata: [['token', token]] });
+    const client = fixture.client({ metadata: [['token', token]] });
     return (await refusedCall(client, KVService.Range, { key: utf8('a') }))?.message;
   };
-  const { state } = stage.server.backend.access;
+  const { state } = fixture.server.backend.access;
   const forged = thief.issue({ user: 'root', revision: state.revision });
   expect(await refusal(forged)).toBeUndefined();
   const future = thief.issue({ user: 'root', revision: state.revision + 1 });
   expect(await refusal(future)).toBe('etcdserver: invalid auth token');
 
-  await (await stage.as('root')).unary(AuthService.AuthDisable, {});
-  await stage.client().unary(AuthService.AuthEnable, {});
+  await (await fixture.as('root')).unary(AuthService.AuthDisable, {});
+  await fixture.client().unary(AuthService.AuthEnable, {});
   for (const token of [earlier, forged, future]) {
     expect(await refusal(token)).toBe('etcdserver: invalid auth token');
   }
-  expect(await refusal(await stage.token('root'))).toBeUndefined();
+  expect(await refusal(await fixture.token('root'))).toBeUndefined();
 });

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { refusedCall, Stage } from '../../../test/security/stage.ts';
+import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Engine } from '../../engine/contract.ts';
@@ -31,18 +31,18 @@ test('writes count until the engine has carried them out, also if their client h
     return engine.txn(request, options);
   };
   // Three quarters are for one client.
-  await using stage = await Stage.open({
+  await using fixture = await ServerFixture.open({
     engine: { ...engine, txn },
     clientMemoryBytesMax: 4 * MIB,
   });
-  const { clientMemory } = stage.server.backend;
-  const former = stage.client();
+  const { clientMemory } = fixture.server.backend;
+  const former = fixture.client();
   for (let i = 0; i < 2; i++) former.unary(KVService.Put, PUT).catch(() => {});
   await eventually(() => begun === 2, 'the writes to reach the engine');
   former.destroy();
   await eventually(() => clientMemory.heldBytes === 0, 'the end of the connection');
 
-  const client = stage.client();
+  const client = fixture.client();
   const refused = await refusedCall(client, KVService.Put, PUT);
   expect([refused?.code, begun]).toEqual([RESOURCE_EXHAUSTED, 2]);
   disk.resolve();

@@ -275,7 +275,7 @@ const TIME = [
       const { id, ttlMs } = await store.grant();
       await store.put('a', '1', { lease: id });
       for (let passed = 0; passed < ttlMs - 1; passed += Math.ceil(ttlMs / 7)) {
-        await store.pass(Math.min(Math.ceil(ttlMs / 7), ttlMs - 1 - passed));
+        await store.advance(Math.min(Math.ceil(ttlMs / 7), ttlMs - 1 - passed));
         expectTrue(await alive(store, id), `the lease lives within its TTL`);
         expectEqual((await store.get('a'))?.version, 1);
       }
@@ -287,7 +287,7 @@ const TIME = [
       const { id, ttlMs } = await store.grant();
       await store.put('a', '1', { lease: id });
       for (let round = 0; round < 3; round++) {
-        await store.pass(ttlMs * 0.6);
+        await store.advance(ttlMs * 0.6);
         const renewal = await store.engine.keepAlive(id);
         expectEqual([renewal.id, renewal.ttlMs], [id, ttlMs]);
       }
@@ -300,7 +300,7 @@ const TIME = [
     name: 'the time left shrinks as time passes and a renewal restores it',
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grant();
-      await store.pass(ttlMs * 0.6);
+      await store.advance(ttlMs * 0.6);
       const { remainingTtlMs } = await store.engine.leaseInfo(id);
       const step = store.engine.capabilities.leaseTtlMsStep;
       expectTrue(
@@ -322,7 +322,7 @@ const TIME = [
       const leases = await Promise.all(Array.from({ length: 50 }, () => store.grant()));
       for (const [i, { id }] of leases.entries()) await store.put(`k${i}`, '', { lease: id });
       const before = await store.revision();
-      await store.pass(store.ttlMs);
+      await store.advance(store.ttlMs);
       const gone = async () => (await store.range({ countOnly: true })).count === 0;
       await store.passUntil(gone, EXPIRY_LATE_MS, 'all keys are gone');
       expectEqual(await store.revision(), before + 50);
@@ -342,7 +342,7 @@ const TIME = [
       );
       await store.grant(store.ttlMs, id);
       await store.put('new', '', { lease: id });
-      await store.pass(store.ttlMs / 2);
+      await store.advance(store.ttlMs / 2);
       expectEqual(await store.names(), ['new']);
     },
   },
@@ -353,7 +353,7 @@ const TIME = [
       const { id, ttlMs } = await store.grant();
       const clock = store.clock!;
       clock.setWall(clock.wall() + 10 * 3_600_000);
-      await store.pass(ttlMs / 2);
+      await store.advance(ttlMs / 2);
       expectTrue(await alive(store, id), 'the lease lives after a jump ahead');
       clock.setWall(clock.wall() - 20 * 3_600_000);
       await store.passUntil(
@@ -386,7 +386,7 @@ const RESTART = [
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grant(60_000);
       await store.put('a', '1', { lease: id });
-      await store.pass(ttlMs * 0.9);
+      await store.advance(ttlMs * 0.9);
       await store.reopen();
       const { remainingTtlMs } = await store.engine.leaseInfo(id);
       expectTrue(remainingTtlMs <= ttlMs, `${remainingTtlMs} of ${ttlMs} ms are left`);
@@ -402,7 +402,7 @@ const RESTART = [
       await store.put('a', '1', { lease: id });
       let restarts = 0;
       while ((await store.get('a')) && restarts < 12) {
-        await store.pass(ttlMs * 0.7);
+        await store.advance(ttlMs * 0.7);
         await store.reopen();
         restarts++;
       }
@@ -414,10 +414,10 @@ const RESTART = [
     needs: ['reopen', 'clock'] as readonly EngineFeature[],
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grant(60_000);
-      await store.pass(ttlMs * 0.3);
+      await store.advance(ttlMs * 0.3);
       await store.engine.keepAlive(id);
       await store.reopen();
-      await store.pass(ttlMs * 0.4);
+      await store.advance(ttlMs * 0.4);
       expectTrue(await alive(store, id), 'the lease lives 0.4 TTL after its renewal');
     },
   },

@@ -224,7 +224,7 @@ export class TestStore {
   }
 
   /** Lets time pass, by the manual clock or in real time. */
-  async pass(ms: number): Promise<void> {
+  async advance(ms: number): Promise<void> {
     if (this.clock) {
       this.clock.advance(ms);
       await turn();
@@ -235,7 +235,7 @@ export class TestStore {
   async passUntil(condition: () => Promise<boolean>, ms: number, what: string): Promise<void> {
     const stepMs = 100;
     for (let passed = 0; passed < ms; passed += stepMs) {
-      await this.pass(stepMs);
+      await this.advance(stepMs);
       if (await condition()) return;
     }
     if (!this.clock) fail(`waited ${ms} ms for: ${what}`);

@@ -28,7 +28,7 @@ const CASES = [
       const resumed = await second.resume(text);
       expectEqual(resumed.token, grant.token);
       expectEqual((await second.lock('a').inspect()).holder?.holder, 'second');
-      await world.pass(world.ttlMs * 3);
+      await world.advance(world.ttlMs * 3);
       resumed.ensureHeld();
       await resumed.release();
       expectEqual(await isFree(world), true);
@@ -57,12 +57,12 @@ const CASES = [
       const text = await (await world.client('a').lock('a').acquire()).detach({ ttl: 3 * ttlMs });
       const other = world.client('other');
       for (let i = 0; i < 3; i++) {
-        await world.pass(2 * ttlMs);
+        await world.advance(2 * ttlMs);
         expectTrue((await other.renewDetached(text)) >= 3 * ttlMs, 'the whole TTL');
       }
-      await world.pass(2 * ttlMs);
+      await world.advance(2 * ttlMs);
       expectEqual(await isFree(world), false);
-      await world.pass(2 * ttlMs);
+      await world.advance(2 * ttlMs);
       expectEqual(await isFree(world), true);
       await expectError(other.resume(text), 'grant-lost');
     },
@@ -76,9 +76,9 @@ const CASES = [
       await first.close();
       const lock = world.client('other').lock('a');
       expectEqual(await lock.cooldown(time), false);
-      await world.pass(2 * world.ttlMs);
+      await world.advance(2 * world.ttlMs);
       expectEqual(await lock.cooldown(time), false);
-      await world.pass(2 * world.ttlMs);
+      await world.advance(2 * world.ttlMs);
       expectEqual(await lock.cooldown(time), true);
     },
   },
@@ -87,11 +87,11 @@ const CASES = [
     run: async (world: World) => {
       const grant = await world.client('first').lock('a').acquire();
       const waiting = trackSettlement(world.client('waiter').lock('a').acquire());
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       const text = await grant.detach();
       await grant.release(); // has no effect any more
       const resumed = await world.client('second').resume(text);
-      await world.pass(world.ttlMs * 2);
+      await world.advance(world.ttlMs * 2);
       expectEqual(waiting.settled, false);
       await resumed.release();
       await world.until(() => waiting.settled, 'the turn of the waiter');
@@ -176,7 +176,7 @@ const CASES = [
       expectEqual((resuming.error as HoldfastError).outcome, 'unknown');
       connection.txn = send;
       connection.cut = false;
-      await world.pass(2 * world.ttlMs);
+      await world.advance(2 * world.ttlMs);
       expectEqual(client.stats().sessions, 1);
       expectEqual(await isFree(world), true);
     },

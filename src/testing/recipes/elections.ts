@@ -30,7 +30,7 @@ const ELECTIONS = [
     run: async (world: World) => {
       const first = await world.client('a').election('e').campaign({ value: 'A' });
       const second = trackSettlement(world.client('b').election('e').campaign({ value: 'B' }));
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       expectEqual(second.settled, false);
       await first.resign();
       await world.until(() => second.settled, 'the second to lead');
@@ -45,7 +45,7 @@ const ELECTIONS = [
       const { client, connection } = world.connect('b');
       const session = await client.session();
       const waiting = trackSettlement(client.election('e').campaign());
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       connection.cut = true;
       await world.until(() => !session.alive, 'the session to be lost');
       connection.cut = false;
@@ -65,7 +65,7 @@ const ELECTIONS = [
       await first.proclaim('A2');
       await world.until(() => seen.length === 3, 'what it proclaims');
       const second = trackSettlement(world.client('b').election('e').campaign({ value: 'B' }));
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       await first.resign();
       await world.until(() => seen.length === 4, 'the second leader');
       await world.until(() => second.settled, 'the second leader to know');
@@ -118,11 +118,11 @@ const ELECTIONS = [
       const value = '{"holder":"x","held":1,"holdfast-held":1}';
       const first = await world.client('a').election('e').campaign({ value });
       const second = trackSettlement(world.client('b').election('e').campaign({ value }));
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       const third = trackSettlement(world.client('c').election('e').campaign({ value }));
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       await world.fixture.engine.revokeLease(await leaseOfSecond(world));
-      await world.pass(world.ttlMs / 2);
+      await world.advance(world.ttlMs / 2);
       expectEqual(third.settled, false);
       await first.resign();
       await world.until(() => third.settled, 'the third to lead');

@@ -19,7 +19,7 @@ export function lockCases(): readonly RecipeCase[] {
 async function waitForQueue(world: World, length: number): Promise<void> {
   const lock = world.client('observer').lock('a');
   while ((await world.finish(lock.inspect(), 'the queue')).waiters.length < length) {
-    await world.pass(world.ttlMs / 20);
+    await world.advance(world.ttlMs / 20);
   }
 }
 
@@ -126,7 +126,7 @@ const LOCKS = [
       const attempt = second.lock('a').acquire({ wait: world.ttlMs / 2 });
       const error = await expectError(world.finish(attempt, 'the wait to end'), 'not-acquired');
       expectTrue(error.message.includes('holder'), 'the message names who holds');
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       expectEqual((await second.lock('a').inspect()).claims.length, 1);
       grant.ensureHeld();
     },
@@ -139,12 +139,12 @@ const LOCKS = [
       const waiting = trackSettlement(
         world.client('second').lock('a').acquire({ signal: controller.signal }),
       );
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       controller.abort();
       await world.until(() => waiting.settled, 'the abort');
       expectTrue(HoldfastError.is(waiting.error, 'cancelled'), 'a typed error');
       await grant.release();
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       expectTrue(
         (await world.client('third').lock('a').tryAcquire()) !== undefined,
         'the lock is free',
@@ -162,15 +162,15 @@ const LOCKS = [
         if (lost) losses.push(lost.details.reason);
       };
       const waiting = trackSettlement(client.lock('a').acquire({ onWait }));
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       connection.cut = true;
       await world.until(() => !session.alive, 'the session to be lost');
       await world.until(() => losses.length > 0, 'the report');
       expectEqual(losses, ['unreachable']);
-      await world.pass(world.ttlMs * 2);
+      await world.advance(world.ttlMs * 2);
       expectEqual(waiting.settled, false);
       connection.cut = false;
-      await world.pass(world.ttlMs * 2);
+      await world.advance(world.ttlMs * 2);
       expectEqual(waiting.settled, false);
       first.ensureHeld();
       await first.release();
@@ -187,11 +187,11 @@ const LOCKS = [
       const second = trackSettlement(
         world.client('second').lock('a').acquire({ signal: controller.signal }),
       );
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       const third = trackSettlement(world.client('third').lock('a').acquire());
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       controller.abort();
-      await world.pass(world.ttlMs / 2);
+      await world.advance(world.ttlMs / 2);
       expectTrue(second.settled && !third.settled, 'the third one still waits');
       await first.release();
       await world.until(() => third.settled, 'the third to have its turn');
@@ -221,7 +221,7 @@ const LOCKS = [
       await hf.lock('a').forceRelease({ reason: 'a test' });
       const second = await world.client('second').lock('a').acquire();
       await first.release();
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       second.ensureHeld();
       expectEqual((await hf.lock('a').inspect()).holder?.token, second.token);
     },
@@ -283,7 +283,7 @@ const LOCKS = [
       const waiting = trackSettlement(
         acquiring.finally(() => (grantedAtMs = world.fixture.clock.now())),
       );
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       connection.cut = true;
       const cutAtMs = world.fixture.clock.now();
       await world.until(() => !grant.held, 'the loss');
@@ -307,7 +307,7 @@ const RETRIES = [
       expectEqual(claims.length, 1);
       expectEqual(claims[0]?.token, grant.token);
       await grant.release();
-      await world.pass(world.ttlMs);
+      await world.advance(world.ttlMs);
       expectTrue((await world.client('x').lock('a').tryAcquire()) !== undefined, 'free');
     },
   },
@@ -332,7 +332,7 @@ const RETRIES = [
       const attempt = trackSettlement(client.lock('a').acquire({ signal: controller.signal }));
       controller.abort();
       await world.until(() => attempt.settled, 'the abort');
-      await world.pass(world.ttlMs);
+      await world.advance(world.ttlMs);
       const grant = await world.client('other').lock('a').tryAcquire();
       expectTrue(grant !== undefined, 'the line is empty');
     },
@@ -368,7 +368,7 @@ const OPERATOR = [
           .acquire()
           .then((held) => held.release()),
       );
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       const { holder, waiters } = await world.client('operator').lock('a').inspect();
       expectEqual(holder?.holder, 'holder');
       expectEqual(holder?.token, grant.token);
@@ -379,7 +379,7 @@ const OPERATOR = [
         [['second', 1]],
       );
       await grant.release();
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
     },
   },
   {
@@ -432,9 +432,9 @@ const FOREIGN = [
         keys.push(key);
       }
       const waiting = trackSettlement(world.client().lock('a').acquire());
-      await world.pass(ttlMs / 10);
+      await world.advance(ttlMs / 10);
       await engine.txn({ success: [{ type: 'delete', key: keys[1]! }] });
-      await world.pass(ttlMs / 2);
+      await world.advance(ttlMs / 2);
       expectEqual(waiting.settled, false);
       await engine.txn({ success: [{ type: 'delete', key: keys[0]! }] });
       await world.until(() => waiting.settled, 'its turn');

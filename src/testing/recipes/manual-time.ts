@@ -5,7 +5,7 @@
 import type { ManualClock } from '../../base/clock.ts';
 import type { Fixture } from './world.ts';
 
-export function passByClock(clock: ManualClock): Fixture['pass'] {
+export function advanceManualClock(clock: ManualClock): Fixture['advance'] {
   return async (ms, settle) => {
     const target = clock.now() + ms;
     await settle();

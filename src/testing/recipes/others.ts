@@ -27,7 +27,7 @@ const GATES = [
       const waiting = ['x', 'y'].map((name) =>
         trackSettlement(world.client(name).barrier('b').wait()),
       );
-      await world.pass(world.ttlMs / 2);
+      await world.advance(world.ttlMs / 2);
       expectEqual(
         waiting.map((one) => one.settled),
         [false, false],
@@ -288,7 +288,7 @@ const ERAS = [
       await world.fixture.engine.raiseEra(Number(first.token >> 48n) + 1);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
       // The time that holders have to stop.
-      await world.pass(lock.session.ttlMs / 4);
+      await world.advance(lock.session.ttlMs / 4);
       const again = await hf.group('g').join({ value: 'a' });
       expectTrue(again.token > first.token, 'above the token of the former era');
       expectTrue((await hf.lock('a').acquire()).token > lock.token, 'the lock as well');

@@ -10,7 +10,7 @@ import type { Fixture } from './world.ts';
 const ANSWER_MS_MAX = 5_000;
 const POLL_MS = 5;
 
-export const passInRealTime: Fixture['pass'] = async (ms, _settle, isIdle) => {
+export const advanceRealTime: Fixture['advance'] = async (ms, _settle, isIdle) => {
   await sleep(systemClock, ms);
   const giveUpAt = systemClock.now() + ANSWER_MS_MAX;
   while (!isIdle() && systemClock.now() < giveUpAt) await sleep(systemClock, POLL_MS);

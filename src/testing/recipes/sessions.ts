@@ -12,7 +12,7 @@ const SESSIONS = [
     name: 'a session outlives its TTL while it renews its lease',
     run: async (world: World) => {
       const grant = await world.client().lock('a').acquire();
-      await world.pass(world.ttlMs * 4);
+      await world.advance(world.ttlMs * 4);
       grant.ensureHeld();
       const rival = await world.client('rival').lock('a').tryAcquire();
       expectEqual(rival, undefined, 'a rival');
@@ -44,7 +44,7 @@ const SESSIONS = [
       const grant = await client.lock('a').acquire();
       for (let i = 0; i < 6; i++) {
         connection.loseAnswers = 1;
-        await world.pass(world.ttlMs / 2);
+        await world.advance(world.ttlMs / 2);
       }
       grant.ensureHeld();
     },
@@ -78,7 +78,7 @@ const SESSIONS = [
       let healthy = true;
       const client = world.client('sick', { health: { healthy: () => healthy } });
       const grant = await client.lock('a').acquire();
-      await world.pass(world.ttlMs * 2);
+      await world.advance(world.ttlMs * 2);
       grant.ensureHeld();
       healthy = false;
       await world.until(() => !grant.held, 'the loss');

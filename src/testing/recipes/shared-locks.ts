@@ -64,9 +64,9 @@ const READ_WRITE = [
     run: async (world: World) => {
       const reader = await world.client('r1').readWriteLock('a').acquire('read');
       const writer = trackSettlement(world.client('w').readWriteLock('a').acquire('write'));
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       const late = trackSettlement(world.client('r2').readWriteLock('a').acquire('read'));
-      await world.pass(world.ttlMs / 4);
+      await world.advance(world.ttlMs / 4);
       expectEqual([writer.settled, late.settled], [false, false]);
       await reader.release();
       await world.until(() => writer.settled, 'the writer');
@@ -97,7 +97,7 @@ const READ_WRITE = [
       }
       const writer = trackSettlement(world.client('w').readWriteLock('a').acquire('write'));
       for (const index of [2, 0, 1]) {
-        await world.pass(world.ttlMs / 10);
+        await world.advance(world.ttlMs / 10);
         expectEqual(writer.settled, false);
         await readers[index]?.release();
       }
@@ -138,7 +138,7 @@ const SEMAPHORE = [
             .semaphore('s', 1)
             .run(() => void order.push(name)),
         );
-        await world.pass(world.ttlMs / 10);
+        await world.advance(world.ttlMs / 10);
       }
       expectEqual(await world.client('late').semaphore('s', 1).tryAcquire(), undefined);
       await held.release();
@@ -210,7 +210,7 @@ const MULTI_LOCK = [
       expectEqual(await many.locks(['a', 'b', 'c']).tryAcquire(), undefined);
       expectTrue((await world.client('x').lock('a').tryAcquire()) !== undefined, 'nothing taken');
       const waiting = trackSettlement(many.locks(['c', 'b']).acquire());
-      await world.pass(world.ttlMs / 10);
+      await world.advance(world.ttlMs / 10);
       expectEqual(waiting.settled, false);
       await single.release();
       await world.until(() => waiting.settled, 'its turn');

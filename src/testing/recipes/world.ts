@@ -32,7 +32,7 @@ export interface Fixture {
    * Lets time pass. With a manual clock, calls `settle` after each timer. `isIdle` returns true if
    * no request waits for its answer.
    */
-  pass(ms: number, settle: () => Promise<void>, isIdle: () => boolean): Promise<void>;
+  advance(ms: number, settle: () => Promise<void>, isIdle: () => boolean): Promise<void>;
   dispose(): Promise<void>;
 }
 
@@ -145,8 +145,8 @@ export class World {
   }
 
   /** Lets time pass, and waits for the answers to all requests that are due by then. */
-  pass(ms: number): Promise<void> {
-    return this.fixture.pass(
+  advance(ms: number): Promise<void> {
+    return this.fixture.advance(
       ms,
       () => this.#settle(),
       () => this.#isIdle,
@@ -173,7 +173,7 @@ export class World {
     const step = this.ttlMs / 20;
     for (let passed = 0; !condition(); passed += step) {
       if (passed > withinMs) fail(`waited ${withinMs} ms of the clock for: ${what}`);
-      await this.pass(step);
+      await this.advance(step);
     }
   }
 

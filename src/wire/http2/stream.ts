@@ -15,7 +15,7 @@ export class Stream {
   readonly #owner: Connection;
   state: StreamState = 'open';
   /** For the layer above. The connection never reads it. */
-  user: unknown = undefined;
+  context: unknown = undefined;
   /**
    * Backpressure. False: received bytes count as consumed when `onData` returns. True: the peer may
    * send more only after `credit`.

@@ -96,7 +96,7 @@ export class Call {
   start(connection: Connection): void {
     const waiting = this.#waiting ?? [];
     const stream = connection.request(this.headers, this.#end && waiting.length === 0);
-    stream.user = this.handler;
+    stream.context = this.handler;
     stream.holdCredit = this.#holdCredit;
     this.#stream = stream;
     this.#waiting = undefined;
@@ -183,7 +183,7 @@ export class ClientSession {
 
   /** Passes the events of streams to the handlers of their calls. */
   #streamHandler(): StreamHandler {
-    const handlerOf = ({ user }: Stream): CallHandler => user as CallHandler;
+    const handlerOf = ({ context }: Stream): CallHandler => context as CallHandler;
     return {
       onHeaders: (stream, headers, end) => handlerOf(stream).onHeaders(headers, end),
       onData: (stream, bytes, end) => handlerOf(stream).onData(bytes, end),

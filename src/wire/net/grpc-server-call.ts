@@ -216,8 +216,8 @@ export abstract class ServerCall implements Expiring {
   }
 
   /** Calls `send` when the connection may send more, or when the call ends. Only one may wait. */
-  whenRoom(send: () => void): void {
-    this.#suspend(send, (resume) => this.session.whenRoom(resume));
+  whenWritable(send: () => void): void {
+    this.#suspend(send, (resume) => this.session.whenWritable(resume));
   }
 
   /** Calls `begin` when the connection may begin more calls, or when the call ends. */

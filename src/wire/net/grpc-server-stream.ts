@@ -241,7 +241,7 @@ export class StreamCall extends ServerCall {
   room(): Promise<void> {
     if (this.isOver || !this.session.isBacklogged) return Promise.resolve();
     return new Promise((resolve) => {
-      this.whenRoom(resolve);
+      this.whenWritable(resolve);
     });
   }
 

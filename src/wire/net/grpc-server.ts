@@ -205,7 +205,7 @@ export class GrpcServer {
       route.type === 'stream'
         ? new StreamCall(stream, session, head, route, this.#owner)
         : new UnaryCall(stream, session, head, route, this.#owner);
-    stream.user = call;
+    stream.context = call;
     this.#active++;
     this.#time(call);
     if (end) call.onEnd();
@@ -255,8 +255,8 @@ export class GrpcServer {
 }
 
 /** Undefined for a stream that is not gRPC. */
-function callOn({ user }: Stream): ServerCall | undefined {
-  return user instanceof ServerCall ? user : undefined;
+function callOn({ context }: Stream): ServerCall | undefined {
+  return context instanceof ServerCall ? context : undefined;
 }
 
 /** The same text as grpc-go's, so that a search for it finds the cause. */

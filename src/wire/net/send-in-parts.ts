@@ -55,7 +55,7 @@ export async function sendPieces(
   const { queueKey } = call.session;
   while (!(await timeSlicer.run(sending(call, pieces, backlogBytes), queueKey, isOver, end))) {
     if (call.isOver) return;
-    if (call.session.isBacklogged) await new Promise<void>((resolve) => call.whenRoom(resolve));
+    if (call.session.isBacklogged) await new Promise<void>((resolve) => call.whenWritable(resolve));
     else await call.drained();
   }
 }

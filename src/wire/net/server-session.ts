@@ -202,7 +202,7 @@ export class ServerSession implements CountedConnection {
   }
 
   /**
-   * The peer has much unread data. Calls in progress should wait (`whenRoom`) before they send
+   * The peer has much unread data. Calls in progress should wait (`whenWritable`) before they send
    * more.
    */
   get isBacklogged(): boolean {
@@ -278,7 +278,7 @@ export class ServerSession implements CountedConnection {
   }
 
   /** Calls `send` when a partly sent answer may continue. The returned function cancels this. */
-  whenRoom(send: () => void): () => void {
+  whenWritable(send: () => void): () => void {
     this.#sending.add(send);
     return () => this.#sending.delete(send);
   }

@@ -31,23 +31,26 @@ export interface Denial {
   readonly message: string;
 }
 
-export class Stage implements AsyncDisposable {
+export class ServerFixture implements AsyncDisposable {
   readonly engine: EmbeddedEngine;
   readonly server: RunningServer;
   readonly logged: string[];
   readonly #clients: GrpcClient[] = [];
   readonly #tokens = new Map<string, string>();
 
-  static async open(options: Partial<ServeOptions> = {}): Promise<Stage> {
-    return await Stage.#serve(await openMemoryEngine(), options);
+  static async open(options: Partial<ServeOptions> = {}): Promise<ServerFixture> {
+    return await ServerFixture.#serve(await openMemoryEngine(), options);
   }
 
-  static async #serve(engine: EmbeddedEngine, options: Partial<ServeOptions>): Promise<Stage> {
+  static async #serve(
+    engine: EmbeddedEngine,
+    options: Partial<ServeOptions>,
+  ): Promise<ServerFixture> {
     const logged: string[] = [];
     const log: ServeOptions['log'] = (...line) => void logged.push(JSON.stringify(line));
     const fast = { passwordCost: 2 };
     const server = await serve({ engine, listen: { port: 0 }, log, ...fast, ...options });
-    return new Stage(engine, server, logged);
+    return new ServerFixture(engine, server, logged);
   }
 
   private constructor(engine: EmbeddedEngine, server: RunningServer, logged: string[]) {
@@ -66,11 +69,11 @@ export class Stage implements AsyncDisposable {
    * Opens a server that starts with the users and roles that `withAccessControl` creates. Only the
    * first one in a process hashes the passwords, which takes most of the time.
    */
-  static async openWithAccessControl(options: Partial<ServeOptions> = {}): Promise<Stage> {
+  static async openWithAccessControl(options: Partial<ServeOptions> = {}): Promise<ServerFixture> {
     const engine = await openMemoryEngine();
     accessRecord ??= await makeAccessRecord();
     await engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value: accessRecord }] });
-    return await Stage.#serve(engine, options);
+    return await ServerFixture.#serve(engine, options);
   }
 
   /** Creates the users and enables access control. */
@@ -121,8 +124,8 @@ const ACCESS_KEY = utf8('\0auth');
 let accessRecord: Uint8Array | undefined;
 
 async function makeAccessRecord(): Promise<Uint8Array> {
-  await using stage = await (await Stage.open()).withAccessControl();
-  return (await stage.engine.range({ key: ACCESS_KEY })).kvs[0]!.value;
+  await using fixture = await (await ServerFixture.open()).withAccessControl();
+  return (await fixture.engine.range({ key: ACCESS_KEY })).kvs[0]!.value;
 }
 
 /** Makes a call over gRPC. Returns the error if it was refused, or undefined. */
@@ -154,14 +157,14 @@ export async function refusedCall(
 
 /** Makes a call through the JSON gateway. Returns the error if it was refused, or undefined. */
 export async function refusedJson(
-  stage: Stage,
+  fixture: ServerFixture,
   path: string,
   method: Method,
   request: object,
   token?: string,
 ): Promise<Denial | undefined> {
   const headers = token === undefined ? {} : { authorization: token };
-  const response = await stage.json(path, toJson(method.request, request), headers);
+  const response = await fixture.json(path, toJson(method.request, request), headers);
   // For a stream, the first line contains the result.
   const reader = response.body!.getReader();
   const first = text((await reader.read()).value ?? new Uint8Array(0));
