@@ -23,6 +23,9 @@ const DRIFT = 0.1;
 /** For a directory, of which another process is the owner. It may be busy, but a retry succeeds in the end. */
 const DIRECTORY_WAIT = '10m';
 
+/** For commands that run as services. After a power cut, their machine may start before the server. */
+export const SERVICE_WAIT = '3650d';
+
 export interface ClientValues {
   readonly url?: string | undefined;
   readonly ttl?: string | undefined;

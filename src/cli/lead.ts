@@ -7,6 +7,7 @@ import {
   CLIENT_USAGE,
   openClient,
   passUrlOn,
+  SERVICE_WAIT,
   singleArgument,
   splitCommand,
   warnIfLocal,
@@ -64,7 +65,7 @@ export const command: Command = {
     };
     const signal = runner.stopping;
     try {
-      await using hf = await openClient(values, { engine: { signal } });
+      await using hf = await openClient(values, { engine: { signal }, wait: SERVICE_WAIT });
       passUrlOn(values);
       warnIfLocal(values);
       await refuseOwnLock(hf, name);

@@ -7,7 +7,13 @@ import { HoldfastError } from '../model/errors.ts';
 import { checkExpression } from '../schedule/expression.ts';
 import { readSettings, type ScheduleOptions } from '../schedule/scheduler.ts';
 import type { Job } from '../schedule/tick.ts';
-import { CLIENT_OPTIONS, openClient, passUrlOn, warnIfLocal } from './client-options.ts';
+import {
+  CLIENT_OPTIONS,
+  openClient,
+  passUrlOn,
+  SERVICE_WAIT,
+  warnIfLocal,
+} from './client-options.ts';
 import { listening, metricsServer } from './metrics-server.ts';
 import { checkCommand } from './run/start-problem.ts';
 import { runTickCommand } from './run/tick-command.ts';
@@ -72,7 +78,11 @@ export async function runSchedules(
   }
   const { observer } = metrics;
   const engine = { signal: stopping.signal };
-  await using hf = await openClient(values, { namespace, observer, engine });
+  const opening = openClient(values, { namespace, observer, engine, wait: SERVICE_WAIT });
+  await using hf = await opening.catch((error) =>
+    stopping.signal.aborted ? undefined : Promise.reject(error),
+  );
+  if (!hf) return 0;
   passUrlOn(values);
   warnIfLocal(values);
   const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);

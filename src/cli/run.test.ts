@@ -397,3 +397,13 @@ test.each([
     await Promise.race([once(child.stderr, 'data'), once(child, 'close')]).then(String),
   ).toMatch(/for several machines set --url/);
 });
+
+test('`lead` and `cron` wait for a server for longer than `run`, and end on a signal', async () => {
+  const url = ['--url', 'etcd://127.0.0.1:1'];
+  const lead = start('lead', 'e', ...url, '--', 'true');
+  const cron = start('cron', '* * * * *', ...url, '--', 'true');
+  expect((await holdfast('run', 'a', ...url, '--', 'true')).code).toBe(69);
+  expect(await Promise.race([lead.ran, cron.ran, pause(2_000)])).toBeUndefined();
+  for (const { child } of [lead, cron]) child.kill('SIGTERM');
+  expect([(await lead.ran).code, (await cron.ran).code]).toEqual([143, 0]);
+});

@@ -3,8 +3,10 @@ import { resolve } from 'node:path';
 import { toPath } from '../base/directories.ts';
 import { HoldfastError } from '../model/errors.ts';
 
+const SERVER_ADDRESS = /^([^/\\]+:\d+|localhost|\d+(\.\d+){3})$/;
+
 export function pathOf(url: string): string {
-  if (/^[^/\\]+:\d+$/.test(url)) {
+  if (SERVER_ADDRESS.test(url)) {
     throw new HoldfastError(
       'invalid-argument',
       `${url} looks like the address of a server; write etcd://${url}, or ./${url} for a directory`,

@@ -103,6 +103,8 @@ it('names the options that exist', async () => {
 
 it.each([
   ['localhost:2379', 'etcd://localhost:2379'],
+  ['localhost', 'etcd://localhost'],
+  ['10.0.0.2', 'etcd://10.0.0.2'],
   ['http://127.0.0.1:2379/', 'etcd://127.0.0.1:2379'],
   ['https://locks.example', 'etcds://locks.example'],
 ])(
