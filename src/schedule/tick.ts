@@ -27,6 +27,8 @@ export class Tick {
   readonly token: Token;
   /** Aborts when the grant is lost, at the time limit, and when the next tick cancels this one. */
   readonly signal: AbortSignal;
+  /** Throws `grant-lost` if the grant is no longer held. */
+  readonly ensureHeld: () => void;
 
   constructor(name: string, { atMs, attempts }: OpenTick, grant: Grant) {
     this.id = tickId(name, atMs);
@@ -36,6 +38,7 @@ export class Tick {
     this.grant = grant;
     this.token = grant.token;
     this.signal = grant.signal;
+    this.ensureHeld = grant.ensureHeld;
   }
 
   toJSON(): TickRecord {
