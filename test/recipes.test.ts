@@ -14,8 +14,8 @@ function withManualClock(open: Open): OpenFixture {
   return async () => {
     const { engine, clock, dispose } = await open({});
     if (!(clock instanceof ManualClock)) throw new Error('the recipe suite needs a manual clock');
-    const pass = advanceManualClock(clock);
-    return { engine, clock, namespace: 'suite/', ttlMs: 1_000, pass, dispose };
+    const advance = advanceManualClock(clock);
+    return { engine, clock, namespace: 'suite/', ttlMs: 1_000, advance, dispose };
   };
 }
 
