@@ -23,7 +23,12 @@ import {
   withSession,
 } from './call/context.ts';
 import { applyUpdate } from './call/follow.ts';
-import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
+import {
+  Interruption,
+  TRY_TIMEOUT_MS,
+  WAIT_OPTIONS,
+  type WaitOptions,
+} from './call/interruption.ts';
 import { jsonable } from './call/jsonable.ts';
 import { rewrite } from './call/rewrite.ts';
 import { Grant } from './grant.ts';
@@ -50,6 +55,9 @@ export interface Leader {
   /** The token of the leader. It is higher in each term. */
   readonly token: Token;
 }
+
+/** How long the work of `lead` may go on after a loss without a warning. */
+const LATE_WORK_MS = 10_000;
 
 export class Election {
   readonly name: string;
@@ -105,12 +113,15 @@ export class Election {
       let hasResigned: boolean | undefined;
       try {
         await this.run(async (leadership) => {
+          const cancelWarning = this.#warnIfWorkGoesOn(leadership);
           try {
             await work(leadership);
             hasResigned = leadership.lossReason === 'released';
           } catch (error) {
-            failure = { wasLost: !leadership.held && leadership.lossReason !== 'released' };
+            failure = { wasLost: await wasLost(leadership, options.signal) };
             throw error;
+          } finally {
+            cancelWarning();
           }
         }, options);
         return;
@@ -128,6 +139,24 @@ export class Election {
         this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
       }
     }
+  }
+
+  /** Until the work ends, this process is no candidate. Returns a function that cancels the warning. */
+  #warnIfWorkGoesOn(leadership: Leadership): () => void {
+    const { authority, log } = this.#context;
+    const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
+    const warn = (): void => log('warn', text, { election: this.name });
+    let isCancelled = false;
+    let cancelTimer = (): void => {};
+    leadership.onEnd(() => {
+      if (isCancelled || leadership.lossReason === 'released' || leadership.lossReason === 'closed')
+        return;
+      cancelTimer = authority.clock.wakeAt(authority.clock.now() + LATE_WORK_MS, warn, true);
+    });
+    return () => {
+      isCancelled = true;
+      cancelTimer();
+    };
   }
 
   /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
@@ -221,4 +250,21 @@ export class Leadership extends Grant {
 
   /** Ends the leadership. The next candidate in the line leads. Idempotent. */
   readonly resign = (): Promise<void> => this.release();
+}
+
+/**
+ * Whether the leadership was lost. Asks the authority while it seems to be held, because a guard may refuse the work
+ * before the session notices that an operator has deleted the claim.
+ */
+async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
+  if (leadership.held) {
+    const { session } = leadership;
+    const { engine, clock } = session.authority;
+    const limit = new Interruption().limit(clock, { wait: TRY_TIMEOUT_MS, signal });
+    const check = () => engine.txn({ compare: leadership.ownerships() });
+    const answer = await session.call(check, limit).catch(() => undefined);
+    limit.dispose();
+    if (leadership.held) return answer?.succeeded === false;
+  }
+  return leadership.lossReason !== 'released';
 }

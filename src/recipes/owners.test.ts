@@ -1,6 +1,8 @@
+import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { text } from '../base/bytes.ts';
+import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { Client } from '../client.ts';
 import type { CallOptions, Engine } from '../engine/contract.ts';
@@ -114,6 +116,40 @@ describe('an election', () => {
     await hf.election('e').lead(work, { signal: controller.signal });
     expect(terms.length).toBe(3);
     expect([...terms].sort((a, b) => (a < b ? -1 : 1))).toEqual(terms);
+  });
+
+  it.each<[string, (leadership: Leadership) => Promise<unknown>]>([
+    ['revoked its lease', ({ session }) => engine.revokeLease(session.id)],
+    ['deleted its key', ({ key }) => engine.txn({ success: [{ type: 'delete', key }] })],
+  ])('campaigns again if the work fails first after an operator has %s', async (_, takeAway) => {
+    await using hf = new Client(engine, { log: () => {} });
+    let terms = 0;
+    await hf.election('e').lead(async (leadership) => {
+      if (++terms > 1) return;
+      await takeAway(leadership);
+      expect(leadership.held).toBe(true);
+      throw new Error('a guard has refused the write');
+    });
+    expect(terms).toBe(2);
+  });
+
+  it('warns if the work of `lead` goes on after a loss', async () => {
+    const clock = new ManualClock();
+    const log = vi.fn();
+    await using hf = new Client(engine, { clock, log, ttl: '10m' });
+    let terms = 0;
+    await hf.election('e').lead(async ({ signal }) => {
+      if (++terms > 1) return;
+      const lost = once(signal, 'abort');
+      await connect('operator').lock('e').forceRelease({ reason: 'a test' });
+      await lost;
+      clock.advance(10_000);
+    });
+    expect(log).toHaveBeenCalledWith(
+      'warn',
+      expect.stringContaining('the work goes on'),
+      expect.anything(),
+    );
   });
 
   it('ends `lead` with the error of the work, also if that concerns another grant or client', async () => {
