@@ -1,6 +1,7 @@
 /** Remembers the streams that we have reset, so that late frames for them are no error. */
 
-const REMEMBERED = 1_024;
+/** Few, because an idle connection keeps them. */
+const REMEMBERED = 128;
 
 /**
  * The ids of streams that we have reset. The peer may have sent frames for them before it saw the

@@ -28,7 +28,6 @@ export class StreamTable {
 
   /** The id must be greater than all earlier ones. */
   add(stream: Stream, headerBytes = 0): void {
-    if (this.#ids.length >= 2 * this.#size + GAPS_MIN) this.#closeGaps();
     this.#ids.push(stream.id);
     this.#streams.push(stream);
     this.#size++;
@@ -43,6 +42,7 @@ export class StreamTable {
     this.#streams[at] = undefined;
     this.#size--;
     this.headerBytes -= stream.headerBytes;
+    if (this.#ids.length >= 2 * this.#size + GAPS_MIN) this.#closeGaps();
   }
 
   clear(): void {

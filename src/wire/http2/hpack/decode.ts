@@ -4,8 +4,8 @@
  * stored.
  *
  * Clients send the same few header blocks again and again. So the results of blocks that do not
- * change the table are cached. A cached result is valid for the same bytes as long as the table is
- * unchanged.
+ * change the table are cached until the table changes. No budget counts the table and the cache, so
+ * both must stay small: a client can open thousands of connections without a login.
  */
 import { type Bytes, binaryString } from '../../../base/bytes.ts';
 import {
@@ -62,12 +62,13 @@ export class HeaderBlock {
 
 interface CachedBlock {
   readonly bytes: Bytes;
-  readonly version: number;
   readonly block: HeaderBlock;
 }
 
 const CACHE_SIZE = 8;
 const CACHED_BYTES_MAX = 512;
+/** The memory of all cached lists. One byte of a block can stand for a long field. */
+const CACHE_MEMORY_BYTES_MAX = 12_288;
 /** The largest accepted integer, far above every limit on lengths. */
 const INTEGER_MAX = 2 ** 28;
 
@@ -76,8 +77,8 @@ export class HpackDecoder {
   readonly #table: DynamicTable;
   /** The table size that our settings allow. */
   readonly #allowed: number;
-  readonly #cache: (CachedBlock | undefined)[] = new Array(CACHE_SIZE).fill(undefined);
-  #nextSlot = 0;
+  /** The oldest first. */
+  #cache: CachedBlock[] = [];
   /**
    * Invalid fields in the table, with their problem. They are legal in the table, but not in a
    * message.
@@ -117,18 +118,15 @@ export class HpackDecoder {
     const block = this.#block();
     this.#bytes = this.#scratch;
     if (this.#fault !== '') return undefined;
-    if (this.#table.version === version && end - start <= CACHED_BYTES_MAX) {
-      this.#addToCache(bytes.slice(start, end), block);
-    }
+    if (this.#table.version !== version) this.#cache = [];
+    else if (end - start <= CACHED_BYTES_MAX) this.#addToCache(bytes.slice(start, end), block);
     return block;
   }
 
   #findCached(bytes: Bytes, start: number, end: number): HeaderBlock | undefined {
     const length = end - start;
-    const version = this.#table.version;
-    next: for (let i = 0; i < CACHE_SIZE; i++) {
-      const cached = this.#cache[i];
-      if (!cached || cached.version !== version || cached.bytes.length !== length) continue;
+    next: for (const cached of this.#cache) {
+      if (cached.bytes.length !== length) continue;
       const known = cached.bytes;
       for (let k = 0; k < length; k++) if (known[k] !== bytes[start + k]) continue next;
       return cached.block;
@@ -137,8 +135,13 @@ export class HpackDecoder {
   }
 
   #addToCache(bytes: Bytes, block: HeaderBlock): void {
-    this.#cache[this.#nextSlot] = { bytes, version: this.#table.version, block };
-    this.#nextSlot = (this.#nextSlot + 1) % CACHE_SIZE;
+    const cache = this.#cache;
+    cache.push({ bytes, block });
+    let memoryBytes = 0;
+    for (const cached of cache) memoryBytes += cached.block.memoryBytes;
+    while (cache.length > CACHE_SIZE || memoryBytes > CACHE_MEMORY_BYTES_MAX) {
+      memoryBytes -= cache.shift()!.block.memoryBytes;
+    }
   }
 
   #block(): HeaderBlock {
@@ -262,9 +265,9 @@ export class HpackDecoder {
   }
 }
 
-/** Most strings are short, and a loop is faster for them than `binaryString`. */
+/** A loop is faster for short strings. Beyond 12 characters, V8 would keep them as chains of 32 bytes per character. */
 function characters(bytes: Bytes, start: number, end: number): string {
-  if (end - start > 64) return binaryString(bytes.subarray(start, end));
+  if (end - start > 12) return binaryString(bytes.subarray(start, end));
   let out = '';
   for (let i = start; i < end; i++) out += String.fromCharCode(bytes[i]!);
   return out;
