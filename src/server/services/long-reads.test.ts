@@ -222,3 +222,31 @@ test('a group that leaves its responses unread gets one a second, and others pas
   unread.clear();
   expect(await endAndWait(25)).toBe('5002');
 });
+
+test('a new client takes turns with one that has been busy for long', async () => {
+  const clock = new ManualClock();
+  const engine = new SlowEngine();
+  const reads = new LongReads({ clock, hasManyUnread: () => false });
+  const keepReading = (group: string, keys: string): void => {
+    const call = { queueKey: { group, member: {} }, signal, countAnswerBytes: () => {} };
+    const request = { key: utf8(keys), end: utf8('~') };
+    const read = async (): Promise<void> => {
+      for (;;) await reads.range(engine as unknown as Engine, request, call as unknown as Call);
+    };
+    for (let i = 0; i < 3; i++) void read();
+  };
+  const serve = async (count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) {
+      await nextTurn();
+      clock.advance(100);
+      engine.end.shift()!();
+    }
+  };
+  keepReading('busy', '2000');
+  await serve(600);
+  keepReading('new', '2001');
+
+  await serve(30);
+
+  expect(engine.begun.slice(-20).filter((keys) => keys === '2000').length).toBeGreaterThan(7);
+});

@@ -37,6 +37,8 @@ const DELAY_MS_PER_KEY = 0.1;
  * of the client.
  */
 const DELAY_MS_PER_MS = 10;
+/** Earlier reads count half after this time. Otherwise a new client would pass a busy one for as long as that was busy. */
+const USAGE_HALF_LIFE_MS = 1_000;
 
 /** Estimated memory of a key-value pair. */
 const PAIR_BYTES = 512;
@@ -49,6 +51,12 @@ interface Waiting {
   readonly countedBytes: number;
   readonly isLarge: boolean;
   readonly begin: () => void;
+}
+
+/** How long reads took, as it counted at `atMs`. */
+interface Usage {
+  readonly ms: number;
+  readonly atMs: number;
 }
 
 /** The waiting reads of one connection. The one with the earliest time starts next. */
@@ -73,9 +81,9 @@ export class LongReads {
   readonly #options: LongReadsOptions;
   /** The clients that wait, by connection. */
   readonly #clients = new Map<object, Client>();
-  /** How long the reads of each connection and group took since the queue was last empty. */
-  #connectionMs = new WeakMap<object, number>();
-  readonly #groupMs = new Map<string, number>();
+  /** The recent usage of each connection and group since the queue was last empty. */
+  #connections = new WeakMap<object, Usage>();
+  readonly #groups = new Map<string, Usage>();
   /** When the last large read of each group ended, for as long as reads wait or run. */
   readonly #groupEndMs = new Map<string, number>();
   #cancelCheck: (() => void) | undefined;
@@ -191,8 +199,10 @@ export class LongReads {
   }
 
   #charge({ group, member }: QueueKey, readMs: number): void {
-    this.#connectionMs.set(member, (this.#connectionMs.get(member) ?? 0) + readMs);
-    this.#groupMs.set(group, (this.#groupMs.get(group) ?? 0) + readMs);
+    const atMs = this.#options.clock.now();
+    const add = (usage: Usage | undefined): Usage => ({ atMs, ms: recentMs(usage, atMs) + readMs });
+    this.#connections.set(member, add(this.#connections.get(member)));
+    this.#groups.set(group, add(this.#groups.get(group)));
   }
 
   async #pause(readMs: number): Promise<void> {
@@ -206,8 +216,9 @@ export class LongReads {
       let next: Client | undefined;
       let earliest = Number.POSITIVE_INFINITY;
       const slow = this.#slowGroups();
+      const nowMs = this.#options.clock.now();
       for (const client of this.#clients.values()) {
-        const order = this.#orderOf(client);
+        const order = this.#orderOf(client, nowMs);
         const mustWait = client.reads[0]!.isLarge && slow.has(client.queueKey.group);
         if (order >= earliest || mustWait) continue;
         next = client;
@@ -218,8 +229,8 @@ export class LongReads {
       this.#take(next, 0).begin();
     }
     if (this.#running > 0) return;
-    this.#connectionMs = new WeakMap();
-    this.#groupMs.clear();
+    this.#connections = new WeakMap();
+    this.#groups.clear();
     this.#groupEndMs.clear();
   }
 
@@ -246,10 +257,15 @@ export class LongReads {
     return new Set(unread.keys());
   }
 
-  #orderOf({ reads, queueKey: { group, member } }: Client): number {
-    const usedMs = (this.#groupMs.get(group) ?? 0) + (this.#connectionMs.get(member) ?? 0);
+  #orderOf({ reads, queueKey: { group, member } }: Client, nowMs: number): number {
+    const usedMs =
+      recentMs(this.#groups.get(group), nowMs) + recentMs(this.#connections.get(member), nowMs);
     return reads[0]!.dueMs + DELAY_MS_PER_MS * usedMs;
   }
+}
+
+function recentMs(usage: Usage | undefined, nowMs: number): number {
+  return usage ? usage.ms * 2 ** ((usage.atMs - nowMs) / USAGE_HALF_LIFE_MS) : 0;
 }
 
 /** The memory that is counted for a response before its size is known. */
