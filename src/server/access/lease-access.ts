@@ -181,7 +181,9 @@ export class LeaseAccess {
     try {
       // A remote engine returns all keys of the lease, so concurrent requests share the list.
       const { keys = [] } = await (this.#options.remoteCalls.isRemote
-        ? this.#leaseReads.get(`${id} ${tenant}`, () => engine.leaseInfo(id, { keys: true }))
+        ? this.#leaseReads.get(JSON.stringify([String(id), tenant]), () =>
+            engine.leaseInfo(id, { keys: true }),
+          )
         : engine.leaseInfo(id, wanted));
       return keys;
     } catch (error) {

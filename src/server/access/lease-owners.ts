@@ -9,7 +9,7 @@
  * remembered owner counts only while no other user needs the lease; then the record is read again.
  */
 
-import { type Bytes, concatBytes, text, utf8 } from '../../base/bytes.ts';
+import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import { IdMap } from '../../base/id-map.ts';
 import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -22,6 +22,8 @@ const KNOWN_MAX = 100_000;
 const REVOKED_AT_ONCE = 256;
 /** The prefix of the records, one for each lease. */
 const RECORDS = utf8('\0lease/');
+/** `text` would drop a byte order mark, and so return the name of another user. */
+const NAMES = new TextDecoder('utf-8', { ignoreBOM: true });
 
 export class LeaseOwners {
   readonly #engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>;
@@ -47,7 +49,7 @@ export class LeaseOwners {
     const known = this.#known.get(id);
     if (known !== undefined && known === caller) return this.#remember(id, known);
     const { kvs } = await this.#engine.range({ key: ownerKey(id) });
-    if (kvs[0]) return this.#remember(id, text(kvs[0].value));
+    if (kvs[0]) return this.#remember(id, NAMES.decode(kvs[0].value));
     this.#known.delete(id);
     return undefined;
   }
@@ -72,7 +74,7 @@ export class LeaseOwners {
     const records = prefixRange(RECORDS);
     for (let start: Bytes | undefined = records.key; start; ) {
       const page = await this.#engine.range({ ...records, key: start, limit: REVOKED_AT_ONCE });
-      const own = page.kvs.filter(({ value }) => text(value) === user);
+      const own = page.kvs.filter(({ value }) => NAMES.decode(value) === user);
       await Promise.all(own.map(({ lease }) => this.#revoke(lease)));
       start = page.more ? keyAfter(page.kvs.at(-1)!.key) : undefined;
     }
