@@ -21,6 +21,11 @@ function sendMany(tenant: TenantQueue, name: string, times: number, costMs = 0.5
   for (let at = 0; at < times; at++) void send(tenant, name, costMs).catch(() => {});
 }
 
+/** Uses up the tenant's share for the next second, so that its requests run only in turns. */
+function overdraw(tenant: TenantQueue): void {
+  void send(tenant, 'overdraw', 105);
+}
+
 const count = (name: string): number => ran.filter((each) => each === name).length;
 
 describe('a tenant that is alone', () => {
@@ -54,14 +59,33 @@ describe('a tenant that is not alone', () => {
   test('does a millisecond of work in each round after it has used up its share', () => {
     const [noisy, quiet] = [queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');
+    overdraw(noisy);
     sendMany(noisy, 'noisy', 100, 0.25);
-    // A new tenant can use 5 ms without waiting.
-    const before = count('noisy');
-    expect(before).toBeLessThanOrEqual(21);
+    expect(count('noisy')).toBe(0);
     clock.advance(ROUND_MS);
-    expect(count('noisy') - before).toBe(4);
+    expect(count('noisy')).toBe(4);
     clock.advance(ROUND_MS * 5);
-    expect(count('noisy') - before).toBe(24);
+    expect(count('noisy')).toBe(24);
+  });
+
+  test('gets 5 ms at once and then a tenth of the time, however many requests it sends', () => {
+    const [noisy, quiet] = [queue.addTenant(), queue.addTenant()];
+    void send(quiet, 'quiet');
+    sendMany(noisy, 'noisy', 1_000, 0.25);
+    expect(count('noisy')).toBe(21);
+    clock.advance(1_000);
+    expect(count('noisy') - 21).toBe(404);
+  });
+
+  test('works off a burst while it goes on with requests for 5 % of the time', () => {
+    const [busy, quiet] = [queue.addTenant(), queue.addTenant()];
+    void send(quiet, 'quiet');
+    sendMany(busy, 'busy', 100);
+    for (let ms = 0; ms < 2_000; ms += 10) {
+      clock.advance(10);
+      void send(busy, 'busy');
+    }
+    expect(count('busy')).toBe(300);
   });
 
   test('never waits if it has few requests, however many others wait', () => {
@@ -78,6 +102,7 @@ describe('a tenant that is not alone', () => {
   test('takes turns with another tenant that waits, one request of each', () => {
     const [first, second, quiet] = [queue.addTenant(), queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');
+    for (const tenant of [first, second]) overdraw(tenant);
     sendMany(first, 'first', 200);
     sendMany(second, 'second', 50);
     ran = [];
@@ -102,6 +127,7 @@ describe('a tenant that is not alone', () => {
   test('waits several rounds after a request that cost more than estimated', async () => {
     const [noisy, quiet] = [queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');
+    overdraw(noisy);
     sendMany(noisy, 'noisy', 60);
     clock.advance(ROUND_MS);
     const before = count('noisy');
@@ -125,15 +151,17 @@ describe('a tenant that is not alone', () => {
   test('pauses after it blocked the event loop, and other tenants continue', () => {
     const [noisy, second, quiet] = [queue.addTenant(), queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');
-    sendMany(noisy, 'noisy', 60);
-    sendMany(second, 'second', 60);
+    // These cost too much to run within the share.
+    sendMany(noisy, 'noisy', 60, 6);
+    overdraw(second);
+    sendMany(second, 'second', 38);
     noisy.pauseAfter(5);
     // No effect: it is within its share.
     quiet.pauseAfter(5);
     ran = [];
     clock.advance(ROUND_MS * 24);
     expect(count('noisy')).toBe(0);
-    expect(count('second')).toBe(48);
+    expect(count('second')).toBe(38);
     void send(quiet, 'quiet');
     expect(count('quiet')).toBe(1);
     clock.advance(ROUND_MS * 2);

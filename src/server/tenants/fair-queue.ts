@@ -4,9 +4,9 @@
  *
  * Each tenant has a share of the time that it can use at any moment, so a tenant with few requests
  * never waits. A tenant that has used up its share waits while other tenants are active. Waiting
- * requests run in rounds: every 50 ms, about a millisecond of work, one request of each tenant in
- * turn. So they never block the event loop for long. Their writes are synced to the disk together,
- * and between two rounds the disk is free for the others.
+ * requests run in rounds, every 50 ms. First each tenant spends its share on short requests, so that
+ * its queue empties after a burst. Then the tenants take turns for another millisecond of work. The
+ * writes of a round are synced to the disk together, and between two rounds the disk is free for others.
  *
  * A request cannot be interrupted. The longer it blocks the event loop, the more requests it
  * delays, and each of them for longer. So its tenant then pauses, for a time that grows with the
@@ -129,6 +129,13 @@ export class FairQueue {
 
   #runRound(): void {
     const now = this.#clock.now();
+    for (const tenant of [...this.#waiting]) {
+      while (tenant.isNextWithinShare) {
+        const waiting = tenant.waiting[0]!;
+        this.drop(tenant, waiting);
+        waiting.begin();
+      }
+    }
     this.#workLeftMs = ROUND_WORK_MS;
     for (let tenant = this.#takeNext(now); tenant; tenant = this.#takeNext(now)) {
       const { costMs, begin } = tenant.waiting.shift()!;
@@ -161,20 +168,29 @@ export class TenantQueue {
     this.#fairQueue = fairQueue;
   }
 
+  /** A costly request waits for a turn in any case, because it would delay others for too long. */
+  get isNextWithinShare(): boolean {
+    const [next] = this.waiting;
+    return next !== undefined && next.costMs <= ROUND_WORK_MS && this.#currentDebtMs() <= 0;
+  }
+
   /** Runs `work` at once, or when it is the tenant's turn. */
   run<T>(costMs: number, work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     const fairQueue = this.#fairQueue;
     fairQueue.markActive(this);
     const isWithinShare = this.waiting.length === 0 && this.#currentDebtMs() <= 0;
-    this.#debtMs += costMs;
-    if (isWithinShare || fairQueue.isAlone(this)) return work();
+    const begin = (): Promise<T> => {
+      this.#debtMs = this.#currentDebtMs() + costMs;
+      return work();
+    };
+    if (isWithinShare || fairQueue.isAlone(this)) return begin();
     if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
     return new Promise((resolve, reject) => {
       const waiting: Waiting = {
         costMs,
         begin: () => {
           removeListener?.();
-          resolve(work());
+          resolve(begin());
         },
         refuse: (error) => {
           removeListener?.();
