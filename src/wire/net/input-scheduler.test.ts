@@ -19,9 +19,27 @@ test('a user is not delayed by anonymous clients from many networks, and none de
   add('ann', false, 3);
   expect(processed.splice(0)).toEqual(['network 0']);
   await nextTurn();
-  expect(processed.splice(0)).toEqual(['network 0', 'ann', 'network 1', 'ann']);
+  expect(processed.splice(0)).toEqual(['network 0', 'ann', 'network 1']);
   await nextTurn();
-  expect(processed).toEqual(['network 2', 'ann', 'network 3', 'network 4']);
+  expect(processed.splice(0)).toEqual(['ann', 'network 2']);
+  await nextTurn();
+  expect(processed).toEqual(['ann', 'network 3']);
+});
+
+test('clients without a login get shorter parts only while users are active', () => {
+  const clock = new ManualClock();
+  const scheduler = new InputScheduler(clock);
+  const partMs = (isAnonymous: boolean): number => {
+    let given = 0;
+    scheduler.add({ name: 'client', isAnonymous }, (ms) => {
+      given = ms;
+      return false;
+    });
+    return given;
+  };
+  expect([partMs(true), partMs(false), partMs(true)]).toEqual([1, 1, 0.2]);
+  clock.advance(10_000);
+  expect(partMs(true)).toBe(1);
 });
 
 test('short requests are processed at once, but only for a millisecond of a turn', async () => {

@@ -12,9 +12,14 @@ import { type ClientGroup, queueKeyIn } from './client-group.ts';
 
 /** A write needs up to three turns, so a flood of input delays it by three times this. */
 const TURN_MS = 1;
+/** The time for one connection. Requests that are processed within it are committed together. */
+export const PART_MS = 1;
+/** While users are active, clients without a login get shorter parts, and each of these ends the turn. */
+const SHORT_PART_MS = 0.2;
+const USERS_ACTIVE_MS = 10_000;
 
-/** Processes a part of a connection's input. Returns whether more is left. */
-type ProcessPart = () => boolean;
+/** Processes a connection's input for about `ms`. Returns whether more is left. */
+type ProcessPart = (ms: number) => boolean;
 
 interface Waiting {
   readonly group: ClientGroup;
@@ -25,19 +30,25 @@ export class InputScheduler {
   readonly #clock: Clock;
   readonly #waiting = new RoundRobin<Waiting>();
   #isScheduled = false;
+  /** When input of a user was last processed. */
+  #userAtMs = Number.NEGATIVE_INFINITY;
   /** How long input was processed without a turn since `sinceMs`. */
   readonly #atOnce = { sinceMs: 0, spentMs: 0 };
 
   readonly #serve = (): void => {
-    const untilMs = this.#clock.now() + TURN_MS;
+    let nowMs = this.#clock.now();
+    let untilMs = nowMs + TURN_MS;
     do {
       const waiting = this.#waiting.next();
       if (!waiting) {
         this.#isScheduled = false;
         return;
       }
-      if (waiting.processPart()) this.#enter(waiting);
-    } while (this.#clock.now() < untilMs);
+      const ms = this.#partMs(waiting.group, nowMs);
+      if (waiting.processPart(ms)) this.#enter(waiting);
+      if (ms === SHORT_PART_MS) untilMs = Math.min(untilMs, nowMs + ms);
+      nowMs = this.#clock.now();
+    } while (nowMs < untilMs);
     setImmediate(this.#serve);
   };
 
@@ -55,7 +66,7 @@ export class InputScheduler {
    * immediate if no other input waits, which saves time for a single short request.
    */
   add(group: ClientGroup, processPart: ProcessPart): void {
-    if (!this.#isScheduled && !this.#processAtOnce(processPart)) return;
+    if (!this.#isScheduled && !this.#processAtOnce(group, processPart)) return;
     this.#enter({ group, processPart });
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -63,7 +74,7 @@ export class InputScheduler {
   }
 
   /** Returns whether input is left. Does nothing if other input has just taken a turn's time. */
-  #processAtOnce(processPart: ProcessPart): boolean {
+  #processAtOnce(group: ClientGroup, processPart: ProcessPart): boolean {
     const atOnce = this.#atOnce;
     const fromMs = this.#clock.now();
     if (fromMs - atOnce.sinceMs > 2 * TURN_MS) {
@@ -71,9 +82,14 @@ export class InputScheduler {
       atOnce.spentMs = 0;
     }
     if (atOnce.spentMs >= TURN_MS) return true;
-    const isLeft = processPart();
+    const isLeft = processPart(this.#partMs(group, fromMs));
     atOnce.spentMs += this.#clock.now() - fromMs;
     return isLeft;
+  }
+
+  #partMs({ isAnonymous }: ClientGroup, nowMs: number): number {
+    if (!isAnonymous) this.#userAtMs = nowMs;
+    return isAnonymous && nowMs - this.#userAtMs < USERS_ACTIVE_MS ? SHORT_PART_MS : PART_MS;
   }
 
   #enter(waiting: Waiting): void {

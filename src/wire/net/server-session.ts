@@ -13,8 +13,8 @@ import type { BufferPool } from '../http2/output.ts';
 import type { Stream } from '../http2/stream.ts';
 import { type ClientGroup, groupOf, queueKeyIn, rawSocket } from './client-group.ts';
 import type { ClientMemoryBudget, CountedConnection } from './client-memory-budget.ts';
-import type { InputScheduler } from './input-scheduler.ts';
-import { PART_MS, SocketDriver } from './socket-driver.ts';
+import { type InputScheduler, PART_MS } from './input-scheduler.ts';
+import { SocketDriver } from './socket-driver.ts';
 
 export interface SessionTimes {
   /** Limit for TLS, preface and SETTINGS together. */
@@ -307,7 +307,7 @@ export class ServerSession implements CountedConnection {
   }
 
   /**
-   * Takes as much time as the input of another connection. In less time, streams would arrive faster
+   * Takes at least as much time as the input of another connection. In less time, streams would arrive faster
    * than those of closed connections are reset, and fill the memory.
    */
   #runPart(next: () => boolean): boolean {

@@ -20,11 +20,7 @@ const PAUSE_READING_BYTES = 1_048_576;
 /** The size of a full read, after which the socket probably has more. */
 const FULL_READ_BYTES = 65_536;
 const FULL_READS_MAX = 2;
-/**
- * Input of a server's connection is processed for this long at a time, so that requests that arrive together are
- * committed together. Output is sent after each piece.
- */
-export const PART_MS = 1;
+/** Output is sent after each piece of input. */
 const PIECE_BYTES = 4_096;
 /** Bytes that are read and dropped after a protocol violation, until the driver stops reading. */
 const IGNORED_BYTES_MAX = 65_536;
@@ -61,8 +57,8 @@ export class SocketDriver {
   readonly isOverdue = (): boolean => this.#clock.now() >= this.#partEndMs;
 
   /** Returns whether more input waits. */
-  readonly #processPart = (): boolean => {
-    this.#partEndMs = this.#clock.now() + PART_MS;
+  readonly #processPart = (ms: number): boolean => {
+    this.#partEndMs = this.#clock.now() + ms;
     do {
       this.#processPiece();
       if (this.#input.length > 0) continue;
