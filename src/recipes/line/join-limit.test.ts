@@ -117,17 +117,13 @@ test.each(['an abort', 'a timeout'])(
   },
 );
 
-test('a call that gives up before it has sent anything writes nothing', async () => {
+test('a call that gives up before it has sent anything does not wait for the authority', async () => {
   await using engine = await openMemoryEngine();
   const silent = new EngineWrapper(engine);
   await using hf = new Client(silent, {});
   await hf.session();
   const answer = deferred<void>();
-  let requests = 0;
-  silent.txn = (...given) => {
-    requests++;
-    return answer.promise.then(() => engine.txn(...given));
-  };
+  silent.txn = (...given) => answer.promise.then(() => engine.txn(...given));
   const first = hf.lock('x').acquire();
   const stop = new AbortController();
   const waiting = hf.lock('x').acquire({ signal: stop.signal });
@@ -136,7 +132,6 @@ test('a call that gives up before it has sent anything writes nothing', async ()
   stop.abort();
 
   await expect(waiting).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
-  expect(requests).toBe(1);
   answer.resolve();
   await first;
 });

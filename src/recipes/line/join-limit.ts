@@ -10,7 +10,7 @@ import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { Interruption } from '../call/interruption.ts';
 import type { Session } from '../session/session.ts';
 
-/** More than one, so that a lost request does not stop all others. */
+/** More than one, so that a lost request does not stop a busy line. */
 const JOINS_MIN = 2;
 export const JOINS_AT_FIRST = 4;
 export const JOINS_MAX = 32;
@@ -34,7 +34,8 @@ export class JoinLimit {
 
   /**
    * Like `run`, for the requests with which a claim joins the line. If the line is probably empty, `send` may first try
-   * a shorter request. Later claims wait for it then, because they would overtake its second request.
+   * a shorter request. Later claims wait for it then, because they would overtake its second request. If the
+   * short request is lost, they also wait until the session has sent it again.
    */
   async join<T extends { readonly isFirst: boolean } | undefined>(
     send: (isProbablyEmpty: boolean) => Promise<T>,

@@ -324,6 +324,8 @@ export class LockClaim {
     if (!this.#session.alive) return this.#lossError(error, call);
     const isUnsent = !this.#attempt.isBegun && this.#attempt.timesSent === 0;
     const ending = isUnsent ? undefined : this.#end();
+    // Only so that its key can be used again. The caller need not wait for that.
+    if (isUnsent && this.#attempt.isOpen) this.#attempt.end([]).catch(() => {});
     const reading = call.timedOut ? this.#readFirstClaim() : undefined;
     const ended = !ending || (await call.confirm(authority.clock, ending).catch(() => undefined));
     if (!ended) {

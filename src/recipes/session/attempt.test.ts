@@ -82,6 +82,56 @@ it.each(Object.entries(CLAIMS))(
   },
 );
 
+it('the second request of a claim has no effect after its caller gave up, although another claim has closed the attempt', async () => {
+  const { connection, client } = await start();
+  await using other = await connect(connection);
+  const held = await other.lock('b').acquire();
+  const stop = new AbortController();
+  connection.holding = true;
+  const first = client.lock('a').acquire();
+  const second = client.lock('b').acquire({ signal: stop.signal });
+  await nextTurn();
+  await connection.pass(0);
+  const released = (await first).release();
+  await nextTurn();
+  await connection.pass(2);
+  await released;
+  // The short request fails, and the whole one is delayed.
+  await connection.pass(1);
+  connection.holding = false;
+  stop.abort();
+  await expect(second).rejects.toMatchObject({ code: 'cancelled' });
+  await held.release();
+
+  await connection.pass(3);
+
+  expect((await client.lock('b').inspect()).claims).toEqual([]);
+});
+
+it('claims that give up before their first request leave no attempt keys', async () => {
+  const { connection, client } = await start();
+  for (let i = 0; i < 5; i++) {
+    connection.holding = true;
+    const first = client.lock('a').acquire();
+    await nextTurn();
+    connection.holding = false;
+    const stop = new AbortController();
+    const unsent = client.lock('a').acquire({ signal: stop.signal });
+    await nextTurn();
+    stop.abort();
+    await expect(unsent).rejects.toMatchObject({ outcome: 'rejected' });
+    await connection.pass(i);
+    await (await first).release();
+    await Promise.all([
+      client.lock('b').run(() => {}),
+      nextTurn().then(() => client.lock('c').run(() => {})),
+    ]);
+  }
+  const { kvs } = await connection.range(prefixRange(utf8('.holdfast/attempt/')));
+  const numbers = kvs.map(({ key }) => Number(binaryString(key).split('/').at(-1)));
+  expect(Math.max(...numbers)).toBeLessThan(3);
+});
+
 it('a release closes only attempts that were open when it began', async () => {
   const { connection, client } = await start();
   for (let hops = 0; hops < 24; hops++) {

@@ -28,10 +28,11 @@ import { isTransient } from '../authority/authority.ts';
 import { reservedKey } from '../authority/keys.ts';
 import type { Session } from './session.ts';
 
+type VersionCompare = Compare & { readonly value: number };
+
 class AttemptKey {
   readonly key: Bytes;
-  version = 0;
-  open: Compare;
+  open: VersionCompare;
   /** A request that raises the version has been sent and not been answered. */
   isClosing = false;
   readonly close: Operation;
@@ -44,7 +45,7 @@ class AttemptKey {
 
   raise(): void {
     this.isClosing = false;
-    this.open = { key: this.key, target: 'version', result: '=', value: ++this.version };
+    this.open = { key: this.key, target: 'version', result: '=', value: this.open.value + 1 };
   }
 }
 
@@ -265,19 +266,20 @@ export class Attempt {
   timesSent = 0;
   readonly #attempts: Attempts;
   #key: AttemptKey;
-  #version: number;
+  /** Not that of the key, which changes when another claim of the same turn ends. */
+  #open: VersionCompare;
 
   constructor(attempts: Attempts, attemptKey: AttemptKey, number: number) {
     const { leaseHex } = attempts.session;
     this.name = number === 0 ? leaseHex : `${leaseHex}-${number}`;
     this.#attempts = attempts;
     this.#key = attemptKey;
-    this.#version = attemptKey.version;
+    this.#open = attemptKey.open;
   }
 
   /** True on the authority while the attempt is open. The write that begins the attempt compares it. */
   get open(): Compare {
-    return this.#key.open;
+    return this.#open;
   }
 
   get key(): Bytes {
@@ -286,7 +288,7 @@ export class Attempt {
 
   /** The version of the attempt key while this attempt is open. */
   get version(): number {
-    return this.#version;
+    return this.#open.value;
   }
 
   /** Closes the attempt in its only write. `note` stores the outcome for copies of the request. */
@@ -297,7 +299,7 @@ export class Attempt {
   /** Call after a write with `close` was answered, if the attempt continues. */
   reopen(): void {
     this.#key.raise();
-    this.#version = this.#key.version;
+    this.#open = this.#key.open;
   }
 
   /** Call after a write with `close` was answered, if the attempt is over. */
@@ -320,7 +322,7 @@ export class Attempt {
 
   /** False if another claim of the same turn has ended and raised the version. */
   get isOpen(): boolean {
-    return this.#key.version === this.#version;
+    return this.#key.open === this.#open;
   }
 
   /**
@@ -334,7 +336,7 @@ export class Attempt {
   /** Starts again with another attempt key. */
   restart(): void {
     this.#key = this.#attempts.takeKey();
-    this.#version = this.#key.version;
+    this.#open = this.#key.open;
   }
 
   /** Closes the attempt on the authority and applies `operations`, possibly twice. */
