@@ -77,6 +77,25 @@ describe('a tenant that is not alone', () => {
     expect(count('noisy') - 21).toBe(404);
   });
 
+  test('gets no share for requests that have turned out to cost much more than their estimate', async () => {
+    const [noisy, quiet] = [queue.addTenant(), queue.addTenant()];
+    void send(quiet, 'quiet');
+    overdraw(noisy);
+    const work = async (): Promise<void> => {
+      ran.push('noisy');
+      await Promise.resolve();
+      noisy.finished(20);
+      noisy.charge(20);
+    };
+    for (let i = 0; i < 200; i++) void noisy.run(0.05, work);
+    for (let ms = 0; ms < 4_000; ms += ROUND_MS) {
+      clock.advance(ROUND_MS);
+      await Promise.resolve();
+    }
+    // Two turns of a millisecond by the estimate, with a pause of two seconds after each.
+    expect(count('noisy')).toBeLessThanOrEqual(42);
+  });
+
   test('works off a burst while it goes on with requests for 5 % of the time', () => {
     const [busy, quiet] = [queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');
@@ -155,9 +174,9 @@ describe('a tenant that is not alone', () => {
     sendMany(noisy, 'noisy', 60, 6);
     overdraw(second);
     sendMany(second, 'second', 38);
-    noisy.pauseAfter(5);
+    noisy.finished(5);
     // No effect: it is within its share.
-    quiet.pauseAfter(5);
+    quiet.finished(5);
     ran = [];
     clock.advance(ROUND_MS * 24);
     expect(count('noisy')).toBe(0);

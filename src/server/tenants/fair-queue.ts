@@ -35,6 +35,9 @@ const ACTIVE_MS = 60_000;
 /** Waiting requests of one tenant. Further ones are refused. */
 const WAITING_MAX = 1_024;
 
+/** The weight of the last request in a moving average. */
+const RESULT_WEIGHT = 0.25;
+
 /** Longest pause of a tenant after a costly request. */
 const PAUSE_MS_MAX = 2_000;
 
@@ -130,8 +133,7 @@ export class FairQueue {
   #runRound(): void {
     const now = this.#clock.now();
     for (const tenant of [...this.#waiting]) {
-      while (tenant.isNextWithinShare) {
-        const waiting = tenant.waiting[0]!;
+      for (const waiting of tenant.withinShare()) {
         this.drop(tenant, waiting);
         waiting.begin();
       }
@@ -163,15 +165,23 @@ export class TenantQueue {
   /** Negative if the tenant has saved up time. */
   #debtMs = 0;
   #atMs = Number.NEGATIVE_INFINITY;
+  /** The moving average of what requests have cost in addition to their estimate, such as a transaction that reads much. */
+  #resultMs = 0;
 
   constructor(fairQueue: FairQueue) {
     this.#fairQueue = fairQueue;
   }
 
-  /** A costly request waits for a turn in any case, because it would delay others for too long. */
-  get isNextWithinShare(): boolean {
-    const [next] = this.waiting;
-    return next !== undefined && next.costMs <= ROUND_WORK_MS && this.#currentDebtMs() <= 0;
+  /** The first waiting requests for which the share suffices. A costly one needs a turn, because it would delay others. */
+  withinShare(): readonly Waiting[] {
+    let debtMs = this.#currentDebtMs();
+    const end = this.waiting.findIndex(({ costMs }) => {
+      const expectedMs = costMs + this.#resultMs;
+      if (debtMs > 0 || expectedMs > ROUND_WORK_MS) return true;
+      debtMs += expectedMs;
+      return false;
+    });
+    return this.waiting.slice(0, end < 0 ? undefined : end);
   }
 
   /** Runs `work` at once, or when it is the tenant's turn. */
@@ -214,8 +224,9 @@ export class TenantQueue {
     if (this.waiting.length > 0) this.#fairQueue.charge(this, ms);
   }
 
-  /** Pauses the tenant if its request blocked the event loop for too long. */
-  pauseAfter(ms: number): void {
+  /** Call this after each request, with the cost of its result. Pauses the tenant if that blocked the event loop for too long. */
+  finished(ms: number): void {
+    this.#resultMs += (ms - this.#resultMs) * RESULT_WEIGHT;
     if (ms <= ROUND_WORK_MS || this.#currentDebtMs() <= 0) return;
     const pauseMs = Math.min(
       PAUSE_MS_MAX,

@@ -133,7 +133,7 @@ export class Quotas {
 
   /** Replaces the estimated cost by the actual one. The pause depends on the debt before that. */
   #correctCost(ms: number, estimatedMs: number): void {
-    this.#queue.pauseAfter(ms);
+    this.#queue.finished(ms);
     this.#queue.charge(ms - estimatedMs);
   }
 
