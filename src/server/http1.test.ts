@@ -49,6 +49,15 @@ function pipeline(count: number, header = ''): void {
   socket.write(requests.map((request) => `${request}${header}\r\n`).join(''));
 }
 
+test('a client that has closed its side does not wait for a page for ever', async () => {
+  pipeline(1);
+  socket.end();
+  await eventually(() => open[0]?.socket.readableEnded === true, 'the end of the input');
+  expect(open[0]!.signal.aborted).toBe(false);
+  clock.advance(LINGER_MS);
+  await eventually(() => open[0]!.signal.aborted, 'the end of the request');
+});
+
 test('pipelined requests are handled one after another', async () => {
   pipeline(9);
   for (let i = 0; i < 9; i++) {

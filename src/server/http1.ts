@@ -43,8 +43,15 @@ class Http1Connection implements CountedConnection {
    * Call this when the client has closed its side. Some probes do that after their request, and still read the page.
    * Other requests end now, because a client that has left must not get a lock.
    */
-  endUnlessForPage(): void {
-    if (this.method !== 'GET' || this.#waiting.length > 0) this.#socket.end();
+  endUnlessForPage(clock: Clock): void {
+    const socket = this.#socket;
+    if (this.method !== 'GET' || this.#waiting.length > 0) socket.end();
+    // The client may also have left, which looks the same.
+    else
+      socket.once(
+        'close',
+        clock.wakeAt(clock.now() + LINGER_MS, () => socket.destroy(), true),
+      );
   }
 
   get group(): ClientGroup {
@@ -152,7 +159,7 @@ export function http1Server(options: Http1Options): Server {
   Object.assign(server, { httpAllowHalfOpen: true });
   server.on('connection', (socket: Socket) => {
     socket.allowHalfOpen = true;
-    socket.once('end', () => connectionOf(socket).endUnlessForPage());
+    socket.once('end', () => connectionOf(socket).endUnlessForPage(clock));
   });
   // Node.js checks timeouts only after this event. This server usually does not listen itself.
   server.emit('listening');
