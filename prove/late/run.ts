@@ -154,6 +154,12 @@ class Run {
       this.#hold(name, max, asking, random);
     const calls: (() => Promise<unknown>)[] = [
       () => hold('lock', 1, client.lock('lock').acquire(limits)),
+      // Claims of one turn share an attempt key, which the first release closes for both.
+      () =>
+        Promise.all([
+          client.lock(id).run(() => {}),
+          hold('lock', 1, client.lock('lock').acquire(limits)),
+        ]),
       () => hold('lock', 1, client.lock('lock').tryAcquire()),
       () => hold('lock', 1, client.locks(['lock', 'other']).acquire(limits)),
       () => hold('write', 1, client.readWriteLock('rw').acquire('write', limits)),
