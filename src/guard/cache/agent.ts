@@ -203,8 +203,10 @@ export class CacheAgent {
       incoming.once('error', () => response.destroy());
       const headers = endToEndHeaders(incoming);
       const floor = this.#floors.get(path) ?? 0n;
-      // The answer to a change must reach its client, which would otherwise repeat the change. No cache stores it.
-      const version = isRead ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
+      // The answer to a change must reach its client, which would otherwise repeat the change. A query may select other
+      // content than the one that was purged. No cache stores either.
+      const isCompared = isRead && !hasQuery(request.url ?? '/');
+      const version = isCompared ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
       const isExact = request.url === encodeURI(path) && canBePurged(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
@@ -306,6 +308,10 @@ function pagePath(target: string): string {
   return withoutLastSlash(decode(path).replace(/\/+/g, '/'));
 }
 
+function hasQuery(target: string): boolean {
+  return /\?./.test(target);
+}
+
 function canBePurged(path: string): boolean {
   return path.length <= NAME_LENGTH_MAX && isPlain(path);
 }
@@ -313,8 +319,12 @@ function canBePurged(path: string): boolean {
 /** Errors: `invalid-argument` for a path of which caches store nothing. */
 export function purgeablePath(target: string): string {
   const path = pagePath(target);
-  if (canBePurged(path)) return path;
-  const text = `caches store nothing for the path ${JSON.stringify(path.slice(0, 200))}, so it needs no purge: it is longer than ${NAME_LENGTH_MAX} characters, or has others than letters, digits and _ - . : @ ~`;
+  if (canBePurged(path) && !hasQuery(target)) return path;
+  const shown = JSON.stringify(target.slice(0, 200));
+  if (!path.startsWith('/')) {
+    throw new HoldfastError('invalid-argument', `${shown} is not a path: begin it with a slash`);
+  }
+  const text = `caches store nothing for the path ${shown}, so it needs no purge: it has a query, is longer than ${NAME_LENGTH_MAX} characters, or has others than letters, digits and _ - . : @ ~`;
   throw new HoldfastError('invalid-argument', text);
 }
 

@@ -506,6 +506,18 @@ it('answers paths that origins could read as another page, but lets no cache sto
   await expect(agent.purge(held(2n), '/a/../page')).rejects.toThrow('it needs no purge');
 });
 
+it('forwards the answer to a query, also if its content is older than a purge of the path', async () => {
+  const origin = await listen((_, response) => response.setHeader('holdfast-token', '1').end('2'));
+  const agent = startAgent({ origin, caches: [] });
+  const url = await listen((request, response) => agent.serve(request, response));
+  await agent.purge(held(2n), '/news');
+  const { status, headers } = await fetch(`${url}/news?page=2`);
+  expect([status, headers.get('cache-control')]).toEqual([200, 'no-store']);
+  await expect(agent.purge(held(2n), '/item?id=1')).rejects.toThrow('it has a query');
+  await expect(agent.purge(held(2n), 'news')).rejects.toThrow('begin it with a slash');
+  expect(await agent.floor('/item')).toBe(0n);
+});
+
 it('forwards the answer to a change, also if its content is older than a purge', async () => {
   const origin = await listen((_, response) =>
     response.setHeader('holdfast-token', '1').end('saved'),
