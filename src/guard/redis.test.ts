@@ -380,6 +380,16 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.ttl('holdfast:mark:{r}')).toBe(-1);
   });
 
+  it.each(['shop:', Buffer.from('shop:')])(
+    'refuses a key prefix of node-redis, too',
+    async (keyPrefix) => {
+      const prefixed = createClient({ url: server.url, keyPrefix });
+      await expect(RedisGuard.open(prefixed)).rejects.toThrow('keyPrefix');
+      const plain = await prefixed.duplicate({ keyPrefix: '' }).connect();
+      await RedisGuard.open(plain).finally(() => plain.destroy());
+    },
+  );
+
   it('works through node-redis and through a bare function', async () => {
     const node = createClient({ url: server.url });
     await node.connect();

@@ -124,6 +124,7 @@ interface IoRedis {
 /** `redis` (node-redis). */
 interface NodeRedis {
   sendCommand(words: RedisWord[]): Promise<unknown>;
+  readonly options?: { readonly keyPrefix?: RedisWord | undefined } | undefined;
 }
 export type RedisClient = IoRedis | NodeRedis | ((words: RedisWord[]) => Promise<unknown>);
 
@@ -296,10 +297,10 @@ function senderOf(client: RedisClient): Send {
   if (typeof client === 'function') return client;
   // ioredis also has a `sendCommand`, with other arguments, so `call` is checked first.
   const { call, sendCommand, options } = client as Partial<IoRedis & NodeRedis>;
-  if (call && options?.keyPrefix) {
+  if (options?.keyPrefix?.length) {
     throw new HoldfastError(
       'invalid-argument',
-      'ioredis puts its `keyPrefix` before the marks, but not before the keys in your commands: give the guard a ' +
+      'the client does not put its `keyPrefix` before the keys in guarded commands: give the guard a ' +
         "client without one, `client.duplicate({ keyPrefix: '' })`, and write the prefix into `keys` and `commands`",
     );
   }
