@@ -9,6 +9,7 @@ import { promisify } from 'node:util';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { keepAliveMs } from '../../test/support/keep-alive.ts';
 import { ManualClock } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
 import { MemoryMarks } from './marks/mark-store.ts';
 import { StreamGuard, type StreamGuardOptions } from './stream.ts';
 
@@ -39,8 +40,12 @@ class SlowDevice extends Duplex {
   }
 }
 
-async function start(device: Duplex, options: Partial<StreamGuardOptions> = {}) {
-  const guard = new StreamGuard(device, new MemoryMarks(), { resource: 'printer', ...options });
+async function start(
+  device: Duplex,
+  options: Partial<StreamGuardOptions> = {},
+  marks = new MemoryMarks(),
+) {
+  const guard = new StreamGuard(device, marks, { resource: 'printer', ...options });
   guard.server.listen(0, '127.0.0.1');
   await once(guard.server, 'listening');
   closing.push(() => guard.close());
@@ -62,6 +67,23 @@ async function start(device: Duplex, options: Partial<StreamGuardOptions> = {}) 
 }
 
 describe('the stream guard', () => {
+  it('serves the connections of a holder in order, also if the first one waits for the mark', async () => {
+    const [device, marks, stored] = [new SlowDevice(), new MemoryMarks(), deferred<void>()];
+    const raise = marks.raise.bind(marks);
+    let raises = 0;
+    marks.raise = async (...given) => {
+      if (++raises === 1) await stored.promise;
+      return await raise(...given);
+    };
+    const { connect } = await start(device, {}, marks);
+    (await connect('holdfast 5\none\n')).socket.end();
+    await expect.poll(() => raises).toBe(1);
+    (await connect('holdfast 5\ntwo\n')).socket.end();
+    await expect.poll(() => raises).toBeGreaterThan(1);
+    stored.resolve();
+    await expect.poll(() => device.taken).toBe('one\ntwo\n');
+  });
+
   it('never ends a client without a reason if its bytes were dropped', async () => {
     const device = new SlowDevice();
     device.hold = true;

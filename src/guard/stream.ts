@@ -167,9 +167,13 @@ export class StreamGuard {
       const presented = presentedFromText(shown, lockOf(this.#options, resource), holder);
       const grant = await this.#verifier.verify(presented, resource);
       // Before the wait, so that waiting connections of older holders are refused, instead of drained one by one.
-      await this.#raiseMark(grant);
-      const change = this.#change.then(() => this.#replaceClient(socket, grant, rest));
-      this.#change = change.catch(() => {});
+      const raised = this.#raiseMark(grant);
+      // Takes its place at once: later connections of this holder find the mark raised, and would overtake this one.
+      const earlier = this.#change;
+      const change = Promise.all([raised, earlier]).then(() =>
+        this.#replaceClient(socket, grant, rest),
+      );
+      this.#change = change.catch(() => earlier);
       await change;
     } catch (error) {
       this.#hangUp(socket, `${HoldfastError.from(error).message}\n`);
