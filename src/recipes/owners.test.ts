@@ -23,6 +23,15 @@ function connect(holder: string, on: Engine = engine): Client {
   return client;
 }
 
+it('a deleted permit is lost, also if another task of the client has taken its slot', async () => {
+  await using hf = new Client(engine, { ttl: '3s' });
+  const first = await hf.semaphore('s', 1).acquire();
+  await engine.txn({ success: [{ type: 'delete', key: first.key }] });
+  const second = await hf.semaphore('s', 1).acquire();
+  await expect.poll(() => first.lossReason, { timeout: 10_000 }).toBe('broken');
+  expect((await engine.range({ key: second.key })).count).toBe(1);
+});
+
 describe('a re-entrant lock', () => {
   it('is held by one task at a time, which can acquire it again', async () => {
     const lock = connect('a').lock('x', { reentrant: true });

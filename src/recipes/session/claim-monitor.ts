@@ -68,11 +68,13 @@ export class ClaimMonitor {
     try {
       const lease = await unlessRefused(send(() => engine.leaseInfo(id, { keys: true })));
       const present = lease && new Set(lease.keys?.map(binaryString));
+      const exists = async (key: Bytes): Promise<boolean> =>
+        (await unlessRefused(send(() => engine.range({ key, countOnly: true }))))?.count !== 0;
+      const newest = newestByKey(checked);
       for (const holding of checked) {
-        const { key } = holding;
-        const isDeleted = present
-          ? !present.has(binaryString(key))
-          : (await unlessRefused(send(() => engine.range({ key, countOnly: true }))))?.count === 0;
+        const name = binaryString(holding.key);
+        const isReplaced = newest.get(name)! > holding.createRevision;
+        const isDeleted = isReplaced || !(present ? present.has(name) : await exists(holding.key));
         if (isDeleted && holdings.has(holding)) holding.lose('broken', 'its key was deleted');
       }
     } catch {
@@ -118,6 +120,16 @@ export class ClaimMonitor {
     if (this.#releases.push(release) > RELEASES_MAX) this.#releases.shift();
     this.#session.endClaim(release);
   }
+}
+
+/** The newest create revision of each key. The session may have taken the slot of a deleted permit again. */
+function newestByKey(holdings: readonly Holding[]): ReadonlyMap<string, Revision> {
+  const newest = new Map<string, Revision>();
+  for (const { key, createRevision } of holdings) {
+    const name = binaryString(key);
+    newest.set(name, Math.max(newest.get(name) ?? 0, createRevision));
+  }
+  return newest;
 }
 
 async function unlessRefused<T>(answer: Promise<T>): Promise<T | undefined> {
