@@ -205,7 +205,9 @@ describe('a process that gets a signal', () => {
     async (signal) => {
       const [, handler] = /```ts\n(for \(const \[signal.*?)```/s.exec(page)!;
       const { url } = await startServer();
-      const child = await holder(url, { before: handler! });
+      // npm forwards the signal that the terminal has sent already.
+      const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
+      const child = await holder(url, { before: handler + again });
       const next = (await connected(url)).lock('a').acquire({ wait: '20s' });
       child.kill(signal);
       await (await next).release();
