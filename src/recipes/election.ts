@@ -58,6 +58,8 @@ export interface Leader {
 
 /** How long the work of `lead` may go on after a loss without a warning. */
 const LATE_WORK_MS = 10_000;
+/** The errors with which work ends when it is told to stop. */
+const STOP_CODES: readonly string[] = ['cancelled', 'grant-lost', 'closed'];
 
 export class Election {
   readonly name: string;
@@ -135,7 +137,7 @@ export class Election {
         // An error after the leadership was lost is a consequence of the loss.
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
         if (!isLost) throw error;
-        if (this.#context.closing()) return;
+        if (this.#context.closing()) return this.#logUnlessAbort(error);
         this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
       }
     }
@@ -145,7 +147,7 @@ export class Election {
   #warnIfWorkGoesOn(leadership: Leadership): () => void {
     const { authority, log } = this.#context;
     const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
-    const warn = (): void => log('warn', text, { election: this.name });
+    const warn = (): void => log('error', text, { election: this.name });
     let isCancelled = false;
     let cancelTimer = (): void => {};
     leadership.onEnd(() => {
@@ -160,10 +162,9 @@ export class Election {
   }
 
   /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
-  #logUnlessAbort(error: unknown, signal: AbortSignal): void {
-    const isAbort = error === signal.reason || (error as Error | undefined)?.name === 'AbortError';
-    if (isAbort || HoldfastError.is(error, 'cancelled') || HoldfastError.is(error, 'grant-lost'))
-      return;
+  #logUnlessAbort(error: unknown, signal?: AbortSignal): void {
+    const isAbort = error === signal?.reason || (error as Error | undefined)?.name === 'AbortError';
+    if (isAbort || (HoldfastError.is(error) && STOP_CODES.includes(error.code))) return;
     const text = `"${this.name}": the work failed while it stopped: ${error}`;
     this.#context.log('error', text, { election: this.name, error });
   }

@@ -155,7 +155,7 @@ describe('an election', () => {
       clock.advance(10_000);
     });
     expect(log).toHaveBeenCalledWith(
-      'warn',
+      'error',
       expect.stringContaining('the work goes on'),
       expect.anything(),
     );
@@ -193,6 +193,21 @@ describe('an election', () => {
       expect(lines).toEqual(logged);
     },
   );
+
+  it('logs an error of the work of `lead` after the client was closed', async () => {
+    const log = vi.fn();
+    const hf = new Client(engine, { log });
+    await hf.election('e').lead(async ({ signal }) => {
+      void hf.close();
+      await once(signal, 'abort');
+      throw new Error('flush failed');
+    });
+    expect(log).toHaveBeenCalledWith(
+      'error',
+      expect.stringContaining('flush failed'),
+      expect.anything(),
+    );
+  });
 
   it('ends `lead` when the work has resigned, also with its error', async () => {
     const hf = connect('a');
