@@ -62,6 +62,8 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a lock with text for true': async () => hf.lock('x', { reentrant: 'yes' as never }),
   'a listener that is no function': () => hf.lock('x').acquire({ onWait: 5 as never }),
   'a client with a wrong log': () => connect('memory:', { log: {} as never }),
+  'a client with a logger like that of winston': () =>
+    connect('memory:', { log: { warn() {}, transports: [] } as never }),
   'a memory engine with a quota as bigint': () =>
     connect('memory:', { engine: { quotaBytes: 100_000_000n as never } }),
   'a file engine with a quota as text': () =>

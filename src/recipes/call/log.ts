@@ -41,6 +41,12 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
     const text = 'log: expected a function (level, message, fields) => …, or a logger such as pino';
     throw new HoldfastError('invalid-argument', text);
   }
+  // Its methods have the same names, but take the message first.
+  if ('transports' in target) {
+    const text =
+      'log: for winston, pass (level, message, fields) => logger.log(level, message, fields)';
+    throw new HoldfastError('invalid-argument', text);
+  }
   return (level, message, fields) => {
     try {
       if (typeof target === 'function') target(level, message, fields);
