@@ -4,8 +4,14 @@ import { HoldfastError } from '../model/errors.ts';
 
 /** The largest change in one revision, including the former values. The log stores it in one record. */
 const BYTES_MAX = 64 * 1024 * 1024;
-/** To change this many keys takes about half a second. */
+/** To change this many keys takes from half a second to a few seconds, with leases on a busy machine. */
 const KEYS_MAX = 100_000;
+/**
+ * A request that reads too much is refused after its writes, which are then undone. It could repeat that without end,
+ * so a larger change may have only one read, which is never refused.
+ */
+const UNDONE_KEYS_MAX = 4_096;
+const UNDONE_BYTES_MAX = 16 * 1024 * 1024;
 /** An upper bound for what a store writes for a change besides keys and values. */
 const CHANGE_BYTES = 64;
 
@@ -21,6 +27,7 @@ export class ChangeLimit {
   #keys = 0;
   #bytes = 0;
   #valueBytes = 0;
+  #reads = 0;
 
   constructor({ bytesMax = BYTES_MAX, requestBytesMax = Infinity }: ChangeLimitOptions = {}) {
     this.bytesMax = bytesMax;
@@ -32,6 +39,19 @@ export class ChangeLimit {
     this.#keys = 0;
     this.#bytes = 0;
     this.#valueBytes = 0;
+    this.#reads = 0;
+  }
+
+  countRead(): void {
+    this.#reads++;
+  }
+
+  /** Call this when all changes and reads are counted. Errors: `invalid-argument`. */
+  checkReads(): void {
+    if (this.#reads <= 1) return;
+    const formerBytes = this.#bytes - this.#valueBytes;
+    if (this.#keys > UNDONE_KEYS_MAX || formerBytes > UNDONE_BYTES_MAX)
+      throw readsBesideLargeChange();
   }
 
   /** Counts the change of one key. Errors: `invalid-argument`. */
@@ -53,6 +73,14 @@ function tooMuchChanged(bytesMax: number): HoldfastError {
     'invalid-argument',
     `one request may change at most ${KEYS_MAX} keys and write at most ${bytesMax} bytes, former ` +
       'values included: change them in parts, such as smaller ranges',
+  );
+}
+
+function readsBesideLargeChange(): HoldfastError {
+  return new HoldfastError(
+    'invalid-argument',
+    `a transaction that changes more than ${UNDONE_KEYS_MAX} keys, or replaces more than ${UNDONE_BYTES_MAX} bytes, ` +
+      'may read only one range: read the others in another request',
   );
 }
 

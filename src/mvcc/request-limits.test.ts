@@ -1,5 +1,5 @@
 /** No single request can block the others for long. */
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
@@ -147,6 +147,29 @@ it('one request deletes only so many keys that others wait half a second, also i
   writer.txn({ success: ranges });
   expect(writer.state.revision).toBe(revision + 2);
 });
+
+it.each([
+  { what: 'many keys', keys: 5_000, valueBytes: 0 },
+  { what: 'long values', keys: 20, valueBytes: 1_000_000 },
+])(
+  'a delete of $what beside several reads is refused before it changes anything',
+  ({ keys, valueBytes }) => {
+    const table = new OrderedTable();
+    const writer = new Writer(table, FRESH_STATE, { has: () => false });
+    const value = new Uint8Array(valueBytes);
+    writer.txn({ success: times(keys, () => ({ ...put(), value })) });
+    writer.txn({ success: [{ ...put('long'), value: new Uint8Array(1_000_000) }] });
+    const read = (): Operation => ({ type: 'range', key: utf8('long') });
+    const removals = vi.spyOn(table, 'remove');
+
+    const request = { success: [remove('k/', 'k0'), ...times(72, read)] };
+    expect(() => writer.txn(request)).toThrow('may read only one range');
+
+    expect(removals.mock.calls.length).toBe(0);
+    const { results } = writer.txn({ success: [remove('k/', 'k0'), read()] });
+    expect(results[0]).toMatchObject({ deleted: keys });
+  },
+);
 
 it('an engine tells how long others waited for a transaction, also if it is refused', async () => {
   let nowMs = 0;

@@ -275,6 +275,7 @@ export class Writer implements LeaseKeys {
     if (this.#pendingDeletes.length > 0) this.#pendingDeletes = [];
     this.#checkPuts(branch);
     this.#checkRanges(branch);
+    this.#limit.checkReads();
     if (this.#pendingDeletes.length > 1) this.#pendingDeletes.reverse();
   }
 
@@ -287,8 +288,10 @@ export class Writer implements LeaseKeys {
 
   #checkRanges(branch: Branch): void {
     for (const step of branch.steps) {
-      if (step.type === 'range') this.#reads.prepare(step, this.state);
-      else if (step.type === 'branch') this.#checkRanges(step.branch);
+      if (step.type === 'range') {
+        this.#limit.countRead();
+        this.#reads.prepare(step, this.state);
+      } else if (step.type === 'branch') this.#checkRanges(step.branch);
       else if (step.type === 'delete') this.#checkDelete(step);
     }
   }
