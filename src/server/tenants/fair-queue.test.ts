@@ -96,6 +96,16 @@ describe('a tenant that is not alone', () => {
     expect(count('noisy')).toBeLessThanOrEqual(42);
   });
 
+  test('has no share for ten times as long as its costly requests took', () => {
+    const [noisy, quiet] = [queue.addTenant(), queue.addTenant()];
+    void send(quiet, 'quiet');
+    void send(noisy, 'costly');
+    noisy.charge(600);
+    clock.advance(5_000);
+    sendMany(noisy, 'noisy', 3, 0.05);
+    expect(count('noisy')).toBe(0);
+  });
+
   test('works off a burst while it goes on with requests for 5 % of the time', () => {
     const [busy, quiet] = [queue.addTenant(), queue.addTenant()];
     void send(quiet, 'quiet');

@@ -20,11 +20,10 @@ import { abortError, HoldfastError } from '../../model/errors.ts';
 const SHARE = 0.1;
 /** Unused time that a tenant can save up. */
 const CREDIT_MS_MAX = 5;
-/**
- * Limit of a tenant's debt. A tenant that used the server alone has paid it off after a second, and
- * can run without waiting again.
- */
-const DEBT_MS_MAX = 100;
+/** Limit of the debt of a tenant that uses the server alone. It has paid that off after a second. */
+const DEBT_ALONE_MS_MAX = 100;
+/** The same while others are active. It is higher, because a tenant can start several costly requests at once. */
+const DEBT_MS_MAX = 2_000;
 const ROUND_MS = 50;
 /** Work in each round. */
 const ROUND_WORK_MS = 1;
@@ -237,7 +236,8 @@ export class TenantQueue {
 
   #currentDebtMs(): number {
     const now = this.#fairQueue.now();
-    const debtMs = Math.min(DEBT_MS_MAX, this.#debtMs) - (now - this.#atMs) * SHARE;
+    const mostMs = this.#fairQueue.isAlone(this) ? DEBT_ALONE_MS_MAX : DEBT_MS_MAX;
+    const debtMs = Math.min(mostMs, this.#debtMs) - (now - this.#atMs) * SHARE;
     this.#debtMs = Math.max(-CREDIT_MS_MAX, debtMs);
     this.#atMs = now;
     return this.#debtMs;
