@@ -85,13 +85,13 @@ test('the ids of the leases of users cannot be guessed, whatever ids the engine 
 });
 
 /** Like a remote engine: without synchronous operations, and slow. `most` is the largest number of requests in flight. */
-function slowed(engine: Engine): { readonly engine: Engine; most: number; delayMs: number } {
+function slowed(engine: Engine): { readonly engine: Engine; most: number; delay: () => unknown } {
   let running = 0;
   const slow =
     <Args extends unknown[], Result>(run: (...args: Args) => Promise<Result>) =>
     async (...args: Args): Promise<Result> => {
       counted.most = Math.max(counted.most, ++running);
-      if (counted.delayMs > 0) await pause(counted.delayMs);
+      await counted.delay();
       return await run(...args).finally(() => running--);
     };
   const {
@@ -106,7 +106,7 @@ function slowed(engine: Engine): { readonly engine: Engine; most: number; delayM
   } = engine;
   const counted = {
     most: 0,
-    delayMs: 0,
+    delay: (): unknown => undefined,
     engine: {
       ...rest,
       range: slow(range),
@@ -149,13 +149,16 @@ describe('a user has a limited number of requests in flight to a remote engine',
       await ServerFixture.open({ engine: remote.engine })
     ).withAccessControl();
     const client = await fixture.as('ann', { deadlineMs: 60_000 });
-    remote.delayMs = 150;
+    const isFull = deferred<void>();
+    remote.delay = () => isFull.promise.then(() => pause(150));
     const calls = Array.from({ length: CALLS }, (_, i) =>
       refusedCall(client, method, request(i + 1)),
     );
-    await Promise.all(calls);
-    remote.delayMs = 0;
-    expect(remote.most).toBeGreaterThanOrEqual(REMOTE_CALLS_MAX);
+    const ended = Promise.allSettled(calls);
+    await eventually(() => remote.most >= REMOTE_CALLS_MAX, 'the first requests');
+    isFull.resolve();
+    await ended;
+    remote.delay = () => undefined;
     // A lock without a lease needs most: its grant checks two earlier leases, while others write their claims.
     expect(remote.most).toBeLessThan(4.1 * REMOTE_CALLS_MAX);
   });
