@@ -172,13 +172,13 @@ export class PastTables {
   }
 }
 
-/** The version of one key as of `revision`, found without a rollback of the table. */
+/** The version of one key as of `revision`, found without a rollback of the table. May return a view. */
 export function* versionAt(
   table: TableReader,
   key: Bytes,
   revision: Revision,
 ): Steps<Bytes | undefined> {
-  const live = table.get(liveKey(key));
+  const live = table.get(liveKey(key), true);
   if (live && modRevisionOf(live) <= revision) return live;
   const cursor = new LogCursor(revision + 1);
   let first: LoggedChange | undefined;

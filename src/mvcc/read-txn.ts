@@ -32,6 +32,9 @@ export function readTxn(
   return new TxnReader(table, read).run(request);
 }
 
+/** Counted toward a step for each comparison and operation, also if it reads nothing. */
+const OPERATION_BYTES = 256;
+
 class TxnReader {
   readonly #table: TableReader;
   readonly #read: ReadRange;
@@ -59,6 +62,7 @@ class TxnReader {
 
   /** Many short ranges take as long as a long one, so there must be a `yield` between them, too. */
   #isStepOver(): boolean {
+    this.#stepBytes += OPERATION_BYTES;
     if (this.#stepBytes < STEP_BYTES) return false;
     this.#stepBytes = 0;
     return true;
@@ -92,7 +96,9 @@ class TxnReader {
   }
 
   *#satisfies(compare: Compare): Steps<boolean> {
-    if (isSingle(compare)) return satisfies(compare, this.#table.get(liveKey(compare.key)));
+    if (isSingle(compare)) {
+      return satisfies(compare, this.#table.get(liveKey(compare.key), true));
+    }
     const range = interval(compare);
     if (isEmptyInterval(range)) return satisfies(compare, undefined);
     let visited = 0;

@@ -71,7 +71,7 @@ export function compactedError(revision: Revision, state: State): HoldfastError 
  * orders read the whole range. `count` ignores filters and limit.
  */
 export function* readRange(table: TableReader, request: RangeRequest): Steps<RangeOperationResult> {
-  if (isSingle(request)) return readKey(request, table.get(liveKey(request.key)));
+  if (isSingle(request)) return readKey(request, table.get(liveKey(request.key), true));
   const range = interval(request);
   if (isEmptyInterval(range)) return { type: 'range', kvs: [], more: false, count: 0 };
   const count = table.count(liveKey(range.start), liveEnd(range.end));
@@ -178,7 +178,7 @@ function* readValues(table: TableReader, keys: readonly KeyValue[]): Steps<KeyVa
       yield bytes;
       bytes = 0;
     }
-    const kv = decodeVersion(key, table.get(liveKey(key))!);
+    const kv = decodeVersion(key, table.get(liveKey(key), true)!);
     kvs.push(kv);
     bytes += bytesOfPair(kv);
   }

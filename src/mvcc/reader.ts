@@ -84,7 +84,7 @@ export class Reader {
     const { committed } = this.#store;
     const state = this.#stateOf(committed);
     if (isSingle(request) && !request.revision) {
-      return answerOf(state, readKey(request, committed.get(liveKey(request.key))));
+      return answerOf(state, readKey(request, committed.get(liveKey(request.key), true)));
     }
     const revision = readRevision(request, state);
     if (!isSingle(request) && this.#isLong(request, revision, state)) return undefined;

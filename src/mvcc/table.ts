@@ -15,8 +15,11 @@ export interface ScanOptions {
 }
 
 export interface TableReader {
-  /** The bytes stay valid and unchanged for as long as the caller keeps them. */
-  get(key: Bytes): Bytes | undefined;
+  /**
+   * Returns a copy. With `borrow` it returns a view, which is valid only until the table changes. Borrow unless the
+   * record is kept, because a request can name a value of a megabyte thousands of times.
+   */
+  get(key: Bytes, borrow?: boolean): Bytes | undefined;
   /**
    * Visits the keys `start <= key < end` in order until `visit` returns false. Without an `end` the range is
    * unbounded. `visit` must not change the table. It owns the bytes that it gets, except with `borrow`.

@@ -4,6 +4,7 @@
  * A refused request leaves keys and leases unchanged: it is checked first, and writes before a refused read are
  * undone. All changes of one request have the same revision. A request without changes gets no revision.
  */
+import { copyBytes } from '../base/allocate.ts';
 import { type Bytes, EMPTY, equalBytes } from '../base/bytes.ts';
 import type { LeaseKeys } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -63,6 +64,9 @@ const REVOKED_KEYS_MAX = 10_000;
 const COMPARED_KEYS_MAX = 10_000;
 /** Bytes that these comparisons may read of values (about 5 ms). */
 const COMPARED_BYTES_MAX = 16 * 1024 * 1024;
+
+/** A compared record up to this size is copied. */
+const COPIED_BYTES_MAX = 1_024;
 
 /** The changes of one revision, in order. */
 export interface RevisionChanges {
@@ -239,10 +243,7 @@ export class Writer implements LeaseKeys {
   }
 
   #satisfies(compare: Compare): boolean {
-    if (isSingle(compare)) {
-      this.#compared = this.#lookUp(compare.key);
-      return satisfies(compare, this.#compared.record);
-    }
+    if (isSingle(compare)) return satisfies(compare, this.#recordToCompare(compare.key));
     this.#readRoom -= RANGE_BYTES;
     const range = interval(compare);
     let found = false;
@@ -259,6 +260,19 @@ export class Writer implements LeaseKeys {
     if (found) return all;
     this.#emptyRange = range;
     return satisfies(compare, undefined);
+  }
+
+  /** Keeps a copy of a short record for the write that often follows. Of a long one it returns a view. */
+  #recordToCompare(key: Bytes): Bytes | undefined {
+    const cached = this.#cached(key);
+    if (cached) {
+      this.#compared = cached;
+      return cached.record;
+    }
+    const { stored, record } = this.#find(key, true);
+    if (record && record.length > COPIED_BYTES_MAX) return record;
+    this.#compared = { key, stored, record: record && copyBytes(record) };
+    return record;
   }
 
   #countCompared(bytes: number): void {
@@ -430,13 +444,22 @@ export class Writer implements LeaseKeys {
   }
 
   #lookUp(key: Bytes): Entry {
+    const cached = this.#cached(key);
+    if (cached) return cached;
+    this.#last = this.#find(key, false);
+    return this.#last;
+  }
+
+  #cached(key: Bytes): Entry | undefined {
     const last = this.#last;
     if (last && (last.key === key || equalBytes(last.key, key))) return last;
-    if (this.#compared && equalBytes(this.#compared.key, key)) return this.#compared;
+    return this.#compared && equalBytes(this.#compared.key, key) ? this.#compared : undefined;
+  }
+
+  #find(key: Bytes, borrow: boolean): Entry {
     const stored = liveKey(key);
     const absent = this.#emptyRange !== undefined && contains(this.#emptyRange, key);
-    this.#last = { key, stored, record: absent ? undefined : this.#table.get(stored) };
-    return this.#last;
+    return { key, stored, record: absent ? undefined : this.#table.get(stored, borrow) };
   }
 
   /** Ends a request: assigns a revision to its changes, and writes them to the log. */

@@ -51,8 +51,8 @@ export class Batch implements Table {
     return this.#buffer.length <= BUFFER_BYTES_KEPT ? this.#buffer : undefined;
   }
 
-  get(key: Bytes): Bytes | undefined {
-    return this.#table.get(key);
+  get(key: Bytes, borrow?: boolean): Bytes | undefined {
+    return this.#table.get(key, borrow);
   }
 
   scan(

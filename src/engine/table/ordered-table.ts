@@ -45,9 +45,9 @@ export class OrderedTable implements Table {
     return this.#records.allocatedBytes;
   }
 
-  get(key: Bytes): Bytes | undefined {
+  get(key: Bytes, borrow = false): Bytes | undefined {
     const index = this.#indexes[key[0]!];
-    return index?.seek(key) ? this.#records.value(index.address) : undefined;
+    return index?.seek(key) ? this.#records.value(index.address, borrow) : undefined;
   }
 
   put(key: Bytes, value: Bytes): void {
