@@ -8,6 +8,7 @@ import { type Bytes, binaryString, concatBytes, fromBinaryString } from '../../b
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { SerialQueue } from '../../base/serial-queue.ts';
 import type { Engine } from '../../engine/contract.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Header, Revision, TxnRequest } from '../../model/transaction.ts';
 import type { Event, Watch } from '../../model/watch.ts';
@@ -26,6 +27,7 @@ export interface UsageLimits {
 /** Returns the size of a key and its value, or undefined if the key does not exist. */
 export type SizeOf = (key: Bytes) => number | undefined;
 
+const SIZES_READ_AT_ONCE = 4;
 const PAGE = 1_000;
 
 /** Returns the most that either branch of a transaction can add. */
@@ -170,7 +172,9 @@ export class Usage {
       const { kvs } = await this.#engine.range({ key });
       if (kvs[0]) sizes.set(name, this.#sizeOf(kvs[0]));
     };
-    await Promise.all([...sizes.keys()].map(readSize));
+    // Each read copies a value, and a transaction can name thousands.
+    const limit = new ConcurrencyLimit(SIZES_READ_AT_ONCE);
+    await Promise.all([...sizes.keys()].map((name) => limit.run(() => readSize(name))));
     return (key) => sizes.get(binaryString(key));
   }
 
