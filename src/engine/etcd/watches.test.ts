@@ -1,9 +1,11 @@
 /** Watches on a real etcd over connections that break, and readers that do not keep up. */
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { ServerFixture } from '../../../test/security/server-fixture.ts';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../test/servers/etcd.ts';
 import { startProxy, type TcpProxy } from '../../../test/servers/proxy.ts';
 import { text, utf8 } from '../../base/bytes.ts';
+import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Watch } from '../../model/watch.ts';
@@ -11,6 +13,7 @@ import { QueueMemory } from '../../model/watch-queue.ts';
 import type { Engine } from '../contract.ts';
 import { Channel } from './channel.ts';
 import type { EtcdOptions } from './config.ts';
+import { Eras } from './eras.ts';
 import { open } from './open.ts';
 import { progressOvertakesEvents } from './versions.ts';
 import { EtcdWatch } from './watch.ts';
@@ -24,6 +27,34 @@ it('a watch continues after the last progress notification', () => {
   watch.wasCreated({ revision: 4, era: 0 });
   watch.receive({ header: { revision: 9, era: 0 }, events: [] });
   expect(watch.requestFromHere().startRevision).toBe(10);
+});
+
+it('progress on a new stream does not move a watch that is not resumed yet', async () => {
+  await using fixture = await ServerFixture.open();
+  const proxy = await startProxy(fixture.server.port);
+  onTestFinished(() => proxy.close());
+  await using engine = await open(`etcd://127.0.0.1:${proxy.port}`);
+  const mayResume = deferred<void>();
+  const { readEnd } = Eras.prototype;
+  using resuming = vi.spyOn(Eras.prototype, 'readEnd');
+  resuming.mockImplementation(function (this: Eras, ...args) {
+    return mayResume.promise.then(() => readEnd.apply(this, args));
+  });
+  const resumed = engine.watch({ key: utf8('missed') });
+  await resumed.created;
+  proxy.cut();
+  await fixture.engine.txn({ success: [{ type: 'put', key: utf8('missed') }] });
+  await expect.poll(() => resuming.mock.calls.length, { timeout: 15_000 }).toBeGreaterThan(0);
+  const other = engine.watch({ key: utf8('other') });
+  await other.created;
+
+  other.requestProgress();
+  resumed.requestProgress();
+  await other[Symbol.asyncIterator]().next();
+  mayResume.resolve();
+
+  const { value } = await resumed[Symbol.asyncIterator]().next();
+  expect(value.events).toHaveLength(1);
 });
 
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {

@@ -226,12 +226,15 @@ export class Watches {
     watch.receive({ header: this.#options.headerOf(response.header), events: all });
   }
 
-  /** The server sends one progress response for all watches that it has created on the stream. */
-  #progress({ creating }: Stream, response: WatchResponse): void {
+  /**
+   * The server sends one progress response for all watches that it has created on the stream. It says nothing about those
+   * that still wait for `#resume`.
+   */
+  #progress({ byId, creating }: Stream, response: WatchResponse): void {
     const { readQuiet, headerOf } = this.#options;
     const header = headerOf(response.header);
     const isNew = new Set(creating);
-    const waiting = [...this.#watches].filter((watch) => watch.progressWanted && !isNew.has(watch));
+    const waiting = [...byId.values()].filter((watch) => watch.progressWanted && !isNew.has(watch));
     if (readQuiet) void this.#confirmAll(waiting, readQuiet);
     else for (const watch of waiting) watch.progress(header);
   }
