@@ -66,6 +66,15 @@ test('a state that is older than the last update is read again', async () => {
   expect(replica.earlier).toBeUndefined();
 });
 
+test('the state is read again if a new era began before the reader continued', async () => {
+  await store.raiseEra(1);
+  const next = updates.next();
+  await turns();
+  await put();
+  clock.advance(100 * PAUSE_MS_MIN);
+  expect((await next).value).toMatchObject({ type: 'state', header: { era: 1 } });
+});
+
 test('the pause after a lost connection is short again when there was an update', async () => {
   for (let i = 0; i < 5; i++) {
     const next = updates.next();

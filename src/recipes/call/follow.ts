@@ -37,6 +37,13 @@ export async function* follow(
   const { engine, clock } = authority;
   let latest: Header = { revision: 0, era: 0 };
   let resumeAt: Revision | undefined;
+  let era = 0;
+  // Engines fail only the watches that are open when history is lost, and the reader may take long between two updates.
+  const checkEra = (created: Header): void => {
+    const isNew = created.era > Math.max(era, latest.era);
+    era = Math.max(era, created.era);
+    if (isNew) throw new HoldfastError('compacted', 'the authority has begun a new era');
+  };
   for (let attempt = 0; !signal.aborted; attempt++) {
     try {
       if (resumeAt === undefined) {
@@ -52,7 +59,10 @@ export async function* follow(
         resumeAt = state.header.revision + 1;
         yield { type: 'state', header: state.header, kvs: state.kvs };
       }
-      for await (const batch of watchBatches(engine, range, resumeAt, signal, onWatch)) {
+      for await (const batch of watchBatches(engine, range, resumeAt, signal, {
+        onWatch,
+        onCreated: checkEra,
+      })) {
         attempt = 0;
         latest = batch.header;
         resumeAt = batch.header.revision + 1;
@@ -87,23 +97,28 @@ export function isOlder(header: Header, latest: Header): boolean {
   );
 }
 
+interface WatchListeners {
+  readonly onWatch: ((watch: Watch) => void) | undefined;
+  /** Throws to end the watch. */
+  readonly onCreated: (header: Header) => void;
+}
+
 async function* watchBatches(
   engine: Engine,
   range: KeyRange,
   startRevision: Revision,
   signal: AbortSignal,
-  onWatch: ((watch: Watch) => void) | undefined,
+  { onWatch, onCreated }: WatchListeners,
 ): AsyncGenerator<{ readonly header: Header; readonly events: readonly Event[] }, void, undefined> {
   const watch: Watch = engine.watch({
     ...range,
     startRevision,
     progressNotify: onWatch !== undefined,
   });
-  // The iterator reports the same error.
-  watch.created.catch(() => {});
   onWatch?.(watch);
   const iterator = watch[Symbol.asyncIterator]();
   try {
+    onCreated(await abortable(watch.created, signal));
     for (;;) {
       const step = await abortable(iterator.next(), signal);
       if (step.done) throw new HoldfastError('unavailable', 'the watch ended');
