@@ -54,3 +54,10 @@ test('the time limit of a call includes the storing of its schedule', async () =
 
   expect(tookMs).toBeLessThanOrEqual(2_100);
 });
+
+test('a name that is too long for the locks of overlapping ticks is refused', async () => {
+  await using engine = await openMemoryEngine();
+  await using hf = new Client(engine, {});
+  const add = () => hf.schedule('s'.repeat(500), '0 0 * * *', { overlap: 'allow' }, () => {});
+  expect(add).toThrow('is not a name');
+});

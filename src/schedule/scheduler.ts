@@ -24,7 +24,7 @@ import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
 import { OPEN_MAX, type Rules } from './state.ts';
 import { deleteRemoved, forgetReports, readSchedules } from './store.ts';
-import type { Job } from './tick.ts';
+import { type Job, tickId } from './tick.ts';
 
 export interface ScheduleOptions {
   /** The time zone of the expression, such as `Europe/Berlin`. Default `UTC`. */
@@ -107,6 +107,8 @@ export class Scheduler {
       throw refusal(`this client already has a schedule "${name}": stop it first`);
     }
     const settings = readSettings(name, cron, options);
+    // Each of these ticks has its own lock, whose name is longer.
+    if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
     this.#checkMoments(name, settings);
     const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
     this.#schedules.set(name, schedule);
