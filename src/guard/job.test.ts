@@ -7,6 +7,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../test/servers/postgres.ts';
+import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import type { GuardOptions } from './grants/guard-options.ts';
 import { FileJobs, JobGuard, MemoryJobs, PostgresJobs } from './job.ts';
 import { MarkTable } from './marks/mark-table.ts';
@@ -145,6 +146,13 @@ function behaves(run: With): void {
     await run((jobs) => jobs.finish(numbered(2, 6n), 'h'));
     const again = run((jobs) => jobs.finish(numbered(1, 6n), 'h'));
     await expect(again).rejects.toMatchObject({ code: 'conflict' });
+  });
+
+  it('keeps the highest number of a resumed grant after a start without one', async () => {
+    const grant = { ...held('r', 5n), order: ORDERS_PER_HOLDER };
+    await run((jobs) => jobs.start({ grant, order: 5 }, 'r'));
+    await run((jobs) => jobs.start(grant, 'r'));
+    await expect(run((jobs) => jobs.finish({ grant, order: 3 }, 'r'))).rejects.toThrow('stale');
   });
 
   it('has one winner when ten tokens start at once and all try to finish', async () => {

@@ -147,7 +147,9 @@ function decideStart(
   const mark = markOf(present, grant);
   if (token < mark) return { answer: { mark: { token: mark } } };
   if (present && isOutOfOrder(grant, present)) return { answer: { mark: present } };
-  const order = grant.order ?? (token === present?.token ? present.order : undefined);
+  // A resumed grant has an order also if this operation has no number.
+  const stored = token === present?.token ? present.order : undefined;
+  const order = stored === undefined ? grant.order : Math.max(stored, grant.order ?? 0);
   // The same token again is a retry of the same attempt, because the answer may have been lost.
   const attempt = present?.token === token ? present.attempts : (present?.attempts ?? 0) + 1;
   const permits =
