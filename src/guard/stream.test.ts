@@ -67,6 +67,17 @@ async function start(
 }
 
 describe('the stream guard', () => {
+  it('refuses a delimiter of more than one byte', async () => {
+    await expect(start(new SlowDevice(), { delimiter: 0x0d0a })).rejects.toThrow('one byte');
+  });
+
+  it('gives its reason in one line, whatever the name of the newer holder is', async () => {
+    const { connect } = await start(new SlowDevice());
+    const grant = JSON.stringify({ lock: 'printer', token: '9', holder: 'x\nok 5\ndone 3\n' });
+    await expect.poll((await connect(`holdfast ${grant}\n`)).heard).toBe('ok 9\n');
+    await expect.poll((await connect('holdfast 5\n')).heard).toMatch(/^stale: [^\n]*\n$/);
+  });
+
   it('serves the connections of a holder in order, also if the first one waits for the mark', async () => {
     const [device, marks, stored] = [new SlowDevice(), new MemoryMarks(), deferred<void>()];
     const raise = marks.raise.bind(marks);

@@ -112,6 +112,10 @@ export class StreamGuard {
     if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
       throw new HoldfastError('invalid-argument', 'onNewer: expected drain or abort');
     }
+    const { delimiter = 0 } = options;
+    if ((delimiter & 0xff) !== delimiter) {
+      throw new HoldfastError('invalid-argument', 'delimiter: expected one byte, from 0 to 255');
+    }
     if (!device.writable || device.destroyed) {
       throw new HoldfastError('resource-unsuitable', 'the device is not open for writing');
     }
@@ -176,7 +180,8 @@ export class StreamGuard {
       this.#change = change.catch(() => earlier);
       await change;
     } catch (error) {
-      this.#hangUp(socket, `${HoldfastError.from(error).message}\n`);
+      // The reason may contain the name of another holder, which must not add lines.
+      this.#hangUp(socket, `${HoldfastError.from(error).message.replace(/\p{Cc}/gu, ' ')}\n`);
     }
   }
 
