@@ -407,3 +407,10 @@ test('`lead` and `cron` wait for a server for longer than `run`, and end on a si
   for (const { child } of [lead, cron]) child.kill('SIGTERM');
   expect([(await lead.ran).code, (await cron.ran).code]).toEqual([143, 0]);
 });
+
+test('`holdfast run` says why it has ended the command', async () => {
+  const { ran } = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
+  await untilExists('begun');
+  await holdfast('break', 'a', '--reason', 'it hangs');
+  expect(await ran).toMatchObject({ code: EXIT.lost, said: expect.stringContaining('it hangs') });
+});

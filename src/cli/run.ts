@@ -1,5 +1,6 @@
 /** `holdfast run`: runs a command while holding a lock. */
 import { parseArgs } from 'node:util';
+import type { Grant } from '../recipes/grant.ts';
 import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
 import {
   CLIENT_OPTIONS,
@@ -43,7 +44,8 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
       while (runner.exitCode === undefined) {
         const grant = await acquire(hf, name, values, runner.stopping);
         if (!grant) return EXIT.notAcquired;
-        await runner.run(grant);
+        const hasEnded = await runner.run(grant);
+        if (!hasEnded && runner.exitCode === EXIT.lost) reportLoss(grant);
         await grant.release();
       }
     } catch (error) {
@@ -53,3 +55,9 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
     return runner.exitCode!;
   },
 };
+
+/** The command is ended before the deadline, so the grant may still be held. */
+function reportLoss({ name, held, signal }: Grant): void {
+  const why = held ? `"${name}" was not renewed in time` : (signal.reason as Error).message;
+  console.error(`holdfast: the command was ended, because its lock was lost: ${why}`);
+}
