@@ -34,8 +34,9 @@ import type { Session } from './session/session.ts';
 
 export interface LockOptions {
   /**
-   * The owner of the lock can acquire it again. The owner is a `run` with everything that it calls. Default
-   * false.
+   * The owner of the lock can acquire it again. The owner is a `run` with everything in its async context. A shared
+   * queue or pool may pass that context on to other tasks, which then enter too: bind their callbacks with
+   * `AsyncResource.bind`. Default false.
    */
   readonly reentrant?: boolean | undefined;
   /**

@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -33,6 +34,24 @@ it('a deleted permit is lost, also if another task of the client has taken its s
 });
 
 describe('a re-entrant lock', () => {
+  it.each([
+    { isBound: true, isSameToken: false },
+    { isBound: false, isSameToken: true },
+  ])(
+    'excludes a task that the owner takes from a shared queue only if it is bound: $isBound',
+    async ({ isBound, isSameToken }) => {
+      const lock = connect('a').lock('x', { reentrant: true });
+      const task = (): Promise<bigint> => lock.run(({ token }) => token);
+      const queued = isBound ? AsyncResource.bind(task) : task;
+      const { token, other } = await lock.run(async ({ token }) => {
+        const other = queued();
+        await pause(20);
+        return { token, other };
+      });
+      expect((await other) === token).toBe(isSameToken);
+    },
+  );
+
   it('is held by one task at a time, which can acquire it again', async () => {
     const lock = connect('a').lock('x', { reentrant: true });
     let inside = 0;

@@ -416,13 +416,12 @@ export function notAcquiredError(name: string, holder: ClaimRecord | undefined):
 }
 
 export function selfDeadlockError({ kind, name }: ClaimTarget, token: bigint): HoldfastError {
-  const orReenter =
-    kind === 'lock'
-      ? '. For nested calls that are awaited, create the lock with { reentrant: true }'
-      : '';
+  const passOn = kind === 'lock' ? ', or pass its grant on' : '';
+  const otherTask =
+    'If this is another task, a shared queue or pool has run it in the async context of the holder: bind it with AsyncResource.bind';
   return new HoldfastError(
     'deadlock',
-    `"${name}" would wait for itself: this call already holds it with token ${token}. Release it first${orReenter}`,
+    `"${name}" would wait for itself: this call already holds it with token ${token}. Release it first${passOn}. ${otherTask}`,
     { cycle: [name] },
   );
 }
