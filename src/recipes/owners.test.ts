@@ -94,7 +94,8 @@ it('a nested acquire of the same lock fails instead of waiting for itself', asyn
   for (const [name, run] of Object.entries(nested)) {
     const error = await run().catch((caught: unknown) => caught);
     expect(error, name).toMatchObject({ code: 'deadlock' });
-    expect(String(error).includes('reentrant'), name).toBe(name === 'lock');
+    expect(String(error), name).toContain('AsyncResource.bind');
+    expect(String(error), name).not.toContain('reentrant');
   }
   expect(await hf.lock('x').run(() => hf.lock('x').tryAcquire())).toBeUndefined();
 });
