@@ -5,6 +5,7 @@ import {
   type ClientHttp2Stream,
   connect as connectHttp2,
 } from 'node:http2';
+import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import type { Engine } from '../engine/contract.ts';
@@ -324,3 +325,48 @@ test('a client can make a call before it reads on in a long streamed range', asy
   await eventually(() => isAnswered, 'the answer to the put', 10_000);
   await once(range.resume(), 'close');
 });
+
+test.each(['resets the unread ones', 'closes its connection'])(
+  'streams that wait for a backlog do not all read when the client %s',
+  async (how) => {
+    const WAITING = 300;
+    await fill(1);
+    let reads = 0;
+    const { reads: service } = server.backend;
+    const range = service.range.bind(service);
+    service.range = (...given) => {
+      reads++;
+      return range(...given);
+    };
+    const session = connectHttp2(`http://127.0.0.1:${server.port}`, {
+      settings: { initialWindowSize: 0 },
+    });
+    session.on('error', () => {});
+    cleanups.push(() => session.destroy());
+    const read = (): ClientHttp2Stream =>
+      call(session, 'KV/RangeStream')
+        .on('error', () => {})
+        .end(encodeFramed(RangeRequest, { key: utf8('k/0') }));
+    const settle = async (): Promise<void> => {
+      await barrier(session);
+      await pause(50);
+    };
+    await once(session, 'connect');
+    const unread: ClientHttp2Stream[] = [];
+    // Until one has to wait.
+    while (reads === unread.length && unread.length < WAITING) {
+      unread.push(read());
+      await settle();
+    }
+    for (let i = 0; i < WAITING; i++) read();
+    await settle();
+    const before = reads;
+    expect(before).toBeLessThan(WAITING / 2);
+
+    if (how === 'closes its connection') session.destroy();
+    else for (const stream of unread) stream.close(8);
+    await pause(1_000);
+
+    expect(reads - before).toBeLessThan(WAITING / 2);
+  },
+);

@@ -237,12 +237,13 @@ export class StreamCall extends ServerCall {
     return this.stream.queuedBytes;
   }
 
-  /** Resolves when the connection's backlog is small enough to send more. */
-  room(): Promise<void> {
-    if (this.isOver || !this.session.isBacklogged) return Promise.resolve();
-    return new Promise((resolve) => {
-      this.whenWritable(resolve);
-    });
+  /** Resolves when the connection's backlog is small enough to send more, or when the call has ended. */
+  async room(): Promise<void> {
+    while (!this.isOver && this.session.isBacklogged) {
+      await new Promise<void>((resolve) => this.whenWritable(resolve));
+      // Thousands of calls wake at once. Each must see what those before it have sent.
+      await this.owner.timeSlicer.turn(this.session.queueKey, endOf(this));
+    }
   }
 
   /** Ends the call with status OK. */

@@ -267,5 +267,6 @@ function unknownMethod(path: string): string {
 
 async function pump(call: StreamCall, answers: AsyncIterable<object>): Promise<void> {
   await call.room();
+  if (call.isOver) return;
   for await (const answer of answers) await call.sendAndWait(answer);
 }
