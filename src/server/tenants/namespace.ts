@@ -220,13 +220,26 @@ export class PublicNamespace extends Namespace {
   }
 }
 
+export interface LeaseCheck {
+  /** Returns options that refuse a transaction or a revocation if it names a lease of another namespace. */
+  checkedAtCommit(
+    write: TxnRequest | LeaseId,
+    call: CallOptions | undefined,
+  ): CallOptions | undefined;
+}
+
 /** Returns a view of the engine for one namespace. */
 export function namespaced(
   engine: Engine,
   namespace: Namespace,
   writes: WritesInProgress = new WritesInProgress(),
+  leases?: LeaseCheck,
 ): Engine {
   const { synchronous, operator } = engine;
+  const optionsOf = (write: TxnRequest | LeaseId, call: CallOptions | undefined) => {
+    const own = namespace.options(call);
+    return leases ? leases.checkedAtCommit(write, own) : own;
+  };
   return {
     capabilities: {
       ...engine.capabilities,
@@ -236,7 +249,7 @@ export function namespaced(
       namespace.rangeResult(await engine.range(namespace.storedRange(request), call)),
     txn: (request, call) => {
       try {
-        const own = namespace.options(call);
+        const own = optionsOf(request, call);
         const kept = keepPermanentKeys(request);
         const stored = countedTxn(engine, writes, namespace.txn(kept), own);
         const result = namespace.txnResult(stored);
@@ -248,7 +261,7 @@ export function namespaced(
     watch: (request, call) => namespace.view(engine.watch(namespace.watch(request), call)),
     grantLease: (request, call) => writes.add(engine.grantLease(request, call)),
     keepAlive: (id, call) => engine.keepAlive(id, call),
-    revokeLease: (id, call) => writes.add(engine.revokeLease(id, namespace.options(call))),
+    revokeLease: (id, call) => writes.add(engine.revokeLease(id, optionsOf(id, call))),
     leaseInfo: (id, call) => leaseInfo(engine, namespace, id, call),
     compact: (revision, call) => engine.compact(revision, call),
     raiseEra: (era, call) => engine.raiseEra(era, call),

@@ -545,3 +545,27 @@ describe('the fair queue', () => {
     await all.close();
   });
 });
+
+test.each<[string, (view: Engine, id: bigint) => Promise<unknown>]>([
+  ['revocation', (view, id) => view.revokeLease(id)],
+  ['put', (view, id) => put(view, 'k', '', id)],
+])(
+  'a waiting %s is refused if another tenant has chosen the id of its lease meanwhile',
+  async (_, write) => {
+    const slow = new EngineWrapper(engine);
+    const all = new Tenants(slow, clock);
+    const lease = { id: 4_242n, ttlMs: 60_000 };
+    await all.view('a').grantLease(lease);
+    // The lease changes hands just after the check that precedes the queue.
+    slow.range = async (request) => {
+      const found = await engine.range(request);
+      await engine.revokeLease(lease.id);
+      await all.view('b').grantLease(lease);
+      return found;
+    };
+
+    await expect(write(all.view('a'), lease.id)).rejects.toMatchObject({ code: 'lease-not-found' });
+
+    expect((await engine.leaseInfo(lease.id, { keys: true })).keys).toHaveLength(1);
+  },
+);

@@ -23,7 +23,7 @@ import type {
 import { flattenTxn, mayWrite } from '../../model/txn-contents.ts';
 import { unlessAborted } from '../unless-aborted.ts';
 import { FairQueue, type TenantQueue } from './fair-queue.ts';
-import { namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
+import { type LeaseCheck, namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
 import { Quotas, type TenantLimits } from './quotas.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 
@@ -82,9 +82,10 @@ export class Tenants {
     const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
     const [engine, queue] = [this.#engine, this.#fairQueue.addTenant()];
     const quotas = new Quotas({ engine, keys, leases, clock: this.#clock, queue }, this.#limits);
-    const own = namespaced(engine, new TenantNamespace(keys), this.writes);
+    const ownLeases = new TenantLeases(engine, leases);
+    const own = namespaced(engine, new TenantNamespace(keys), this.writes, ownLeases);
     const markActive = (): void => this.#fairQueue.markActive(queue);
-    const view = tenantView({ own, leases: new TenantLeases(engine, leases), quotas, markActive });
+    const view = tenantView({ own, leases: ownLeases, quotas, markActive });
     const parts = { own, view, quotas };
     this.#views.set(tenant, parts);
     return parts;
@@ -202,7 +203,7 @@ function leasesOf(request: TxnRequest): Iterable<LeaseId> {
  * The leases that a tenant has granted. Each has an entry: a key that is attached to the lease, so
  * that it is deleted with the lease. For other tenants the lease does not exist.
  */
-class TenantLeases {
+class TenantLeases implements LeaseCheck {
   readonly #engine: Engine;
   readonly #prefix: Bytes;
 
@@ -226,6 +227,21 @@ class TenantLeases {
     const { kvs } = await this.#engine.range({ key: this.#key(id), keysOnly: true }, call);
     if (kvs.length > 0) return;
     throw leaseNotFound(id);
+  }
+
+  /** While a write waits after `require`, its lease may end, and another tenant may choose the same id. */
+  checkedAtCommit(
+    write: TxnRequest | LeaseId,
+    call: CallOptions | undefined,
+  ): CallOptions | undefined {
+    const ids = typeof write === 'bigint' ? [write] : [...leasesOf(write)];
+    if (ids.length === 0) return call;
+    const authorize: CallOptions['authorize'] = (present) => {
+      call?.authorize?.(present);
+      const lost = ids.find((id) => present?.firstKeys(id, [{ key: this.#key(id) }]).length === 0);
+      if (lost !== undefined) throw leaseNotFound(lost);
+    };
+    return { ...call, authorize };
   }
 
   #key(id: LeaseId): Bytes {
