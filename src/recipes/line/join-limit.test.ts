@@ -8,6 +8,9 @@ import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { JOINS_AT_FIRST, JOINS_MAX } from './join-limit.ts';
 
+/** So long that no answer counts as slow on a busy machine. */
+const LONG_TTL = '10m';
+
 test('a burst of calls on a semaphore reads its permits in parts', async () => {
   await using engine = await openMemoryEngine();
   const counting = new EngineWrapper(engine);
@@ -19,10 +22,13 @@ test('a burst of calls on a semaphore reads its permits in parts', async () => {
     reads.now--;
     return await engine.range(request, options);
   };
-  await using hf = new Client(counting, {});
-  await Promise.all(Array.from({ length: 3 * JOINS_MAX }, () => hf.semaphore('s', 500).acquire()));
-  expect(reads.most).toBeGreaterThanOrEqual(JOINS_AT_FIRST);
-  expect(reads.most).toBeLessThanOrEqual(JOINS_MAX);
+  await using hf = new Client(counting, { ttl: LONG_TTL });
+  const burst = () =>
+    Promise.all(Array.from({ length: 3 * JOINS_MAX }, () => hf.semaphore('s', 500).acquire()));
+  // The first one raises the limit to its maximum.
+  await burst();
+  await burst();
+  expect(reads.most).toBe(JOINS_MAX);
 });
 
 test('a burst of calls joins a line in parts and in order, also if some give up', async () => {
@@ -38,7 +44,7 @@ test('a burst of calls joins a line in parts and in order, also if some give up'
       joins.now -= count;
     });
   };
-  await using hf = new Client(counting, {});
+  await using hf = new Client(counting, { ttl: LONG_TTL });
   const holder = await hf.lock('x').acquire();
   const [stop, never] = [new AbortController(), new AbortController()];
   const order: number[] = [];
@@ -56,7 +62,7 @@ test('a burst of calls joins a line in parts and in order, also if some give up'
   await holder.release();
   await ended;
   expect(order).toEqual(staying);
-  expect(joins.most).toBeLessThanOrEqual(JOINS_MAX);
+  expect(joins.most).toBe(JOINS_MAX);
 });
 
 test.each([
