@@ -71,7 +71,7 @@ const OVERLAP: readonly string[] = [
 
 const DEFINED_AT_ONCE = 50;
 /** Thousands of ticks may be due at midnight. If all started at once, each try would time out in the queue. */
-export const STARTED_AT_ONCE = 50;
+const STARTED_AT_ONCE = 50;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 /** Reports are kept for this time, and so are schedules that were removed. */

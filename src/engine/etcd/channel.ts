@@ -6,8 +6,8 @@
  * connection does not answer in time, a new one to the next member replaces it, or to the same one if there
  * is only one. So a dead connection costs one wait of limited length.
  */
-import { abortable, onAbort } from '../../base/abort.ts';
-import type { Clock } from '../../base/clock.ts';
+import { abortable } from '../../base/abort.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import { LAST_TOKEN_HEADER } from '../../model/last-token.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../../model/server-engine.ts';
@@ -276,15 +276,7 @@ export class Channel {
   }
 
   async #pause(signal: AbortSignal | undefined): Promise<void> {
-    await new Promise<void>((resolve) => {
-      const end = (): void => {
-        cancel();
-        removeListener?.();
-        resolve();
-      };
-      const cancel = this.#clock.wakeAt(this.#clock.now() + ROUND_PAUSE_MS, end);
-      const removeListener = signal && onAbort(signal, end);
-    });
+    await sleep(this.#clock, ROUND_PAUSE_MS, signal).catch(() => {});
     if (signal?.aborted) throw abortError(signal, 'rejected');
   }
 }
