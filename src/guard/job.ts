@@ -210,7 +210,7 @@ export class FileJobs implements JobStore {
   }
 
   async update<T>(id: string, decide: (present: JobRecord | undefined) => Decision<T>): Promise<T> {
-    return await this.#table.transact((at) => {
+    return await this.#table.update((at) => {
       const { next, answer } = decide(readRecord(at.get(JOB + id)));
       if (next) at.put(JOB + id, { ...next, token: formatToken(next.token) });
       return answer;
@@ -232,7 +232,7 @@ export class FileJobs implements JobStore {
       return attempts === 0 && result !== undefined && keys.has(JOB + result);
     };
     const marks = entries.filter(([key, record]) => key.startsWith(JOB) && isOwnMark(record));
-    await this.#table.transact((at) => {
+    await this.#table.update((at) => {
       for (const key of keys) at.remove(key);
       for (const [key] of marks) if (isOwnMark(at.get(key))) at.remove(key);
     });

@@ -63,7 +63,7 @@ export class PurgeOutbox {
     await purgeRegions(grant, target, [], options);
     const id = toHex(systemRandom.bytes(8));
     const purge = { id, grant, target, floor: `${options.floor ?? readToken(grant)}` };
-    await this.#table.transact((table) => table.put(keyOf(purge), purge));
+    await this.#table.update((table) => table.put(keyOf(purge), purge));
     return await this.#send(purge, options);
   }
 
@@ -109,7 +109,7 @@ export class PurgeOutbox {
   /** Replaces or removes a stored purge. Keeps a later purge of the same page and grant, which covers this one. */
   async #replace(purge: Purge, next?: Purge): Promise<void> {
     const key = keyOf(purge);
-    await this.#table.transact((table) => {
+    await this.#table.update((table) => {
       if ((table.get(key) as Purge | undefined)?.id !== purge.id) return;
       if (next) table.put(key, next);
       else table.remove(key);

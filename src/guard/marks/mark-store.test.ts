@@ -79,7 +79,7 @@ describe('stored marks', () => {
     const [one, two] = [marks.raise(grant(1n), 'reusable', 1), marks.mark('r')].map((each) =>
       each.catch((error) => error),
     );
-    await expect.poll(() => clock.pending).toBe(2);
+    await expect.poll(() => clock.pending).toBe(1);
     clock.advance(10_000);
     for (const each of [one, two]) expect(await each).toMatchObject({ code: 'unavailable' });
     paused.resolve();
@@ -87,6 +87,28 @@ describe('stored marks', () => {
     expect(await marks.raise(grant(1n), 'reusable', 1)).toMatchObject({ admitted: true });
     expect(clock.pending).toBe(0);
     await marks.close();
+  });
+
+  it('are raised in batches by concurrent calls, and a call that fails leaves the others alone', async () => {
+    const root = fresh();
+    const table = MarkTable.open(root);
+    const marks = new FileMarks(table);
+    const names = Array.from({ length: 1_000 }, (_, i) => `r${i}`);
+    const raised = names.map((name) => marks.raise(grant(5n, name), 'single-use', 1));
+    const repeated = marks.raise(grant(5n, 'r999'), 'single-use', 1);
+    const failed = table.update((at) => {
+      at.put('dropped', 1);
+      throw new Error('no');
+    });
+    await expect(failed).rejects.toThrow('no');
+    expect((await Promise.all(raised)).every(({ admitted }) => admitted)).toBe(true);
+    expect(await repeated).toMatchObject({ admitted: false });
+    await marks.close();
+    expect(readFileSync(join(root, 'marks'), 'utf8').split('\n').length).toBeLessThan(10);
+    const again = MarkTable.open(root);
+    expect(await again.read('dropped')).toBeUndefined();
+    expect(await new FileMarks(again).mark('r999')).toMatchObject({ token: 5n });
+    await again.close();
   });
 
   it('of a lock that protects many resources apply to all of them', async () => {

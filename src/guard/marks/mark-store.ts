@@ -17,7 +17,7 @@ import {
   type MarkVerdict,
   undoneMark,
 } from './mark.ts';
-import { MarkTable, type TableTransaction } from './mark-table.ts';
+import { MarkTable, type TableAccess } from './mark-table.ts';
 
 export interface MarkStore {
   /** Where the marks are stored. */
@@ -111,14 +111,14 @@ export class FileMarks implements MarkStore {
     // Most operations use the token of the mark and change nothing, so they need no lock and no sync.
     const preview = await previewRaise(this, grant, access, atMs);
     if (!preview.admitted || !preview.raised) return preview;
-    return await this.#table.transact((table) => {
+    return await this.#table.update((table) => {
       if (this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX) this.#ensureKnown(table, grant);
       return raiseInTransaction(table, grant, access, atMs);
     });
   }
 
   /** Errors: `resource-exhausted`. */
-  #ensureKnown(table: TableTransaction, { resource, isSealed, ensureHeld }: VerifiedGrant): void {
+  #ensureKnown(table: TableAccess, { resource, isSealed, ensureHeld }: VerifiedGrant): void {
     if (isSealed || ensureHeld || table.get(markKey(resource)) !== undefined) return;
     const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guards/seals.md)`;
     throw new HoldfastError('resource-exhausted', text);
@@ -136,7 +136,7 @@ export class FileMarks implements MarkStore {
 
 /** Compares and raises within a transaction, which may contain other changes. */
 export function raiseInTransaction(
-  table: TableTransaction,
+  table: TableAccess,
   grant: VerifiedGrant,
   access: Access,
   atMs: number,
@@ -171,7 +171,7 @@ export function storedMark(resource: string, mark: Mark): StoredMark {
 }
 
 /** Stores the mark from before a write that was undone. Readers may have raised the present one since. */
-export function restoreMark(table: TableTransaction, [key, unused]: StoredMark): void {
+export function restoreMark(table: TableAccess, [key, unused]: StoredMark): void {
   const present = decodeMark(table.get(key)) ?? { token: NO_MARK };
   table.put(key, encodeMark(undoneMark(decodeMark(unused)!, present)));
 }

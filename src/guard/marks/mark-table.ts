@@ -16,13 +16,26 @@ import type { Change } from './mark-lines.ts';
 
 /** How long a transaction waits for the lock, which the others hold for one sync each. */
 const LOCK_MS = 10_000;
+/** Limits the time for which a batch of updates occupies the event loop. */
+const BATCH_UPDATES_MAX = 256;
 
-export interface TableTransaction {
+export interface TableAccess {
   get(key: string): unknown;
   put(key: string, value: unknown): void;
   remove(key: string): void;
+}
+
+export interface TableTransaction extends TableAccess {
   /** Makes the changes so far durable. They remain even if the transaction fails later. */
   store(): Promise<void>;
+}
+
+type Update<T = unknown> = (table: TableAccess) => T;
+
+/** Updates that share one transaction. */
+interface Batch {
+  readonly updates: Update[];
+  readonly results: Promise<PromiseSettledResult<unknown>[]>;
 }
 
 export class MarkTable {
@@ -34,6 +47,8 @@ export class MarkTable {
   readonly #file: MarkFile;
   /** Whether a transaction of this process runs and has read the file. Then no other process can change it. */
   #isCurrent = false;
+  /** The batch that waits for the lock, and still takes updates. */
+  #batch: Batch | undefined;
   readonly #closing = new AbortController();
   /** Limits the wait for the lock. */
   readonly #clock: Clock | undefined;
@@ -101,6 +116,34 @@ export class MarkTable {
     }
   }
 
+  /**
+   * Like `transact`, for work that does not wait. Concurrent updates run in their order and share one sync. If one throws,
+   * only its own changes are dropped.
+   */
+  async update<T>(work: Update<T>): Promise<T> {
+    this.#ensureOpen();
+    if (!this.#batch || this.#batch.updates.length === BATCH_UPDATES_MAX) {
+      this.#batch = this.#startBatch();
+    }
+    const { updates, results } = this.#batch;
+    const index = updates.push(work) - 1;
+    const result = (await results)[index]!;
+    if (result.status === 'rejected') throw result.reason;
+    return result.value as T;
+  }
+
+  #startBatch(): Batch {
+    const updates: Update[] = [];
+    const closeBatch = (): void => {
+      if (this.#batch?.updates === updates) this.#batch = undefined;
+    };
+    const results = this.transact((table) => {
+      closeBatch();
+      return updates.map((work) => runUpdate(table, work));
+    });
+    return { updates, results: results.finally(closeBatch) };
+  }
+
   /** The size of the present values when this process last read or wrote the file, which has at most about twice this size. */
   get sizeBytes(): number {
     return this.#file.sizeBytes;
@@ -110,7 +153,7 @@ export class MarkTable {
   async read(key: string): Promise<unknown> {
     this.#ensureOpen();
     if (this.#isCurrent || this.#file.isCurrent) return this.#file.get(key);
-    return await this.transact((table) => table.get(key));
+    return await this.update((table) => table.get(key));
   }
 
   /** All durable keys and values. */
@@ -134,12 +177,7 @@ export class MarkTable {
       await this.#attempt(() => this.#file.commit([...changes.values()]));
       changes.clear();
     };
-    const result = await work({
-      store,
-      get: (key) => (changes.has(key) ? changes.get(key)![1] : this.#file.get(key)),
-      put: (key, value) => void changes.set(key, [key, value]),
-      remove: (key) => void changes.set(key, [key]),
-    });
+    const result = await work({ store, ...collectChanges(this.#file, changes) });
     await store();
     return result;
   }
@@ -155,6 +193,29 @@ export class MarkTable {
 
   #ensureOpen(): void {
     if (this.#closing.signal.aborted) throw closed();
+  }
+}
+
+/** Reads from `base` as if the changes had been applied to it. */
+function collectChanges(base: Pick<TableAccess, 'get'>, changes: Map<string, Change>): TableAccess {
+  return {
+    get: (key) => (changes.has(key) ? changes.get(key)![1] : base.get(key)),
+    put: (key, value) => void changes.set(key, [key, value]),
+    remove: (key) => void changes.set(key, [key]),
+  };
+}
+
+function runUpdate(table: TableAccess, work: Update): PromiseSettledResult<unknown> {
+  const changes = new Map<string, Change>();
+  try {
+    const value = work(collectChanges(table, changes));
+    for (const [key, ...stored] of changes.values()) {
+      if (stored.length === 0) table.remove(key);
+      else table.put(key, stored[0]);
+    }
+    return { status: 'fulfilled', value };
+  } catch (reason) {
+    return { status: 'rejected', reason };
   }
 }
 
