@@ -60,7 +60,7 @@ begin
         authority = coalesce(excluded.authority, m.authority),
         passed_in = case when is_read then m.passed_in else excluded.passed_in end,
         passed_at = case when is_read then m.passed_at else excluded.passed_at end,
-        is_unused = is_read and (m.is_unused or m.mark < excluded.mark or coalesce(m.ord, 0) < excluded.ord),
+        is_unused = is_read and (m.is_unused or m.mark < excluded.mark or coalesce(m.ord, 0) < coalesce(excluded.ord, 0)),
         alone_at = excluded.alone_at
     where (m.authority = excluded.authority) is not false
       and (m.mark < excluded.mark or (m.mark = excluded.mark and (

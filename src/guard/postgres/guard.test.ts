@@ -157,6 +157,12 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     );
   });
 
+  it('admits a holder that has written as a reader in plain SQL, without an order', async () => {
+    await transaction((tx) => guard.admit(tx, held('r', 5n)));
+    const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
+    await expect(pool.query(read)).resolves.toBeDefined();
+  });
+
   it('refuses writes when the column that names the lock of each row was renamed', async () => {
     await pool.query(`insert into seat values ('1', 'x')`);
     await protectTable(pool, 'seat', 'seat/{id}');
