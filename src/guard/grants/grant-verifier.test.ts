@@ -52,6 +52,13 @@ describe('a verifier that requires seals', () => {
 });
 
 describe('a verifier', () => {
+  it('refuses a mistyped option beside the grant', async () => {
+    const mistyped = { grant: held(1n), ordr: 3 };
+    await expect(new GrantVerifier('test', {}).verify(mistyped, 'r')).rejects.toThrow(
+      'a grant has no option "ordr"; the options are: order, holder, fresh',
+    );
+  });
+
   it('names the holder that raised the mark, and reports when a fresh token is refused', async () => {
     const fresh: unknown[] = [];
     const verifier = new GrantVerifier('test', { onFreshRefused: ({ mark }) => fresh.push(mark) });

@@ -1,4 +1,5 @@
 /** The forms in which a caller can present a grant to a guard. */
+import { HoldfastError } from '../../model/errors.ts';
 import {
   type GrantData,
   type GrantLike,
@@ -25,6 +26,8 @@ export interface GrantWithOptions {
   readonly fresh?: boolean | undefined;
 }
 
+const OPTIONS = ['order', 'holder', 'fresh'];
+
 export interface ParsedGrant extends ReadGrant {
   /** `true`, or `claimed` if only a text says so, which any client can write. */
   readonly fresh: unknown;
@@ -50,7 +53,18 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
 function withOptions(presented: PresentedGrant): GrantWithOptions {
   const parsed = parseText(presented);
   const hasOptions = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;
-  return hasOptions ? parsed : { grant: parsed };
+  if (!hasOptions) return { grant: parsed };
+  // A tick has a token and other fields beside its grant.
+  if (!('token' in parsed)) checkNames(parsed);
+  return parsed;
+}
+
+/** A mistyped `order` would turn ordering off without a word. Errors: `token-invalid`. */
+function checkNames(options: GrantWithOptions): void {
+  const unknown = Object.keys(options).find((name) => name !== 'grant' && !OPTIONS.includes(name));
+  if (unknown === undefined) return;
+  const text = `a grant has no option ${JSON.stringify(unknown.slice(0, 40))}; the options are: ${OPTIONS.join(', ')}`;
+  throw new HoldfastError('token-invalid', text);
 }
 
 /** Sealed tokens remain text. */
