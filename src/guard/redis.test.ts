@@ -78,6 +78,25 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe(null);
   });
 
+  it('reports a command that Redis refuses as an error that a retry does not mend', async () => {
+    const run = (...commands: string[][]) =>
+      guard.run(held(7n), { resource: 'r', keys: ['{r}'], commands });
+    await expect(run(['SET', '{r}', 'text'], ['INCR', '{r}'])).rejects.toMatchObject({
+      code: 'invalid-argument',
+      outcome: 'unknown',
+      message: expect.stringMatching(/command 2; the commands before it were applied.*integer/),
+    });
+    await expect(run(['SETT', '{r}', 'x'])).rejects.toMatchObject({
+      code: 'invalid-argument',
+    });
+    expect(await run(['GET', '{r}missing'], ['GET', '{r}'])).toEqual([null, 'text']);
+  });
+
+  it('reports a client without a connection as unavailable', async () => {
+    const opening = RedisGuard.open(() => Promise.reject(new Error('The client is closed')));
+    await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
   it('refuses a word that is a list, whose items could run as a command', async () => {
     await client.set('{r}other', 'kept');
     for (const command of [['SET', '{r}', ['x', '2', 'DEL', '{r}other']], 'PING']) {

@@ -8,7 +8,7 @@
 import { createHash } from 'node:crypto';
 import { toHex } from '../base/bytes.ts';
 import { systemRandom } from '../base/system.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, type Outcome } from '../model/errors.ts';
 import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
@@ -36,8 +36,8 @@ const IDLE_MS_MAX = 3_600_000;
  * the time, the lowest number that had no answer, and the numbers from there on that are done. A lower number is
  * refused: its caller has an answer, or an error.
  *
- * Returns 0 if the token is stale, 1 with the answers of the commands, 2 if the grant is of another lock, and 3 if this
- * run was already carried out.
+ * Returns 0 if the token is stale, 1 with the answers of the commands, 2 if the grant is of another lock, 3 if this
+ * run was already carried out, and 4 with the number and the error of a command that has failed.
  */
 const SCRIPT = `
 local function less(a, b)
@@ -106,7 +106,9 @@ while at <= #ARGV do
   local count = tonumber(ARGV[at])
   local words = {}
   for i = 1, count do words[i] = ARGV[at + i] end
-  answers[#answers + 1] = redis.call(unpack(words))
+  local answer = redis.pcall(unpack(words))
+  if type(answer) == 'table' and answer.err then return {4, #answers, answer.err} end
+  answers[#answers + 1] = answer
   at = at + count + 1
 end
 return answers
@@ -182,7 +184,7 @@ export class RedisGuard {
 
   /**
    * Runs the commands if the token is admitted, and returns their answers in order. Errors: `stale`, `token-invalid`,
-   * `token-unsealed`; `invalid-argument` for an empty or too long command; `wrong-lock`, also when another guard has
+   * `token-unsealed`; `invalid-argument` for a command that is empty, too long, or refused by Redis; `wrong-lock`, also when another guard has
    * declared another lock for the resource.
    */
   async run(presented: PresentedGrant, effect: RedisEffect): Promise<readonly unknown[]> {
@@ -230,6 +232,7 @@ export class RedisGuard {
       });
     }
     this.#verifier.reportAdmitted(grant);
+    if (Number(answer[0]) === 4) throw commandError(Number(answer[1]), String(answer[2]));
     return answer.slice(1);
   }
 
@@ -332,19 +335,27 @@ async function evaluate(
 
 /** Checks that the script has run. Within a `MULTI`, Redis only answers that it will. */
 function answersOf(answer: unknown): readonly unknown[] {
-  if (Array.isArray(answer) && /^[0-3]$/.test(String(answer[0]))) return answer;
+  if (Array.isArray(answer) && /^[0-4]$/.test(String(answer[0]))) return answer;
   const advice = 'give the guard a connection on which nothing else uses MULTI';
   throw new Error(`it answered ${String(answer)} instead of running the script: ${advice}`);
 }
 
-/** The outcome is unknown: Redis does not roll back the commands before the one that failed. */
-function effectError(cause: unknown): HoldfastError {
+/** Redis rolls back neither the mark nor the commands before the one that failed. */
+function commandError(number: number, reply: string): HoldfastError {
+  const applied = number > 1 ? '; the commands before it were applied' : '';
+  const text = `Redis has refused command ${number}${applied}: ${reply}`;
+  return new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
+}
+
+function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {
   const message = cause instanceof Error ? cause.message : String(cause);
-  return new HoldfastError('unavailable', `Redis: ${message}`, { cause, outcome: 'unknown' });
+  return new HoldfastError('unavailable', `Redis: ${message}`, { cause, outcome });
 }
 
 async function probeEviction(send: Send): Promise<void> {
-  const memory = String(await send(['INFO', 'memory']));
+  const memory = String(
+    await send(['INFO', 'memory']).catch((cause) => Promise.reject(effectError(cause, 'rejected'))),
+  );
   const policy = /maxmemory_policy:(\S+)/.exec(memory)?.[1] ?? 'noeviction';
   const bounded = !/^maxmemory:0\s*$/m.test(memory);
   if (bounded && policy !== 'noeviction' && !policy.startsWith('volatile-')) {

@@ -17,7 +17,8 @@ import { isSealed } from '../../model/seal.ts';
 export type PresentedGrant = GrantLike | string | GrantWithOptions;
 
 export interface GrantWithOptions {
-  readonly grant: GrantLike | string;
+  /** The last form is that of a tick. */
+  readonly grant: GrantLike | string | { readonly grant: GrantLike };
   /** The number of an operation under this grant. A guard refuses an operation after one with a higher number. */
   readonly order?: number | undefined;
   /** For messages. */
