@@ -6,6 +6,7 @@ import { EXIT } from './exit-codes.ts';
 import { describeStartError } from './run/start-problem.ts';
 import { type SupervisedCommand, superviseCommand } from './run/supervised-command.ts';
 import { FORWARDED, OTHER_SIGNALS, type Result } from './run/supervisor.ts';
+import { exitBySignal } from './signals.ts';
 
 export class CommandRunner implements Disposable {
   readonly #command: readonly string[];
@@ -28,9 +29,8 @@ export class CommandRunner implements Disposable {
 
   [Symbol.dispose](): void {
     for (const signal of FORWARDED) process.off(signal, this.#forward);
-    // A shell stops its script at Ctrl-C only if the command was ended by the signal, and not if it exits with 130.
     if (this.#signal === 'SIGINT' && this.exitCode === 128 + constants.signals.SIGINT) {
-      process.once('exit', () => process.kill(process.pid, 'SIGINT'));
+      exitBySignal('SIGINT');
     }
   }
 

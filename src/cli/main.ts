@@ -78,8 +78,13 @@ async function main(args: readonly string[]): Promise<number> {
     if (error.code !== 'ERR_PARSE_ARGS_UNKNOWN_OPTION') throw error;
     const [option = ''] = /-[\w-]+/.exec(error.message) ?? [];
     const hint = suggest(option, command.usage.match(/--[a-z-]+/g) ?? []);
+    const meant = isNamed ? undefined : own.find((arg) => Object.hasOwn(COMMANDS, arg));
     const name = isNamed ? first : 'serve';
-    console.error(`holdfast: there is no option ${option}${hint}: see holdfast ${name} --help`);
+    console.error(
+      meant
+        ? `holdfast: options follow the command: holdfast ${meant} ${option} …`
+        : `holdfast: there is no option ${option}${hint}: see holdfast ${name} --help`,
+    );
     return EXIT.usage;
   });
 }

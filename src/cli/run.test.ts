@@ -336,7 +336,19 @@ test('a program continues a lock that holdfast take has taken', async () => {
   expect(await hf.lock('a').tryAcquire()).toBeDefined();
 });
 
+test('Ctrl-C ends a waiting holdfast take by the signal, so that its script stops', async () => {
+  await using hf = await connect(path('locks'));
+  await hf.lock('a').acquire();
+  const taking = spawn(process.execPath, [MAIN, 'take', 'a', '--url', path('locks')]);
+  const waiters = async (): Promise<number> => (await hf.lock('a').inspect()).waiters.length;
+  await expect.poll(waiters, { timeout: 20_000 }).toBe(1);
+  taking.kill('SIGINT');
+  expect(await once(taking, 'exit')).toEqual([null, 'SIGINT']);
+  expect(await waiters()).toBe(0);
+});
+
 test('a mistyped command or option gets a suggestion', async () => {
+  expect((await holdfast('--url', 'x', 'ls')).said).toContain('holdfast ls --url');
   expect((await holdfast('relaese', 'x')).said).toContain('did you mean "release"?');
   const { code, said } = await holdfast('run', '--shard', 'a', '--', 'true');
   expect(said).toContain('did you mean "--shared"?');

@@ -5,7 +5,7 @@ import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
 import { CLIENT_OPTIONS, openClient, singleArgument, URL_USAGE } from './client-options.ts';
 import type { Command } from './command.ts';
 import { EXIT } from './exit-codes.ts';
-import { terminated } from './signals.ts';
+import { exitBySignal, terminated } from './signals.ts';
 
 const TTL = '10m';
 
@@ -38,11 +38,16 @@ program. Guards accept it as the grant.`,
     await using hf = await openClient(rest, { holder });
     // Otherwise the claim would stay in the line until its lease ends.
     const stopping = new AbortController();
-    void terminated().then(() => stopping.abort());
-    const grant = await acquire(hf, name, values, stopping.signal);
-    if (!grant) return EXIT.notAcquired;
-    console.log(await grant.detach({ ttl }));
-    return 0;
+    const ending = terminated().finally(() => stopping.abort());
+    try {
+      const grant = await acquire(hf, name, values, stopping.signal);
+      if (!grant) return EXIT.notAcquired;
+      console.log(await grant.detach({ ttl }));
+      return 0;
+    } catch (error) {
+      if (!stopping.signal.aborted) throw error;
+      return exitBySignal(await ending);
+    }
   },
 };
 
