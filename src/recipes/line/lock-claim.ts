@@ -86,8 +86,14 @@ export function withAcquireLimits<T>(
   mayWait: boolean,
   work: (interruption: Interruption) => Promise<T>,
 ): Promise<T> {
+  if (!mayWait && options?.wait !== undefined) return Promise.reject(tryWithWaitError());
   const limits = mayWait ? options : { ...options, wait: TRY_TIMEOUT_MS };
   return withLimits(context, limits, work, ACQUIRE_OPTIONS);
+}
+
+function tryWithWaitError(): HoldfastError {
+  const text = 'wait: this call never waits for the lock; use acquire({ wait }) to wait for a time';
+  return new HoldfastError('invalid-argument', text);
 }
 
 /** Reports the loss of the session to `onWait`. */
