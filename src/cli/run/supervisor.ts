@@ -59,7 +59,7 @@ class Supervisor {
   #child: ChildProcess | undefined;
   #deadlineMs = Number.NEGATIVE_INFINITY;
   #graceMs = 0;
-  /** The time of SIGKILL after an order to end, unless the deadline comes first. */
+  /** The time of SIGKILL after SIGTERM, unless the deadline comes first. */
   #orderedKillMs = Number.POSITIVE_INFINITY;
   #isLost = false;
   #wasToldToEnd = false;
@@ -136,6 +136,8 @@ class Supervisor {
   #terminate(): void {
     if (this.#isLost) return;
     this.#isLost = true;
+    // Final, also if a late renewal arrives: a command that has stopped serving must not keep its lock.
+    this.#orderedKillMs = Math.min(this.#orderedKillMs, this.#deadlineMs);
     this.#signalGroup('SIGTERM');
   }
 
