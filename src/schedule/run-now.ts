@@ -59,20 +59,14 @@ async function waitForReport(
   signal: AbortSignal,
 ): Promise<TickReport | undefined> {
   const range = reportsOfPeriod(context.authority.namespace, name, { fromMs: atMs, untilMs: atMs });
-  let isReadAgain = false;
   for await (const update of followWhileOpen(context, range, { signal })) {
     const kvs = update.type === 'state' ? update.kvs : update.events.map(({ kv }) => kv);
     if (kvs[0]) return parseReport(kvs[0]);
-    // The range is read again after each loss of history.
-    if (
-      update.type === 'state' &&
-      isReadAgain &&
-      (await isTickLost(context, name, atMs, { signal }))
-    ) {
+    // The range is read again after each loss of history. The first read may come after one, too.
+    if (update.type === 'state' && (await isTickLost(context, name, atMs, { signal }))) {
       const text = `the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
       throw new HoldfastError('job-failed', text);
     }
-    isReadAgain = true;
   }
   return undefined;
 }

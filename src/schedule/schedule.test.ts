@@ -134,6 +134,33 @@ test('run fails when the authority has lost its tick', async () => {
   expect(await finish(running)).toMatchObject({ code: 'job-failed', outcome: 'unknown' });
 });
 
+test('run fails when the authority has lost its tick before the call reads it', async () => {
+  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
+  await finish(a.schedules.list());
+  await finish(schedule.stop());
+  const key = stateKey('', 's');
+  const { value } = (await world.engine.range({ key })).kvs[0]!;
+  class Forgetful extends EngineWrapper {
+    override async txn(...given: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
+      const result = await super.txn(...given);
+      await world.engine.txn({ success: [{ type: 'put', key, value }] });
+      return result;
+    }
+  }
+  const { network, clock } = world.processes[1]!;
+  const client = new Client(new Forgetful(network), { clock, ttl: TTL_MS });
+  const running = client.schedules.run('s', { wait: '1m' }).catch((error) => error);
+  expect(await finish(running)).toMatchObject({ code: 'job-failed' });
+});
+
+test('run adds a new tick, also if one has ended at the present moment', async () => {
+  let runs = 0;
+  const schedule = a.schedule('s', '0 0 1 1 *', () => ++runs);
+  const first = await finish(schedule.run());
+  vi.spyOn(world.processes[1]!.clock, 'wall').mockReturnValue(first.atMs);
+  expect(await finish(b.schedules.run('s'))).toMatchObject({ result: '2' });
+});
+
 test('a job can stop its own schedule', async () => {
   const schedule = a.schedule('s', CRON, async () => {
     write('begins');

@@ -110,8 +110,11 @@ export async function addTick(
   options?: WaitOptions,
 ): Promise<{ readonly atMs: number; readonly state: ScheduleState | undefined }> {
   let atMs = 0;
-  const add = (present: ScheduleState | undefined): Change => {
-    const added = openTickNow(ensureExists(present, name), context.authority.clock.wall());
+  const add = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+    const state = ensureExists(present, name);
+    let added = openTickNow(state, context.authority.clock.wall());
+    // A tick that has ended may have this moment, if the clock is behind that of another process.
+    while (await at.get(reportKey(name, added))) added = openTickNow(state, added.atMs + 1);
     atMs = added.atMs;
     return { state: added.state };
   };
