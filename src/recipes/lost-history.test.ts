@@ -2,11 +2,12 @@
  * A new era means that the authority may have lost a part of its history, as after a restore or a failover
  * to a replica that lagged. Released claims may exist again, and new claims may be missing.
  */
-import { beforeEach, expect, it, onTestFinished } from 'vitest';
-import { text } from '../base/bytes.ts';
+import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
+import { text, utf8 } from '../base/bytes.ts';
 import { Client } from '../client.ts';
 import type { EmbeddedEngine } from '../engine/embedded.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { tokenEra } from '../model/token.ts';
 import { eventually } from '../testing/waiting.ts';
@@ -61,3 +62,17 @@ it.each(['resume', 'renewDetached'] as const)(
     expect(await hf.lock('x').run(({ token }) => tokenEra(token), { wait: 0 })).toBe(1);
   },
 );
+
+it('renewDetached goes on with a new session when its session is lost', async () => {
+  const detached = await (await connect('a').lock('x').acquire()).detach({ ttl: '1h' });
+  const { lease } = (await engine.range(prefixRange(utf8('x/')))).kvs[0]!;
+  const hf = connect('b');
+  const { session } = await hf.lock('y').acquire();
+  const keepAlive = engine.keepAlive.bind(engine);
+  vi.spyOn(engine, 'keepAlive').mockImplementation((id, call) => {
+    if (id !== lease || !session.alive) return keepAlive(id, call);
+    void engine.revokeLease(session.id).catch(() => {});
+    return Promise.reject(new HoldfastError('unavailable', 'no answer', { outcome: 'unknown' }));
+  });
+  expect(await hf.renewDetached(detached)).toBe(3_600_000);
+});

@@ -36,7 +36,7 @@ export function resume(
   text: string,
   options: ResumeOptions = {},
 ): Promise<Grant> {
-  return withDetached(context, text, options, resumeOn);
+  return withDetached(context, text, options, resumeOn, false);
 }
 
 /** Extends the time of a detached grant to its whole TTL, which it returns. The text stays valid. */
@@ -58,14 +58,17 @@ export function renewDetached(
         throw HoldfastError.is(error, 'lease-not-found') ? endedError(detached) : error;
       }
     },
+    true,
   );
 }
 
+/** `isRepeatable`: the work runs again if the session is lost during it. */
 async function withDetached<T>(
   context: ClientContext,
   text: string,
   options: ResumeOptions,
   work: (session: Session, found: Found, interruption: Interruption) => Promise<T>,
+  isRepeatable: boolean,
 ): Promise<T> {
   const detached = parseDetached(text);
   const { namespace } = context.authority;
@@ -75,7 +78,7 @@ async function withDetached<T>(
     throw new HoldfastError('wrong-lock', message);
   }
   let hasBegun = false;
-  const mayRetry = (): boolean => !hasBegun;
+  const mayRetry = (): boolean => isRepeatable || !hasBegun;
   return await withLimits(
     context,
     options,
