@@ -128,6 +128,18 @@ describe('the stream guard', () => {
     expect(waiting.heard()).toMatch(/^stale: token 5 < mark 9/);
   });
 
+  it('refuses a holder that has become stale while the older client was drained', async () => {
+    const [device, marks] = [new SlowDevice(), new MemoryMarks()];
+    device.hold = true;
+    const { connect } = await start(device, {}, marks);
+    await expect.poll((await connect('holdfast 5\none\n')).heard).toBe('ok 5\n');
+    const waiting = await connect('holdfast 6\n');
+    await expect.poll(async () => (await marks.mark('printer')).token).toBe(6n);
+    await marks.raise({ resource: 'printer', token: 7n, holder: 'h', fresh: false }, 'reusable', 0);
+    device.slowDown();
+    await expect.poll(waiting.heard, { timeout: 10_000 }).toMatch(/^stale: token 6 < mark 7/);
+  });
+
   it('resets the device for the next holder of a resumed grant', async () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { preamble: Buffer.from('<reset>') });

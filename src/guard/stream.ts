@@ -206,7 +206,11 @@ export class StreamGuard {
   async #replaceClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): Promise<void> {
     await this.#raiseMark(grant);
     const former = this.#client;
-    if (former) await this.#stopClient(former);
+    if (former) {
+      await this.#stopClient(former);
+      // A newer holder may have come during the wait, also to another guard with these marks.
+      await this.#raiseMark(grant);
+    }
     if (socket.destroyed) return;
     const { preamble } = this.#options;
     const holder = `${grant.token} ${orderOfHolder(grant.order)}`;
