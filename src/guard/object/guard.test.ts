@@ -102,6 +102,14 @@ describe('the object store guard', () => {
     expect(new Set(tags).size).toBe(3);
   });
 
+  it('reports a content that was deleted without the guard', async () => {
+    const guard = await open();
+    await guard.write(held(1n), 'f', 'one');
+    const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
+    await fetch(`${server.url}/${content}`, { method: 'DELETE' });
+    await expect(guard.read('f')).rejects.toMatchObject({ code: 'corrupt' });
+  });
+
   it('deletes contents that have been replaced', async () => {
     const guard = await open();
     for (let i = 1n; i < 5n; i++) await guard.write(held(i), 'f', String(i));

@@ -159,12 +159,18 @@ export class ObjectGuard {
 
   /** The content, and the token under which it was written. */
   async read(name: string): Promise<{ readonly data: Buffer; readonly token: Token } | undefined> {
+    let missing: string | undefined;
     for (let attempt = 0; attempt < READS_MAX; attempt++) {
       const pointer = await this.#pointer(name);
       if (!pointer?.content) return undefined;
+      if (pointer.content === missing) {
+        const text = `the content of ${name} (${missing}) was deleted without the guard, perhaps by a lifecycle rule: write it again`;
+        throw new HoldfastError('corrupt', text);
+      }
       const found = await this.#get(pointer.content);
       if (found) return { data: found.body, token: writtenUnder(pointer.content) };
       // A writer has replaced the content between the two reads.
+      missing = pointer.content;
     }
     throw contended(name);
   }
