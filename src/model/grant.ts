@@ -119,7 +119,7 @@ export function readGrant(
  */
 function addOrders(first: number | undefined, own: number | undefined): number | undefined {
   for (const order of [first, own]) {
-    if (order === undefined || typeof order === 'number') continue;
+    if (order === undefined || (Number.isInteger(order) && order >= 1)) continue;
     throw new HoldfastError('token-invalid', 'order: expected a whole number from 1');
   }
   const holder = orderOfHolder(first);

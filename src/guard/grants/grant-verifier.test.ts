@@ -39,6 +39,12 @@ describe('a verifier that requires seals', () => {
     expect(refused).toEqual(['token-unsealed', 'token-unsealed']);
   });
 
+  it('refuses a seal that poses as a resumed grant', async () => {
+    const seal = sealToken(keys, claims);
+    const resumed = { lock: 'orders/42', token: 34n, seal, order: 2 ** 32 };
+    await expect(verifier.verify(resumed, 'orders/42')).rejects.toThrow('too large for a sealed');
+  });
+
   it('takes the lock from the seal, not from the grant beside it', async () => {
     const seal = sealToken(keys, claims);
     const permit = { lock: 'orders/42', token: 34n, seal, kind: 'semaphore', slot: 9 };
@@ -52,6 +58,21 @@ describe('a verifier that requires seals', () => {
 });
 
 describe('a verifier', () => {
+  it('reads the text of a numbered tick', async () => {
+    const text = JSON.stringify({
+      grant: { token: '5', grant: { lock: 'r', token: '5' } },
+      order: 2,
+    });
+    const presented = presentedFromText(text, { lock: 'r' }, 'ann');
+    const verified = await new GrantVerifier('test', {}).verify(presented, 'r');
+    expect(verified).toMatchObject({ token: 5n, order: 2, holder: 'ann' });
+  });
+
+  it('says that orders begin with 1', async () => {
+    const verifying = new GrantVerifier('test', {}).verify({ grant: held(1n), order: 0 }, 'r');
+    await expect(verifying).rejects.toThrow('order: expected a whole number from 1');
+  });
+
   it('refuses a mistyped option beside the grant', async () => {
     const mistyped = { grant: held(1n), ordr: 3 };
     await expect(new GrantVerifier('test', {}).verify(mistyped, 'r')).rejects.toThrow(

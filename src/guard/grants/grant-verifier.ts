@@ -6,6 +6,7 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 import type { Attributes, Span } from '../../base/tracer.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { orderOfHolder } from '../../model/grant.ts';
 import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { formatToken, type Token } from '../../model/token.ts';
 import { refusalText, staleOrderText } from '../fence.ts';
@@ -212,6 +213,10 @@ export class GrantVerifier {
       throw new HoldfastError('token-unsealed', 'this guard has no keys to verify a seal with', {
         seal: 'unknown-key',
       });
+    }
+    // The order is not signed. That of a later holder would shut out the rightful one.
+    if (orderOfHolder(parsed.order) !== undefined) {
+      throw new HoldfastError('token-invalid', 'order: too large for a sealed token');
     }
     await rule.keys.ready?.(seal);
     const { tenant = '', skewMs, lifeMsMax = ACCEPTED_LIFE_MS_MAX } = rule;

@@ -39,7 +39,8 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const { grant: sent, ...added } = withOptions(presented);
   // The text that a client has sent may have options, too. A guard adds the holder to it.
   const { grant: inner, ...own } = withOptions(sent);
-  const grant = parseText(inner);
+  // That grant may be a tick, which contains the real one.
+  const { grant } = withOptions(inner);
   const { order = own.order, holder = own.holder, fresh = own.fresh } = added;
   if (typeof grant !== 'string') {
     const read = readGrant(grant as GrantLike, { order, holder });
