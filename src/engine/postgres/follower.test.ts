@@ -1,8 +1,11 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
+import { prefixRange } from '../../model/range.ts';
+import type { Watch } from '../../model/watch.ts';
 import { openPostgresEngine } from './open.ts';
 
 const WATCHES = 90;
@@ -74,5 +77,46 @@ describe.skipIf(!installed(...postgresCommands))('watches that are behind', () =
     const batches = await Promise.all(revisions.map((revision) => firstBatch('old', revision)));
     expect(batches).toEqual(revisions.map((_, i) => revisions.slice(i)));
     expect(polls.count).toBeLessThan(10);
+  });
+});
+
+describe.skipIf(!installed(...postgresCommands))('a large delete', () => {
+  const DATA = prefixRange(utf8('data/'));
+
+  test('fails the watches of its keys if their previous values are too large, and no others', async () => {
+    const { engine, put, firstBatch } = await openCounting();
+    const value = new Uint8Array(2 ** 20);
+    for (let i = 0; i < 17; i++) {
+      await engine.txn({ success: [{ type: 'put', key: utf8(`data/${i}`), value }] });
+    }
+    const own = engine.watch({ ...DATA, prevKv: true });
+    const other = engine.watch({ key: utf8('other'), prevKv: true });
+    await Promise.all([own.created, other.created]);
+    const { revision } = (await engine.txn({ success: [{ type: 'delete', ...DATA }] })).header;
+    await put('other');
+    const next = (watch: Watch) => watch[Symbol.asyncIterator]().next();
+    const refusal = { code: 'compacted', details: { compactRevision: revision + 1 } };
+    expect(await next(own).catch((error) => ({ ...error }))).toMatchObject(refusal);
+    expect((await next(other)).value.events).toHaveLength(1);
+    await other.close();
+    expect(await firstBatch('data/0', revision)).toEqual([revision]);
+  });
+
+  test('lets the event loop run while many watches get its events', async () => {
+    const { engine } = await openCounting();
+    const keys = Array.from({ length: 100 }, (_, i) => utf8(`data/${i}`));
+    await engine.txn({ success: keys.map((key) => ({ type: 'put', key })) });
+    const watches = Array.from({ length: 500 }, () => engine.watch(DATA));
+    await Promise.all(watches.map(({ created }) => created));
+    let served = 0;
+    const batches = watches.map(async (watch) => {
+      await watch[Symbol.asyncIterator]().next();
+      served++;
+    });
+    await engine.txn({ success: [{ type: 'delete', ...DATA }] });
+    await Promise.race(batches);
+    await nextTurn();
+    expect(served).toBeLessThan(watches.length);
+    await Promise.all(batches);
   });
 });

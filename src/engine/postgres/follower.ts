@@ -9,14 +9,19 @@
  * lost changes, positions in its log are meaningless. Then all watches fail with `compacted`, so that their
  * readers read the keys again.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import type { Interval } from '../../model/range.ts';
 import type { Header, KeyValue, Revision } from '../../model/transaction.ts';
 import type { Event, WatchRequest } from '../../model/watch.ts';
 import { QueueMemory } from '../../model/watch-queue.ts';
 import { boundToHex, decodeKv, type Json, type KvJson, unhex } from './encode.ts';
+import { EventIndex } from './event-index.ts';
 import type { Answer, Exchange } from './exchange.ts';
 import { ExchangeError } from './faults.ts';
+import { REVISION_BYTES_MAX } from './queries.ts';
 import { Watcher, type WatchFeed } from './watcher.ts';
 
 /** `[revision, deleted, key, value, created, version, lease, previous?]` */
@@ -26,6 +31,8 @@ interface PollAnswer extends Answer {
   readonly upto: number;
   /** The requested revisions have been compacted. */
   readonly lost?: true;
+  /** The revision `upto` is too large to be read. These are its lowest and highest key. */
+  readonly skipped?: readonly [string, string];
 }
 
 export interface FollowerOptions {
@@ -44,6 +51,8 @@ const RETRY_MS = 100;
 const BEHIND_MAX = 8;
 /** Watches whose positions differ by at most this catch up together. Each waiter of a lock starts a little behind. */
 const GROUP_REVISIONS = 1_000;
+/** Watches and their events between two turns of the event loop. */
+const WORK_PER_TURN = 4_096;
 
 export class Follower implements WatchFeed {
   readonly memory: QueueMemory = new QueueMemory();
@@ -148,7 +157,7 @@ export class Follower implements WatchFeed {
     for (let atHead = false; !atHead; ) {
       const answer = await this.#poll(this.#position, [...this.#watchers]);
       for (const watcher of newcomers.splice(0)) this.#place(watcher, answer);
-      this.#advance(answer);
+      await this.#advance(answer);
       atHead = (this.#position ?? 0) >= answer.h;
     }
     await this.#catchUpSome();
@@ -169,22 +178,38 @@ export class Follower implements WatchFeed {
     }
   }
 
-  #advance(answer: PollAnswer): void {
+  async #advance(answer: PollAnswer): Promise<void> {
     const position = this.#position ?? answer.h;
-    const placed = [...this.#watchers].filter((watcher) => watcher.next !== undefined);
     if (answer.lost) {
       // The watches are behind now. They fail when they read the log.
       this.#position = answer.h;
       return;
     }
     const upto = this.#position === undefined ? answer.h : Math.max(answer.upto, position);
-    const events = decodeEvents(answer);
-    const header = { revision: upto, era: answer.era };
-    for (const watcher of placed) {
-      if (watcher.next! <= position || watcher.next! > upto) continue;
-      watcher.offer(header, events);
-    }
+    const due = [...this.#watchers].filter(({ next = 0 }) => next > position && next <= upto);
+    await this.#deliver(due, { ...answer, upto });
     this.#position = upto;
+  }
+
+  /** Offers the events of an answer. Pauses for the event loop, because many watches may want many events. */
+  async #deliver(watchers: readonly Watcher[], answer: PollAnswer): Promise<void> {
+    const events = new EventIndex(decodeEvents(answer));
+    const header = { revision: answer.upto, era: answer.era };
+    const skipped = answer.skipped?.map(unhex);
+    let work = 0;
+    for (const watcher of watchers) {
+      if (watcher.queue.hasEnded || watcher.full) continue;
+      if (skipped && overlaps(watcher.range, skipped[0]!, skipped[1]!)) {
+        watcher.queue.fail(tooLarge(answer.upto));
+        continue;
+      }
+      const own = events.inRange(watcher.range);
+      watcher.offer(header, own);
+      work += 1 + own.length;
+      if (work < WORK_PER_TURN) continue;
+      work = 0;
+      await nextTurn();
+    }
   }
 
   /** Continues with the watches that lack the fewest revisions. The others follow in later rounds. */
@@ -204,18 +229,18 @@ export class Follower implements WatchFeed {
       const position = this.#position!;
       const from = left.reduce((least, { next }) => Math.min(least, next!), position);
       const answer = await this.#poll(from - 1, left, position);
-      const events = answer.lost ? [] : decodeEvents(answer);
-      for (const watcher of left) {
-        if (watcher.queue.hasEnded) continue;
-        const next = watcher.next!;
-        if (answer.lost) {
-          if (next === from || next < answer.compacted) watcher.queue.fail(compacted(next, answer));
-        } else if (next <= answer.upto) {
-          watcher.offer({ revision: answer.upto, era: answer.era }, events);
+      if (answer.lost) {
+        for (const { next = 0, queue } of left) {
+          if (next === from || next < answer.compacted) queue.fail(compacted(next, answer));
         }
+        continue;
       }
+      await this.#deliver(
+        left.filter(({ next }) => next! <= answer.upto),
+        answer,
+      );
       // If these watches are far behind, the other watches do not wait for them.
-      if (!answer.lost && answer.upto < Math.max(from, position - GROUP_REVISIONS)) {
+      if (answer.upto < Math.max(from, position - GROUP_REVISIONS)) {
         this.#woken = true;
         return;
       }
@@ -318,6 +343,16 @@ function compacted(revision: Revision, answer: Answer): HoldfastError {
   const compactRevision = answer.compacted;
   const message = `revision ${revision} has been compacted; the oldest readable is ${compactRevision}`;
   return new HoldfastError('compacted', message, { compactRevision });
+}
+
+/** Clients react to `compacted` by reading the keys again, which is the remedy here, too. */
+function tooLarge(revision: Revision): HoldfastError {
+  const message = `revision ${revision} has changed more than ${REVISION_BYTES_MAX} bytes, which a watch cannot follow; read anew`;
+  return new HoldfastError('compacted', message, { compactRevision: revision + 1 });
+}
+
+function overlaps({ start, end }: Interval, lowest: Bytes, highest: Bytes): boolean {
+  return compareBytes(start, highest) <= 0 && (!end || compareBytes(lowest, end) < 0);
 }
 
 function decodeEvents(answer: PollAnswer): Event[] {

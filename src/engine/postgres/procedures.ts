@@ -225,7 +225,8 @@ begin
       noted as (insert into ${s}.log
         select rev, sub + (row_number() over (order by g.key) - 1)::int, g.key, true, '', 0, 0, 0
         from gone_rows g)
-      select count(*), case when op ? 'pk' then string_agg(${kv('g')}, ',' order by g.key) end
+      -- A "case" around the aggregate would not keep it from reading the values.
+      select count(*), string_agg(${kv('g')}, ',' order by g.key) filter (where op ? 'pk')
         into gone, gone_kvs from gone_rows g;
       sub := sub + gone;
       piece := '{"d":' || gone || ',"p":[' || coalesce(gone_kvs, '') || ']}';

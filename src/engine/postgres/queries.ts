@@ -6,6 +6,11 @@
  */
 import { CLOCK_REVISION, HEAD, newestRevision } from './procedures.ts';
 
+/** The most bytes of a revision for watches, with previous values. All watches of a process wait while it is read. */
+export const REVISION_BYTES_MAX: number = 16 * 2 ** 20;
+/** What an entry of the log counts besides its key and values. */
+const ENTRY_BYTES = 100;
+
 /**
  * The start of each function. Refuses to run on a standby, and on a store that is older than the client has
  * seen. In a new incarnation (`procedures.ts`) it answers `moved`. The client then sends a write, which
@@ -79,7 +84,8 @@ end $f$;`;
 
 /**
  * Returns log entries after a revision, and in `upto` the last revision that is complete. The number of rows
- * that it reads and the size of the answer are limited.
+ * that it reads and the size of the answer are limited. Of a revision that alone is too large, it returns only the
+ * lowest and the highest key.
  */
 const poll = (s: string): string => `
 create or replace function ${s}.poll_v3(request jsonb) returns text
@@ -88,6 +94,7 @@ declare
   m ${s}.meta; seen jsonb := request->'seen'; due numeric;
   since bigint := (request->>'after')::bigint; upto bigint; edge bigint; opening bigint;
   fit bigint; last bigint; lows bytea[]; highs bytea[]; events text; bytes_max int := 1000000;
+  first_weight bigint;
 begin${enter(s)}
   upto := least(coalesce((request->>'upto')::bigint, m.revision), m.revision);
   if since + 1 < m.compacted then
@@ -106,12 +113,21 @@ begin${enter(s)}
     select min(g.revision) into opening from ${s}.log g where g.revision > since;
     upto := greatest(edge - 1, opening);
   end if;
-  select max(w.revision) filter (where w.weight <= bytes_max), min(w.revision), max(w.revision)
-    into fit, opening, last from (
-      select g.revision, sum(100 + octet_length(g.key) + octet_length(g.value))
+  select max(w.revision) filter (where w.weight <= bytes_max), min(w.revision), max(w.revision), min(w.weight)
+    into fit, opening, last, first_weight from (
+      select g.revision, sum(${ENTRY_BYTES} + octet_length(g.key) + octet_length(g.value) + coalesce((
+          select octet_length(b.key) + octet_length(b.value) from ${s}.log b
+          where request ? 'pk' and b.key = g.key and b.revision < g.revision
+          order by b.revision desc limit 1), 0))
         over (order by g.revision) as weight
-      from ${s}.log g where g.revision > since and g.revision <= upto and (lows is null or exists (
-        select from unnest(lows, highs) r(low, high) where g.key >= r.low and g.key < r.high))) w;
+      from (select * from ${s}.log g where g.revision > since and g.revision <= upto and (lows is null or exists (
+          select from unnest(lows, highs) r(low, high) where g.key >= r.low and g.key < r.high))
+        order by g.revision, g.sub limit ${Math.ceil(REVISION_BYTES_MAX / ENTRY_BYTES)}) g) w;
+  if first_weight > ${REVISION_BYTES_MAX} then
+    select '["' || min(encode(g.key, 'hex') collate "C") || '","' || max(encode(g.key, 'hex') collate "C") || '"]'
+      into events from ${s}.log g where g.revision = opening;
+    return ${HEAD} || ',"upto":' || opening || ',"a":[],"skipped":' || events || '}';
+  end if;
   if last > coalesce(fit, 0) then upto := coalesce(fit, opening); end if;
   select string_agg('[' || g.revision || ',' || g.deleted::int || ',"' || encode(g.key, 'hex')
       || '","' || encode(g.value, 'hex') || '",' || g.created || ',' || g.version || ',"' || g.lease

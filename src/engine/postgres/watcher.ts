@@ -4,7 +4,7 @@
  * The memory for slow readers is limited. When it is used up, the watch falls behind. It reads the log again
  * when the reader has taken the queued batches. If that part of the log has been compacted, the watch fails.
  */
-import { contains, type Interval } from '../../model/range.ts';
+import type { Interval } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
 import { type Event, type WatchRequest, watchedInterval } from '../../model/watch.ts';
 import { type QueueMemory, type WatchProducer, WatchQueue } from '../../model/watch-queue.ts';
@@ -45,9 +45,8 @@ export class Watcher implements WatchProducer {
     this.queue.confirm(header);
   }
 
-  /** Takes the events up to `header.revision`, unless the reader is too slow. */
+  /** Takes the events of its range up to `header.revision`, unless the reader is too slow. */
   offer(header: Header, events: readonly Event[]): void {
-    if (this.full) return;
     const wanted = events.filter((event) => this.#wants(event)).map((event) => this.#trim(event));
     this.full = wanted.length > 0 && !this.queue.offer({ header, events: wanted });
     if (this.full) return;
@@ -79,7 +78,7 @@ export class Watcher implements WatchProducer {
   #wants(event: Event): boolean {
     const { noPut, noDelete } = this.request;
     if (event.kv.modRevision < (this.next ?? 0)) return false;
-    return !(event.type === 'put' ? noPut : noDelete) && contains(this.range, event.kv.key);
+    return !(event.type === 'put' ? noPut : noDelete);
   }
 
   #trim(event: Event): Event {
