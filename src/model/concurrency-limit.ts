@@ -21,39 +21,41 @@ export class ConcurrencyLimit {
     return this.#running === 0;
   }
 
-  /** Rejects at once if the signal aborts while the task waits. A task that has begun must check the signal itself. */
-  async run<T>(task: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  /**
+   * Rejects at once if the signal aborts while the task waits. A task that has begun must check the signal itself. It needs
+   * one free place to begin, and then counts as `weight` tasks.
+   */
+  async run<T>(task: () => Promise<T>, signal?: AbortSignal, weight = 1): Promise<T> {
     const place = this.enter(
       signal && ((fail) => onAbort(signal, () => fail(abortError(signal, 'rejected')))),
+      weight,
     );
     if (place) await place;
     try {
       return await task();
     } finally {
-      this.leave();
+      this.leave(weight);
     }
   }
 
   /** Takes a place, or returns a promise that resolves when it has taken one. Call `leave` to give it up. */
-  enter(onCancel?: OnCancel): Promise<void> | undefined {
-    if (this.#running >= this.max) return this.#wait(onCancel);
-    this.#running++;
+  enter(onCancel?: OnCancel, weight = 1): Promise<void> | undefined {
+    if (this.#running >= this.max) return this.#wait(onCancel, weight);
+    this.#running += weight;
     return undefined;
   }
 
-  leave(): void {
-    this.#running--;
-    while (this.#running < this.max && this.#waiting?.isEmpty === false) {
-      this.#running++;
-      this.#waiting.next()!();
-    }
+  leave(weight = 1): void {
+    this.#running -= weight;
+    while (this.#running < this.max && this.#waiting?.isEmpty === false) this.#waiting.next()!();
   }
 
-  #wait(onCancel: OnCancel | undefined): Promise<void> {
+  #wait(onCancel: OnCancel | undefined, weight: number): Promise<void> {
     this.#waiting ??= new RoundRobin();
     const waiting = this.#waiting;
     return new Promise((resolve, reject) => {
       const entry = waiting.add(IN_ORDER, () => {
+        this.#running += weight;
         removeListener?.();
         resolve();
       });

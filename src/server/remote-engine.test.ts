@@ -224,6 +224,31 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
     await expect(read(() => 'k')).rejects.toThrow('too many operations');
   });
 
+  const comparing = (lists: number) => {
+    const compare = Array.from({ length: 63 }, () => ({ key: utf8('k') }));
+    return { success: Array.from({ length: lists }, () => ({ requestTxn: { compare } })) };
+  };
+
+  test('refuses a transaction with more than 1,024 comparisons and operations', async () => {
+    const { client } = await startGateway(await openEngine());
+    await client.unary(KVService.Txn, comparing(16));
+    await expect(client.unary(KVService.Txn, comparing(17))).rejects.toThrow('too many operations');
+  });
+
+  test('passes the long transactions of a client on one at a time', async () => {
+    const engine = await openEngine();
+    const { client } = await startGateway(engine);
+    const txn = engine.txn.bind(engine);
+    let [running, most] = [0, 0];
+    engine.txn = async (...given) => {
+      most = Math.max(most, ++running);
+      await pause(20);
+      return await txn(...given).finally(() => running--);
+    };
+    await times(8, () => client.unary(KVService.Txn, comparing(16)));
+    expect(most).toBe(1);
+  });
+
   test('reads the status once for many calls', async () => {
     const engine = await openEngine();
     const { client } = await startGateway(engine);

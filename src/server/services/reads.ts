@@ -20,7 +20,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import { someOperation } from '../../model/txn-contents.ts';
+import { countOperations, someOperation } from '../../model/txn-contents.ts';
 import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
@@ -48,6 +48,8 @@ export interface ReadsOptions {
 const PARALLEL_REMOTE_READS = 8;
 /** How often a transaction may read one key of a remote engine, which has no limit for the size of an answer. */
 const REMOTE_OVERLAPS_MAX = 16;
+/** Comparisons, operations and nested transactions in a request to a remote engine. All other writes wait for it there. */
+const REMOTE_OPERATIONS_MAX = 1_024;
 
 /** An engine whose reads take turns with those of other clients. */
 export type ScheduledEngine = Pick<Engine, 'capabilities' | 'range' | 'txn' | 'watch'>;
@@ -130,9 +132,10 @@ export class Reads {
     if (!options.signal && someOperation(request, keepsValue))
       options = unlessAborted(call.signal, options);
     return this.#writes.run(options.client!.group, request, () => {
-      if (!readsSeveralKeys(request)) return view.txn(request, options);
-      // The owner of a shared directory limits the size of its answers itself.
+      // The owner of a shared directory limits the work and the size of its answers itself.
       const isUnlimited = !this.#options.engine.synchronous;
+      if (isUnlimited && countOperations(request) > REMOTE_OPERATIONS_MAX) throw tooLong();
+      if (!readsSeveralKeys(request)) return view.txn(request, options);
       if (isUnlimited && countOverlaps(request) > REMOTE_OVERLAPS_MAX) throw readsTooOften();
       const inTurn = this.#txns.inTurn(call, options.authorize);
       // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
@@ -198,6 +201,11 @@ export class Reads {
 }
 
 const keepsValue = (one: PlainOperation): boolean => one.type === 'put' && one.ignoreValue === true;
+
+function tooLong(): HoldfastError {
+  const text = `a transaction may have ${REMOTE_OPERATIONS_MAX} comparisons and operations in all its lists; send it in parts`;
+  return new HoldfastError('too-many-operations', text);
+}
 
 function readsTooOften(): HoldfastError {
   const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;

@@ -24,6 +24,8 @@ const WAITING_METHODS = new Set(
 );
 /** Estimated memory of a decoded message without its bytes. */
 const MESSAGE_BYTES = 200;
+/** A request with more nested messages counts as several calls: each comparison or operation may load a megabyte. */
+const MESSAGES_PER_CALL = 8;
 
 /** Without a signal, a task waits for its turn also after its client has left. */
 type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
@@ -51,25 +53,34 @@ export class RemoteCalls {
     const { path } = handler.method;
     if (handler.kind !== 'unary' || WAITING_METHODS.has(path)) return handler;
     const runInTurn = async (request: never, call: Call): Promise<object> => {
-      const bytes = countMessages(request) * MESSAGE_BYTES;
+      const messages = countMessages(request);
+      const bytes = messages * MESSAGE_BYTES;
       if (!call.countUntilEnd(bytes)) throw refusal('too many requests');
-      return await this.#runInTurn(path, call, async () => {
+      const task = async (): Promise<object> => {
         call.countUntilEnd(-bytes);
         return await handler.run(request, call);
-      });
+      };
+      // The owner of a directory lets its clients take turns itself.
+      const weight = this.#engine.synchronous ? 1 : Math.floor(messages / MESSAGES_PER_CALL) || 1;
+      return await this.#runInTurn(path, call, task, weight);
     };
     const run: typeof handler.run = (request, call) =>
       this.isRemote ? runInTurn(request, call) : handler.run(request, call);
     return { ...handler, run };
   }
 
-  async #runInTurn<T>(kind: string, caller: Caller, task: () => Promise<T>): Promise<T> {
+  async #runInTurn<T>(
+    kind: string,
+    caller: Caller,
+    task: () => Promise<T>,
+    weight = 1,
+  ): Promise<T> {
     const name = `${kind} ${caller.queueKey.group}`;
     const max = this.#engine.synchronous ? GUEST_CALLS_MAX : REMOTE_CALLS_MAX;
     const limit = this.#limits.get(name) ?? new ConcurrencyLimit(max);
     this.#limits.set(name, limit);
     try {
-      return await limit.run(task, caller.signal);
+      return await limit.run(task, caller.signal, weight);
     } finally {
       if (limit.isIdle && this.#limits.get(name) === limit) this.#limits.delete(name);
     }
