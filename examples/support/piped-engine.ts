@@ -115,7 +115,7 @@ export async function pipedEngine(): Promise<Engine> {
   const handle = (answer: Answer): void => {
     if (answer.type === 'ready') ready.resolve(answer.capabilities);
     else if (answer.type === 'answer') settle(answer.id)?.resolve(answer.value);
-    else if (answer.type === 'created') watches.get(answer.id)?.confirm(answer.header);
+    else if (answer.type === 'created') watches.get(answer.id)?.confirmCreated(answer.header);
     else if (answer.type === 'batch') {
       const queue = watches.get(answer.id);
       if (queue) receive(queue, answer.batch);

@@ -78,7 +78,7 @@ export class WatchQueue implements ListenedWatch {
   }
 
   /** Resolves `created`. Has no effect after the first call. */
-  confirm(header: Header): void {
+  confirmCreated(header: Header): void {
     this.#created?.resolve(header);
     this.#created = undefined;
   }

@@ -36,7 +36,7 @@ for (const [name, view] of [
     const parts = [[], [1], [], [3, 3.5], [4]];
     const convert = ({ header }: WatchBatch) => parts[header.revision]!.map(batch);
     const watch = relayWatch(view(inner), { convert });
-    inner.confirm({ revision: 7, era: 0 });
+    inner.confirmCreated({ revision: 7, era: 0 });
     expect(await watch.created).toEqual({ revision: 7, era: 0 });
     for (const revision of [1, 2, 3, 4]) inner.push(batch(revision));
     expect(inner.isEmpty).toBe(false);
@@ -57,7 +57,7 @@ for (const [name, view] of [
     await watch.close();
     expect(closed.hasEnded).toBe(true);
     const failing = relayWatch(view(failed), { onEnd: () => ends.push('failed') });
-    failed.confirm({ revision: 1, era: 0 });
+    failed.confirmCreated({ revision: 1, era: 0 });
     await failing.created;
     failed.fail(BROKEN);
     await expect(failing[Symbol.asyncIterator]().next()).rejects.toBe(BROKEN);

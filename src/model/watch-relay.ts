@@ -65,7 +65,7 @@ export function supportListener(watch: Watch): ListenedWatch {
 
 function confirmWith(queue: WatchQueue, { created }: Watch): void {
   created.then(
-    (header) => queue.confirm(header),
+    (header) => queue.confirmCreated(header),
     (error: unknown) => queue.fail(HoldfastError.from(error)),
   );
 }

@@ -43,7 +43,7 @@ test('a watch continues on the next engine after the last revision that it has d
   const engines = new Engines();
   const watch = openResumingWatch({ key: utf8('a') }, engines);
   await expect.poll(() => engines.watches.length).toBe(1);
-  engines.watches[0]!.confirm({ revision: 4, era: 0 });
+  engines.watches[0]!.confirmCreated({ revision: 4, era: 0 });
   expect(await watch.created).toEqual({ revision: 4, era: 0 });
   const reader = watch[Symbol.asyncIterator]();
   engines.watches[0]!.push(batch(5));
@@ -55,7 +55,7 @@ test('a watch continues on the next engine after the last revision that it has d
   const next = reader.next();
   await expect.poll(() => engines.watches.length).toBe(2);
   expect(engines.requests.map(({ startRevision }) => startRevision)).toEqual([0, 9]);
-  engines.watches[1]!.confirm({ revision: 10, era: 0 });
+  engines.watches[1]!.confirmCreated({ revision: 10, era: 0 });
   engines.watches[1]!.push(batch(8, 9));
   expect((await next).value.events).toEqual(batch(9).events);
   engines.watches[1]!.fail(REFUSED);
@@ -68,7 +68,7 @@ test('a request for progress is repeated on the next engine', async () => {
   watch.requestProgress();
   for (const lost of [true, false]) {
     await expect.poll(() => engines.watches.length).toBe(lost ? 1 : 2);
-    engines.watches.at(-1)!.confirm({ revision: 1, era: 0 });
+    engines.watches.at(-1)!.confirmCreated({ revision: 1, era: 0 });
     await expect.poll(() => engines.progressRequests).toBe(engines.watches.length);
     if (lost) engines.watches[0]!.fail(LOST);
   }
@@ -81,7 +81,7 @@ test('closing during a takeover does not wait, and closes the watch that is crea
   const watch = openResumingWatch({ key: utf8('a') }, engines);
   await watch.close();
   await expect(watch.created).rejects.toMatchObject({ code: 'closed' });
-  engines.watches[0]!.confirm({ revision: 1, era: 0 });
+  engines.watches[0]!.confirmCreated({ revision: 1, era: 0 });
   await expect.poll(() => engines.watches[0]!.hasEnded).toBe(true);
   expect(engines.watches).toHaveLength(1);
 });

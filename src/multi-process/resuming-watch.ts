@@ -40,7 +40,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
   /** The watch on the current engine; `undefined` until it is created. */
   #inner: ListenedWatch | undefined;
   /** The reader has requested progress. From then on it gets all notifications. */
-  #progressWanted = false;
+  #isProgressWanted = false;
 
   constructor(request: WatchRequest, source: WatchSource) {
     this.#request = request;
@@ -56,9 +56,9 @@ class ResumingWatch implements WatchProducer, WatchListener {
       // A watch without a start revision starts when it is first created, not when it is created again.
       if (this.#next === 0) this.#next = header.revision + 1;
       this.#inner = inner;
-      this.queue.confirm(header);
+      this.queue.confirmCreated(header);
       if (this.queue.hasEnded) return this.onEnd();
-      if (this.#progressWanted) inner.requestProgress();
+      if (this.#isProgressWanted) inner.requestProgress();
       inner.listen(this);
     } catch (error) {
       this.onError(HoldfastError.from(error));
@@ -75,7 +75,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
   }
 
   requestProgress(): void {
-    this.#progressWanted = true;
+    this.#isProgressWanted = true;
     this.#inner?.requestProgress();
   }
 
@@ -108,7 +108,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
     const [first] = batch.events;
     if (first === undefined) {
       this.#next = Math.max(this.#next, batch.header.revision + 1);
-      return this.#progressWanted || this.#request.progressNotify ? batch : undefined;
+      return this.#isProgressWanted || this.#request.progressNotify ? batch : undefined;
     }
     if (first.kv.modRevision >= this.#next) {
       this.#next = batch.events[batch.events.length - 1]!.kv.modRevision + 1;

@@ -8,7 +8,7 @@ export class ChangeEvent {
   readonly revision: Revision;
   readonly #change: LoggedChange;
   #plain: Event | undefined;
-  #withFormer: Event | undefined;
+  #withPrevKv: Event | undefined;
 
   constructor(change: LoggedChange, revision: Revision) {
     this.#change = change;
@@ -21,20 +21,20 @@ export class ChangeEvent {
 
   /** The estimated memory of the event; 0 if no watch has needed it. */
   get sizeBytes(): number {
-    const event = this.#withFormer ?? this.#plain;
+    const event = this.#withPrevKv ?? this.#plain;
     return event ? weighEvents([event]) : 0;
   }
 
   event(prevKv: boolean): Event {
-    this.#plain ??= eventOf(this.#change, this.revision);
+    this.#plain ??= decodeEvent(this.#change, this.revision);
     const { before } = this.#change;
     if (!prevKv || !before) return this.#plain;
-    this.#withFormer ??= { ...this.#plain, prevKv: decodeVersion(this.#plain.kv.key, before) };
-    return this.#withFormer;
+    this.#withPrevKv ??= { ...this.#plain, prevKv: decodeVersion(this.#plain.kv.key, before) };
+    return this.#withPrevKv;
   }
 }
 
-function eventOf(change: LoggedChange, modRevision: Revision): Event {
+function decodeEvent(change: LoggedChange, modRevision: Revision): Event {
   const key = change.key.slice();
   if (change.after) return { type: 'put', kv: decodeVersion(key, change.after) };
   const tombstone = { key, value: EMPTY, createRevision: 0, modRevision, version: 0, lease: 0n };

@@ -98,7 +98,7 @@ export class WatchHub implements WatchSource {
     if (startRevision > from + 1 && startRevision < to) {
       watcher.queue.fail(compactedError(startRevision, { ...this.#state, compactRevision: to }));
     }
-    if (watcher.live) this.#addLive(watcher);
+    if (watcher.isLive) this.#addLive(watcher);
     else if (!watcher.queue.hasEnded) this.#behind.add(watcher);
     if (request.progressNotify && !watcher.queue.hasEnded) this.#notified.add(watcher);
     return watcher;
@@ -176,7 +176,7 @@ export class WatchHub implements WatchSource {
 
   leave(watcher: Watcher): void {
     this.#live.delete(watcher);
-    if (watcher.group?.dueFrom) watcher.group.watchers.delete(watcher);
+    if (watcher.group?.firstUndeliveredRevision) watcher.group.watchers.delete(watcher);
     this.#behind.delete(watcher);
     this.#notified.delete(watcher);
     this.#lanes.delete(watcher);
@@ -192,11 +192,14 @@ export class WatchHub implements WatchSource {
     watcher.group = this.#live.add(watcher);
   }
 
-  #serveLater(groups: readonly WatchGroup[], dueFrom: (group: WatchGroup) => Revision): void {
+  #serveLater(
+    groups: readonly WatchGroup[],
+    firstUndeliveredRevision: (group: WatchGroup) => Revision,
+  ): void {
     if (groups.length === 0) return;
     this.#live.deleteGroups(groups);
     for (const group of groups) {
-      group.dueFrom = dueFrom(group);
+      group.firstUndeliveredRevision = firstUndeliveredRevision(group);
       this.#due.add(group);
     }
     this.#serving ??= this.#serveDue();
@@ -221,7 +224,7 @@ export class WatchHub implements WatchSource {
           next = this.#live.add(watcher, next);
           watcher.group = next;
           watcher.offer(events);
-        } else watcher.fallBehind(group.dueFrom!);
+        } else watcher.fallBehind(group.firstUndeliveredRevision!);
         served += (events?.weight ?? 1) * weighRange(group.range);
         if (served < STEP_WATCHES) continue;
         served = 0;

@@ -13,7 +13,7 @@ export interface WatchGroup {
   readonly watchers: Set<Watcher>;
   isIndexed: boolean;
   /** If the watches get the events of a commit later: its first revision. The group is in no index then. */
-  dueFrom: Revision | undefined;
+  firstUndeliveredRevision: Revision | undefined;
 }
 
 /** V8 hashes very long strings by their length alone, so a client could make every lookup compare all of its keys. */
@@ -95,7 +95,12 @@ export class WatchIndex {
   }
 
   #create(range: Interval): WatchGroup {
-    const group = { range, watchers: new Set<Watcher>(), isIndexed: true, dueFrom: undefined };
+    const group = {
+      range,
+      watchers: new Set<Watcher>(),
+      isIndexed: true,
+      firstUndeliveredRevision: undefined,
+    };
     if (isLookedUp(range)) {
       this.#keys.set(binaryString(range.start), group);
       this.#countLength(range.start, 1);

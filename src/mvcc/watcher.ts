@@ -21,7 +21,7 @@ import { headerOf, type State } from './layout.ts';
 import { compactedError } from './read.ts';
 import type { WatchGroup } from './watch-index.ts';
 
-/** The part of the hub that a watcher uses. */
+/** The part of `WatchHub` that a watcher uses. */
 export interface WatchSource {
   /** The newest published state. A watch reports nothing after it. */
   readonly state: State;
@@ -30,7 +30,7 @@ export interface WatchSource {
   fellBehind(watcher: Watcher): void;
   /** Called when the watch has caught up. */
   becameLive(watcher: Watcher): void;
-  /** Returns an equal batch that another watch has got from the log, if there is one, or else this one. */
+  /** Deduplicates batches from the log: returns the equal batch of another watch, or else `batch`. */
   share(watcher: Watcher, batch: WatchBatch): WatchBatch;
   /** Called when the watch is behind and its reader waits for events. */
   catchUp(watcher: Watcher): void;
@@ -55,12 +55,10 @@ export class Watcher implements WatchProducer {
   /** Events from the log that are not delivered yet. */
   #gathered: Event[] = [];
   #gatheredBytes = 0;
-  /** The revision of the last gathered event. */
-  #gatheredRevision: Revision = 0;
   /** The first revision that the watch reports. It may be in the future. */
   readonly #start: Revision;
-  #progressWanted = false;
-  #quiet = true;
+  #isProgressWanted = false;
+  #isQuiet = true;
 
   constructor(request: WatchRequest, source: WatchSource, clientGroup: string) {
     const { state } = source;
@@ -72,15 +70,15 @@ export class Watcher implements WatchProducer {
     const start = request.startRevision ?? 0;
     this.#start = start > 0 ? start : state.revision + 1;
     if (this.#start <= state.revision) this.#behindFrom = this.#start;
-    if (start >= 0) this.queue.confirm(headerOf(state));
+    if (start >= 0) this.queue.confirmCreated(headerOf(state));
     if (start !== 0 && start < state.compactRevision) this.queue.fail(compactedError(start, state));
   }
 
   get behindFrom(): Revision | undefined {
-    return this.#behindFrom ?? this.group?.dueFrom;
+    return this.#behindFrom ?? this.group?.firstUndeliveredRevision;
   }
 
-  get live(): boolean {
+  get isLive(): boolean {
     return this.behindFrom === undefined && !this.queue.hasEnded;
   }
 
@@ -92,18 +90,18 @@ export class Watcher implements WatchProducer {
   offer(commit: CommitEvents): void {
     const batch = commit.batch(this.request, this.#start);
     if (batch === undefined) {
-      if (this.#progressWanted) this.#sendProgress();
+      if (this.#isProgressWanted) this.#sendProgress();
       return;
     }
     if (!this.queue.offer(batch)) {
       this.fallBehind(commit.firstRevision);
       return;
     }
-    this.#progressWanted = false;
-    this.#quiet = false;
+    this.#isProgressWanted = false;
+    this.#isQuiet = false;
   }
 
-  /** Makes a live watch read the events from this revision on from the log. */
+  /** Switches a live watch to reading the log, starting at `revision`. */
   fallBehind(revision: Revision): void {
     this.#behindFrom = Math.max(revision, this.#start);
     this.#source.fellBehind(this);
@@ -114,12 +112,10 @@ export class Watcher implements WatchProducer {
   gather(event: Event, revision: Revision): boolean {
     const isFull = this.#gathered.length >= BATCH_EVENTS || this.#gatheredBytes >= BATCH_BYTES;
     // The events of one revision are always delivered together.
-    if (isFull && revision > this.#gatheredRevision && !this.deliverGathered(revision - 1)) {
-      return false;
-    }
+    const isBatchOver = isFull && revision > this.#gathered.at(-1)!.kv.modRevision;
+    if (isBatchOver && !this.deliverGathered(revision - 1)) return false;
     this.#gathered.push(event);
     this.#gatheredBytes += weighEvents([event]);
-    this.#gatheredRevision = revision;
     return true;
   }
 
@@ -133,7 +129,7 @@ export class Watcher implements WatchProducer {
       this.dropGathered();
       const header = { revision, era: this.#source.state.era };
       if (!this.queue.offer(this.#source.share(this, { header, events }))) return false;
-      this.#quiet = false;
+      this.#isQuiet = false;
     }
     this.#behindFrom = revision + 1;
     return this.queue.isEmpty && !this.queue.hasEnded;
@@ -150,23 +146,23 @@ export class Watcher implements WatchProducer {
     if (this.#behindFrom !== revision + 1 || this.queue.hasEnded) return;
     this.#behindFrom = undefined;
     this.#source.becameLive(this);
-    if (this.#progressWanted) this.#sendProgress();
+    if (this.#isProgressWanted) this.#sendProgress();
   }
 
   requestProgress(): void {
-    this.#progressWanted = true;
-    if (this.live) this.#sendProgress();
+    this.#isProgressWanted = true;
+    if (this.isLive) this.#sendProgress();
   }
 
   /** Called by the hub from time to time for watches with `progressNotify`. */
   tick(): void {
-    if (this.live && this.#quiet && this.queue.isEmpty) this.#sendProgress();
-    this.#quiet = true;
+    if (this.isLive && this.#isQuiet && this.queue.isEmpty) this.#sendProgress();
+    this.#isQuiet = true;
   }
 
-  /** With `progressNotify`, the last notification says where another watch can continue. */
+  /** With `progressNotify`, a live watch first reports its revision, so that the client can resume there. */
   fail(error: HoldfastError): void {
-    if (this.live && this.request.progressNotify) this.#sendProgress();
+    if (this.isLive && this.request.progressNotify) this.#sendProgress();
     this.queue.fail(error);
   }
 
@@ -178,10 +174,10 @@ export class Watcher implements WatchProducer {
     this.#source.leave(this);
   }
 
-  /** Reports that all events up to now have been delivered. Not possible before the start of the watch. */
+  /** Reports that all events up to now have been delivered. Does nothing if the watch starts in the future. */
   #sendProgress(): void {
     if (this.#source.state.revision < this.#start - 1) return;
-    this.#progressWanted = false;
+    this.#isProgressWanted = false;
     this.queue.push({ header: headerOf(this.#source.state), events: [] });
   }
 }

@@ -8,7 +8,7 @@ import type { ScheduleReporter } from './reporter.ts';
 import {
   type Attempt,
   finish,
-  leave,
+  handOver,
   type Outcome,
   type Rules,
   type ScheduleState,
@@ -71,13 +71,13 @@ export class AttemptRecorder {
   }
 
   /** Records that an attempt has ended, so that the tick runs again. Otherwise it counts as running until the session ends. */
-  async leave(grant: Grant, atMs: number, isRefused = false): Promise<void> {
+  async handOver(grant: Grant, atMs: number, isRefused = false): Promise<void> {
     const { context, name } = this.#options;
     const remove = (): Promise<unknown> =>
       changeState(context, name, async (present, at) => {
         const isOpen = await deleteRunning(at, name, atMs, grant);
         if (isRefused) return await noteRefusal(at, name, { atMs, present });
-        return present && isOpen ? { state: leave(present, atMs) } : {};
+        return present && isOpen ? { state: handOver(present, atMs) } : {};
       });
     const removing = this.#persist(remove, () => grant.session.alive);
     // Afterwards only the refusal is missing, and `stop` does not wait for that during an outage.

@@ -358,7 +358,7 @@ export class ScheduleRunner implements Schedule {
       };
       const change = await changeState(context, this.name, step, { grant }).catch((error) => {
         // It may have been stored, and every process would wait for the end of the tick.
-        if (chosen) void this.#recorder.leave(grant, chosen.atMs);
+        if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
         throw error;
       });
       this.#reporter.onChange(change);
@@ -400,7 +400,7 @@ export class ScheduleRunner implements Schedule {
       return this.#attempt(grant, tick, stop);
     };
     // If it has begun, the grant was lost, which the attempt has reported.
-    const onFailure = (): unknown => hasBegun || this.#recorder.leave(grant, tick.atMs);
+    const onFailure = (): unknown => hasBegun || this.#recorder.handOver(grant, tick.atMs);
     const end = (): void => {
       this.#attempts.delete(tick.atMs);
       resolve();
@@ -429,7 +429,7 @@ export class ScheduleRunner implements Schedule {
         return;
       if (isRefused) this.#reporter.onRefused(id, grant, error);
       else this.#reporter.log('info', `its job has left ${id} to the next process`);
-      await this.#recorder.leave(grant, atMs, isRefused);
+      await this.#recorder.handOver(grant, atMs, isRefused);
       // The others start the tick meanwhile.
       if (!isRefused) this.#pause(2 * STANDBY_MS);
     }

@@ -1,9 +1,10 @@
+/** Tests the steps of a schedule's state, which are pure functions. */
 import { describe, expect, test } from 'vitest';
 import {
   backfill,
   define,
   finish,
-  leave,
+  handOver,
   type OpenTick,
   openTickNow,
   pause,
@@ -26,49 +27,47 @@ const RULES: Rules = {
 };
 
 const at = (hours: number): number => BEGIN_MS + hours * HOUR_MS;
-const any = (): boolean => true;
+const acceptAnyTick = (): boolean => true;
 
 function hourly(): ScheduleState {
   return define(undefined, HOURLY, { nowMs: BEGIN_MS, decidedMs: 0, by: 'a' });
 }
 
-test('a tick whose processes leave it to others is not given up, but one whose processes are lost is', () => {
-  for (const isLeft of [true, false]) {
-    let state = hourly();
-    for (let i = 0; i < 6; i++) {
-      const step = start(state, RULES, at(1), any);
-      expect(step.started !== undefined).toBe(isLeft || i < 5);
-      state = isLeft ? leave(step.state, at(1)) : step.state;
-    }
+test('handovers do not count toward the limit of lost processes', () => {
+  let state = hourly();
+  for (let i = 0; i < 6; i++) {
+    const step = start(state, RULES, at(1), acceptAnyTick);
+    expect(step.started).toBeDefined();
+    state = handOver(step.state, at(1));
   }
 });
 
 test.each(['skip', 'one-more', 'cancel'] as const)(
-  'while a schedule is paused, only ticks start that were asked for (%s)',
+  'a paused schedule starts only ticks that `run` has requested (%s)',
   (overlap) => {
     const rules = { ...RULES, overlap, retries: 1 };
-    const first = start(hourly(), rules, at(1), any);
+    const first = start(hourly(), rules, at(1), acceptAnyTick);
     const paused = pause(first.state);
     const failed = { state: 'failed' } as const;
     const { state } = finish(paused, rules, attempt(at(1), at(2.5)), failed);
-    // Neither its retry, nor the tick that became due while it ran.
-    expect(start(state, rules, at(3.5), any).started).toBeUndefined();
+    // The pause blocks both the retry and the tick that became due meanwhile.
+    expect(start(state, rules, at(3.5), acceptAnyTick).started).toBeUndefined();
     const asked = openTickNow(state, at(3.6));
-    expect(start(asked.state, rules, at(3.6), any).started?.atMs).toBe(asked.atMs);
-    expect(start(resume(state), rules, at(3.6), any).started).toBeDefined();
+    expect(start(asked.state, rules, at(3.6), acceptAnyTick).started?.atMs).toBe(asked.atMs);
+    expect(start(resume(state), rules, at(3.6), acceptAnyTick).started).toBeDefined();
   },
 );
 
 test('a pause holds back ticks that were asked for before it', () => {
   const asked = openTickNow(hourly(), at(0.5));
   const paused = pause(asked.state);
-  expect(start(paused, RULES, at(0.5), any).started).toBeUndefined();
-  expect(start(resume(paused), RULES, at(0.5), any).started?.atMs).toBe(asked.atMs);
+  expect(start(paused, RULES, at(0.5), acceptAnyTick).started).toBeUndefined();
+  expect(start(resume(paused), RULES, at(0.5), acceptAnyTick).started?.atMs).toBe(asked.atMs);
 });
 
 /** Starts an attempt and returns it with the state. */
 function started(state: ScheduleState, nowMs: number): { state: ScheduleState; tick: OpenTick } {
-  const step = start(state, RULES, nowMs, any);
+  const step = start(state, RULES, nowMs, acceptAnyTick);
   return { state: step.state, tick: step.started! };
 }
 
@@ -83,7 +82,7 @@ describe('missed ticks', () => {
     ['once', 1, { atMs: at(1), untilMs: at(4) }],
     ['all', 3, { atMs: at(1), untilMs: at(2) }],
   ] as const)('%s runs %i of five', (missed, opened, skipped) => {
-    const { state, reports } = start(hourly(), { ...RULES, missed }, at(5.5), any);
+    const { state, reports } = start(hourly(), { ...RULES, missed }, at(5.5), acceptAnyTick);
     expect(state.open.map(({ atMs }) => atMs)).toEqual([at(3), at(4), at(5)].slice(3 - opened));
     expect(reports).toEqual([{ ...skipped, state: 'skipped', why: 'missed' }]);
     expect(state).toMatchObject({ nextMs: at(6), decidedMs: at(5) });
@@ -91,18 +90,23 @@ describe('missed ticks', () => {
 
   test('a tick that is less than a minute late is not missed', () => {
     const rules = { ...RULES, missed: 'skip' } as const;
-    expect(start(hourly(), rules, at(1) + 59_000, any).started?.atMs).toBe(at(1));
-    expect(start(hourly(), rules, at(1) + 61_000, any).started).toBeUndefined();
+    expect(start(hourly(), rules, at(1) + 59_000, acceptAnyTick).started?.atMs).toBe(at(1));
+    expect(start(hourly(), rules, at(1) + 61_000, acceptAnyTick).started).toBeUndefined();
   });
 
   test('a delayed tick is due after its delay, and not missed because of it', () => {
     const rules = { ...RULES, missed: 'skip', delayMs: 600_000 } as const;
-    expect(start(hourly(), rules, at(1) + 599_000, any).started).toBeUndefined();
-    expect(start(hourly(), rules, at(1) + 600_000, any).started?.atMs).toBe(at(1));
+    expect(start(hourly(), rules, at(1) + 599_000, acceptAnyTick).started).toBeUndefined();
+    expect(start(hourly(), rules, at(1) + 600_000, acceptAnyTick).started?.atMs).toBe(at(1));
   });
 
   test('a paused schedule skips its ticks', () => {
-    const { state, reports, started } = start({ ...hourly(), paused: true }, RULES, at(1), any);
+    const { state, reports, started } = start(
+      { ...hourly(), paused: true },
+      RULES,
+      at(1),
+      acceptAnyTick,
+    );
     expect({ started, next: state.nextMs }).toEqual({ started: undefined, next: at(2) });
     expect(reports).toEqual([{ atMs: at(1), state: 'skipped', why: 'paused' }]);
   });
@@ -126,19 +130,19 @@ test('a slow job that always fails builds no backlog', () => {
   const rules = { ...RULES, overlap: 'one-more', retries: 2 } as const;
   let state = hourly();
   for (let hours = 1.5; hours < 100; hours += 2) {
-    const step = start(state, rules, at(hours), any);
+    const step = start(state, rules, at(hours), acceptAnyTick);
     const end = attempt(step.started!.atMs, at(hours + 2));
     ({ state } = finish(step.state, rules, end, { state: 'failed', why: 'no' }));
   }
   expect(state.open.length).toBeLessThan(10);
 });
 
-test('a failed tick is repeated after a growing pause, and then reported', () => {
+test('a failed tick is repeated after a growing back-off, and then reported', () => {
   const rules = { ...RULES, retries: 2 };
   let state = hourly();
   const pauses: number[] = [];
   for (let nowMs = at(1); ; ) {
-    const step = start(state, rules, nowMs, any);
+    const step = start(state, rules, nowMs, acceptAnyTick);
     const end = attempt(step.started!.atMs, nowMs);
     const ended = finish(step.state, rules, end, { state: 'failed', why: 'no' });
     state = ended.state;
@@ -149,30 +153,30 @@ test('a failed tick is repeated after a growing pause, and then reported', () =>
       ]);
       break;
     }
-    expect(start(state, rules, notBeforeMs - 1, any).started).toBeUndefined();
+    expect(start(state, rules, notBeforeMs - 1, acceptAnyTick).started).toBeUndefined();
     pauses.push(notBeforeMs - nowMs);
     nowMs = notBeforeMs;
   }
   expect(pauses).toEqual([10_000, 20_000]);
 });
 
-test('a tick whose process was lost starts again, and fails after five of them', () => {
+test('a tick starts again after the loss of its process, and fails after five losses', () => {
   let state = hourly();
   for (let lost = 0; lost < 5; lost++) {
-    const step = start(state, RULES, at(1), any);
+    const step = start(state, RULES, at(1), acceptAnyTick);
     expect(step.started).toMatchObject({ atMs: at(1), attempts: lost + 1 });
     state = step.state;
   }
-  const { reports, started } = start(state, RULES, at(1), any);
+  const { reports, started } = start(state, RULES, at(1), acceptAnyTick);
   expect(started).toBeUndefined();
   expect(reports).toMatchObject([{ atMs: at(1), state: 'failed', takenOver: 5 }]);
 });
 
-describe('a decided moment never becomes a tick again', () => {
+describe('a scheduled time is processed at most once', () => {
   const decided = started(hourly(), at(3)).state;
 
   test('when the clock of a process is behind', () => {
-    expect(start({ ...decided, open: [] }, RULES, at(2), any).started).toBeUndefined();
+    expect(start({ ...decided, open: [] }, RULES, at(2), acceptAnyTick).started).toBeUndefined();
   });
 
   test('when a process with a clock that is behind changes the expression', () => {
@@ -205,11 +209,11 @@ describe('a period that is back-filled', () => {
     expect(backfill(first.state, period(-1, 9), about)).toEqual({ state: first.state, added: [] });
   });
 
-  test('leaves a moment that is due to the schedule', () => {
+  test('does not add a tick that is already due', () => {
     expect(backfill(hourly(), period(0, 5), nothing).added).toEqual([at(0)]);
   });
 
-  test('waits for ticks that are due, and does not make them skip', () => {
+  test('runs after due ticks, and does not count as an overlap', () => {
     const { state } = backfill(hourly(), period(-1, 0), nothing);
     const due = started(state, at(1));
     expect(due.tick.atMs).toBe(at(1));
@@ -231,12 +235,14 @@ describe('a period that is back-filled', () => {
     const { state } = backfill(hourly(), period(-99, 0), nothing);
     expect(() => backfill(state, period(-101, -100), nothing)).toThrow(/100 ticks are waiting/);
     expect(() => openTickNow(state, at(1))).toThrow(/100 ticks are waiting/);
-    expect(start(state, { ...RULES, missed: 'all' }, at(3), any).started?.atMs).toBe(at(3));
+    expect(start(state, { ...RULES, missed: 'all' }, at(3), acceptAnyTick).started?.atMs).toBe(
+      at(3),
+    );
   });
 });
 
-test('a changed expression leaves a tick that is due', () => {
+test('changing the expression keeps a due tick', () => {
   const about = { nowMs: at(1.5), decidedMs: 0, by: 'b' };
   const changed = define(hourly(), { ...HOURLY, cron: '0 0 * * *' }, about);
-  expect(start(changed, RULES, at(1.5), any).started?.atMs).toBe(at(1));
+  expect(start(changed, RULES, at(1.5), acceptAnyTick).started?.atMs).toBe(at(1));
 });

@@ -216,7 +216,7 @@ function lostAttempts({ attempts, failures, left = 0 }: OpenTick): number {
 }
 
 /** Leaves an attempt to another process. */
-export function leave(present: ScheduleState, atMs: number): ScheduleState {
+export function handOver(present: ScheduleState, atMs: number): ScheduleState {
   const open = present.open.map((tick) =>
     tick.atMs === atMs ? { ...tick, left: (tick.left ?? 0) + 1 } : tick,
   );

@@ -1,4 +1,4 @@
-/** Tests that the work of clients does not delay the server's own. */
+/** Tests that the load of clients does not delay the server's internal work. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';

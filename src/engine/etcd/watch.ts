@@ -27,7 +27,7 @@ export class EtcdWatch implements WatchProducer {
   #quietUntil: Revision = 0;
   #seen: Header = { revision: 0, era: 0 };
   #paused = false;
-  #progressWanted = false;
+  #isProgressWanted = false;
 
   constructor(request: WatchRequest, owner: WatchOwner) {
     this.#request = request;
@@ -45,8 +45,8 @@ export class EtcdWatch implements WatchProducer {
     return this.#paused;
   }
 
-  get progressWanted(): boolean {
-    return this.#progressWanted;
+  get isProgressWanted(): boolean {
+    return this.#isProgressWanted;
   }
 
   /** Up to this revision, all events in the range have been delivered. */
@@ -70,7 +70,7 @@ export class EtcdWatch implements WatchProducer {
     // A watch without a start revision starts when it is first created, not when it is created again.
     if (this.#next === 0) this.#next = header.revision + 1;
     this.#seen = header;
-    this.queue.confirm(header);
+    this.queue.confirmCreated(header);
   }
 
   receive({ header, events: received }: WatchBatch): void {
@@ -91,14 +91,14 @@ export class EtcdWatch implements WatchProducer {
   }
 
   progress(header: Header): void {
-    if (!this.#progressWanted || this.#paused || header.revision < this.#next - 1) return;
-    this.#progressWanted = false;
+    if (!this.#isProgressWanted || this.#paused || header.revision < this.#next - 1) return;
+    this.#isProgressWanted = false;
     this.#quietUntil = header.revision;
     this.queue.push({ header, events: [] });
   }
 
   requestProgress(): void {
-    this.#progressWanted = true;
+    this.#isProgressWanted = true;
     this.#owner.progress();
   }
 

@@ -143,7 +143,7 @@ export class Watches {
     const { clock } = this.#options;
     this.#cancelProgress = clock.wakeAt(clock.now() + PROGRESS_AGAIN_MS, () => {
       this.#cancelProgress = undefined;
-      if ([...this.#watches].some((watch) => watch.progressWanted)) this.#askProgress();
+      if ([...this.#watches].some((watch) => watch.isProgressWanted)) this.#askProgress();
     });
   }
 
@@ -234,7 +234,9 @@ export class Watches {
     const { readQuiet, headerOf } = this.#options;
     const header = headerOf(response.header);
     const isNew = new Set(creating);
-    const waiting = [...byId.values()].filter((watch) => watch.progressWanted && !isNew.has(watch));
+    const waiting = [...byId.values()].filter(
+      (watch) => watch.isProgressWanted && !isNew.has(watch),
+    );
     if (readQuiet) void this.#confirmAll(waiting, readQuiet);
     else for (const watch of waiting) watch.progress(header);
   }

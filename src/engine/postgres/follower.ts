@@ -126,10 +126,10 @@ export class Follower implements WatchFeed {
   /** Called from time to time. Requests progress for watches with `progressNotify` that had no events. */
   tick(): void {
     for (const watcher of this.#watchers) {
-      if (watcher.request.progressNotify && watcher.quiet && watcher.queue.isEmpty) {
-        watcher.progressWanted = true;
+      if (watcher.request.progressNotify && watcher.isQuiet && watcher.queue.isEmpty) {
+        watcher.isProgressWanted = true;
       }
-      watcher.quiet = true;
+      watcher.isQuiet = true;
     }
     this.wake();
   }
@@ -153,7 +153,7 @@ export class Follower implements WatchFeed {
   /** Gives new watches a position, reads new log entries, and continues with watches that are behind. */
   async #round(): Promise<void> {
     const newcomers = [...this.#watchers].filter((watcher) => watcher.next === undefined);
-    const asked = [...this.#watchers].filter((watcher) => watcher.progressWanted);
+    const asked = [...this.#watchers].filter((watcher) => watcher.isProgressWanted);
     for (let atHead = false; !atHead; ) {
       const answer = await this.#poll(this.#position, [...this.#watchers]);
       for (const watcher of newcomers.splice(0)) this.#place(watcher, answer);
@@ -252,7 +252,7 @@ export class Follower implements WatchFeed {
     const { next } = watcher;
     // Progress means that all events so far were delivered. It is never reported before the start of the
     // watch.
-    if (watcher.queue.hasEnded || !watcher.progressWanted || position === undefined) return;
+    if (watcher.queue.hasEnded || !watcher.isProgressWanted || position === undefined) return;
     if (next !== position + 1) return;
     const { era } = this.#options.exchange.header;
     watcher.reportProgress({ revision: position, era });

@@ -26,9 +26,9 @@ export class Watcher implements WatchProducer {
   readonly #feed: WatchFeed;
   /** The next revision that the watch needs; `undefined` until the watch is created. */
   next: Revision | undefined;
-  progressWanted = false;
+  isProgressWanted = false;
   /** There was no batch since the last call of `Follower.tick`. */
-  quiet = true;
+  isQuiet = true;
   /** No more events are read for this watch until its reader continues. */
   full = false;
 
@@ -42,7 +42,7 @@ export class Watcher implements WatchProducer {
 
   place(header: Header, next: Revision): void {
     this.next = next;
-    this.queue.confirm(header);
+    this.queue.confirmCreated(header);
   }
 
   /** Takes the events of its range up to `header.revision`, unless the reader is too slow. */
@@ -50,18 +50,18 @@ export class Watcher implements WatchProducer {
     const wanted = events.filter((event) => this.#wants(event)).map((event) => this.#trim(event));
     this.full = wanted.length > 0 && !this.queue.offer({ header, events: wanted });
     if (this.full) return;
-    if (wanted.length > 0) this.quiet = false;
+    if (wanted.length > 0) this.isQuiet = false;
     this.next = Math.max(this.next ?? 0, header.revision + 1);
   }
 
   reportProgress(header: Header): void {
-    this.quiet = false;
-    this.progressWanted = false;
+    this.isQuiet = false;
+    this.isProgressWanted = false;
     this.queue.push({ header, events: [] });
   }
 
   requestProgress(): void {
-    this.progressWanted = true;
+    this.isProgressWanted = true;
     this.#feed.wake();
   }
 

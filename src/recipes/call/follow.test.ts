@@ -75,7 +75,7 @@ test('the state is read again if a new era began before the reader continued', a
   expect((await next).value).toMatchObject({ type: 'state', header: { era: 1 } });
 });
 
-test('the pause after a lost connection is short again when there was an update', async () => {
+test('an update resets the back-off of reconnects', async () => {
   for (let i = 0; i < 5; i++) {
     const next = updates.next();
     await turns();

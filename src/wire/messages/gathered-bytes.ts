@@ -20,7 +20,7 @@ export class GatheredBytes {
   #lastLength = 0;
   length = 0;
 
-  /** The first block, which holds at least the first 64 bytes. */
+  /** The first block. If only `add` was used, it holds at least the first 64 bytes. */
   get first(): Bytes {
     return this.#blocks[0]!;
   }
