@@ -68,7 +68,7 @@ export type ErrorCode = keyof typeof ERROR_CODES;
 export type Outcome = 'rejected' | 'unknown';
 
 export interface ErrorDetails {
-  /** With `compacted`: the oldest readable revision. */
+  /** With `compacted`: the oldest revision from which a watch can start again. */
   readonly compactRevision?: number;
   /** With `watch-overrun`: a watch from this revision misses no event. */
   readonly resumeRevision?: number;

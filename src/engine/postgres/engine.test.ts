@@ -42,7 +42,7 @@ class FaultyPool implements PgPool {
   async connect(): Promise<PgClient> {
     const client = await this.#pool.connect();
     const query = async (sql: string): Promise<unknown> => {
-      if (!sql.includes('.apply_v3(')) return client.query(sql);
+      if (!sql.includes('.apply_v4(')) return client.query(sql);
       this.sent++;
       const fate = this.fate();
       if (fate === 'arrive-late') {
@@ -486,7 +486,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
         // Kills only the backends of the engines, and not its own.
         await server.psql(
           `select pg_terminate_backend(pid) from pg_stat_activity where pid <> pg_backend_pid()` +
-            ` and backend_type = 'client backend' and query like '%_v3%'`,
+            ` and backend_type = 'client backend' and query like '%_v4%'`,
         );
         await sleep(systemClock, 40);
       }

@@ -315,7 +315,7 @@ export class PostgresEngine implements Engine {
       await first();
       for (let answer: string | null = 'more'; answer !== 'done'; ) {
         if (this.#closing.signal.aborted) return;
-        const sql = `select ${this.#options.schema}.tidy_v3() as result`;
+        const sql = `select ${this.#options.schema}.tidy_v4() as result`;
         answer = await this.#exchange.run(sql, this.#closing.signal);
         if (answer !== 'busy') continue;
         // Another process is doing this. Only a physical compaction must wait for it.

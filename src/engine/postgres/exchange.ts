@@ -159,12 +159,12 @@ export class Exchange {
     const claim = seen && !blind && { seen: [seen.cluster, seen.era, seen.revision] };
     if (procedure === 'apply') {
       const argument = literal({ ...body, ...claim, wait: this.#limitMs });
-      return `call ${schema}.apply_v3(${argument}::jsonb, '')`;
+      return `call ${schema}.apply_v4(${argument}::jsonb, '')`;
     }
     return (
       `${LOCAL_PATH}set transaction isolation level read committed; ` +
       `select set_config('statement_timeout', '${this.#limitMs}', true), ${PLANNER_SETTINGS}; ` +
-      `select ${schema}.${procedure}_v3(${literal({ ...body, ...claim })}::jsonb) as result`
+      `select ${schema}.${procedure}_v4(${literal({ ...body, ...claim })}::jsonb) as result`
     );
   }
 

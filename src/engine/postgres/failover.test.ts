@@ -65,7 +65,7 @@ describe.skipIf(!available)('after a failover to a standby that lags', () => {
     };
     old = await Promise.all(schemas.map(open));
     await primary.psql(
-      `create or replace function not_compared.incarnation_v3() returns text language sql as
+      `create or replace function not_compared.incarnation_v4() returns text language sql as
        $$ select 'any' $$; update not_compared.meta set incarnation = 'any'`,
     );
     for (const engine of old) await grant(engine, 'kept', 3);

@@ -16,7 +16,7 @@ async function openCounting() {
   const polls = { count: 0, onPoll: (): void => {} };
   class CountingClient extends pg.Client {
     override query = ((sql: string) => {
-      if (sql.includes('.poll_v3(')) {
+      if (sql.includes('.poll_v4(')) {
         polls.count++;
         polls.onPoll();
       }

@@ -51,7 +51,7 @@ const compareWith = (left: string, right: string): string =>
 
 /** Chooses the branch of a transaction and of all nested ones, before any of their operations run. */
 const choose = (s: string): string => `
-create or replace function ${s}.choose_v3(t jsonb, out ok boolean, out ops jsonb)
+create or replace function ${s}.choose_v4(t jsonb, out ok boolean, out ops jsonb)
 language plpgsql stable as $f$
 declare
   c jsonb; op jsonb; kind text; sign text; low bytea; high bytea; blob bytea; want bigint;
@@ -81,7 +81,7 @@ begin
     for i in 0 .. jsonb_array_length(ops) - 1 loop
       op := ops->i;
       if op->>'o' = 't' then
-        select x.ok, x.ops into sub_ok, sub_ops from ${s}.choose_v3(op) x;
+        select x.ok, x.ops into sub_ok, sub_ops from ${s}.choose_v4(op) x;
         op := jsonb_build_object('o', 't', 'ok', sub_ok, 'ops', sub_ops);
       end if;
       list := list || jsonb_build_array(op);
@@ -92,7 +92,7 @@ end $f$;`;
 
 /** Runs all checks that can refuse a branch. Returns the refusal, or null. */
 const check = (s: string): string => `
-create or replace function ${s}.check_v3(ops jsonb, head bigint, compacted bigint, at_time timestamptz)
+create or replace function ${s}.check_v4(ops jsonb, head bigint, compacted bigint, at_time timestamptz)
 returns text language plpgsql stable as $f$
 declare op jsonb; fault text; as_of bigint;
 begin
@@ -111,7 +111,7 @@ begin
       if as_of > head then return '{"e":"future-revision","v":' || as_of || '}'; end if;
       if as_of > 0 and as_of < compacted then return '{"e":"compacted","v":' || as_of || '}'; end if;
     when 't' then
-      fault := ${s}.check_v3(op->'ops', head, compacted, at_time);
+      fault := ${s}.check_v4(op->'ops', head, compacted, at_time);
       if fault is not null then return fault; end if;
     else null;
     end case;
@@ -142,7 +142,7 @@ const shaped = (source: string): string => `
 
 /** Reads one range. `fresh` is the revision to which the live keys belong. */
 const range = (s: string): string => `
-create or replace function ${s}.range_v3(op jsonb, fresh bigint) returns text
+create or replace function ${s}.range_v4(op jsonb, fresh bigint) returns text
 language plpgsql stable as $f$
 declare
   low bytea := decode(op->>'k', 'hex'); high bytea := decode(op->>'e', 'hex');
@@ -192,7 +192,7 @@ end $f$;`;
 
 /** Runs a checked branch at revision `rev`. `sub` counts its changes. */
 const run = (s: string): string => `
-create or replace function ${s}.run_v3(ops jsonb, rev bigint, inout sub int, out results text)
+create or replace function ${s}.run_v4(ops jsonb, rev bigint, inout sub int, out results text)
 language plpgsql volatile as $f$
 declare
   op jsonb; piece text; k bytea; high bytea; v bytea; own bigint; former ${s}.live; known boolean;
@@ -231,9 +231,9 @@ begin
       sub := sub + gone;
       piece := '{"d":' || gone || ',"p":[' || coalesce(gone_kvs, '') || ']}';
     when 'r' then
-      piece := ${s}.range_v3(op, 0);
+      piece := ${s}.range_v4(op, 0);
     when 't' then
-      select x.sub, x.results into sub, inner_results from ${s}.run_v3(op->'ops', rev, sub) x;
+      select x.sub, x.results into sub, inner_results from ${s}.run_v4(op->'ops', rev, sub) x;
       piece := '{"ok":' || (op->>'ok') || ',"o":[' || inner_results || ']}';
     end case;
     results := results || case when i > 0 then ',' else '' end || piece;
@@ -242,7 +242,7 @@ end $f$;`;
 
 /** Ends a lease and deletes its keys in one revision. Returns the newest revision. */
 const endLease = (s: string): string => `
-create or replace function ${s}.end_lease_v3(lease_id bigint, head bigint) returns bigint
+create or replace function ${s}.end_lease_v4(lease_id bigint, head bigint) returns bigint
 language plpgsql volatile as $f$
 declare gone int;
 begin
@@ -257,7 +257,7 @@ end $f$;`;
 
 /** Grants, renews or revokes a lease. */
 const applyLease = (s: string): string => `
-create or replace function ${s}.lease_v3(item jsonb, inout head bigint, at_time timestamptz,
+create or replace function ${s}.lease_v4(item jsonb, inout head bigint, at_time timestamptz,
   out answer text)
 language plpgsql volatile as $f$
 declare wanted bigint := (item->>'id')::bigint; ttl bigint; ends timestamptz;
@@ -265,7 +265,7 @@ begin
   select l.ttl_ms, l.expires into ttl, ends from ${s}.leases l where l.id = wanted;
   if ends <= at_time then
     -- It has expired, and no sweep has ended it yet.
-    head := ${s}.end_lease_v3(wanted, head);
+    head := ${s}.end_lease_v4(wanted, head);
     ends := null;
   end if;
   case item->>'o'
@@ -280,7 +280,7 @@ begin
     answer := '{"ttl":' || ttl || '}';
   when 'revoke' then
     if ends is null then answer := '{"e":"lease-not-found"}'; return; end if;
-    head := ${s}.end_lease_v3(wanted, head);
+    head := ${s}.end_lease_v4(wanted, head);
     answer := '{}';
   end case;
 end $f$;`;
@@ -291,7 +291,7 @@ end $f$;`;
  * changes. The function runs with the rights of the schema's owner, so that all users get the same result.
  */
 const incarnation = (s: string): string => `
-create or replace function ${s}.incarnation_v3() returns text language plpgsql volatile
+create or replace function ${s}.incarnation_v4() returns text language plpgsql volatile
 security definer set search_path = pg_catalog, pg_temp as $f$
 begin
   return (select system_identifier from pg_control_system()) || '/' || '${s}.meta'::regclass::oid
@@ -329,7 +329,7 @@ const beginHistory = `
 
 /** Evaluates a batch of writes. The row `meta` is locked until the commit. */
 const evaluate = (s: string): string => `
-create or replace function ${s}.evaluate_v3(batch jsonb) returns text
+create or replace function ${s}.evaluate_v4(batch jsonb) returns text
 language plpgsql volatile as $f$
 declare
   m ${s}.meta; stored ${s}.meta; item jsonb; at_time timestamptz; answer text; answers text := '';
@@ -344,7 +344,7 @@ begin
   select * into m from ${s}.meta for update;
   ${newestRevision(s)}
   stored := m;
-  own := ${s}.incarnation_v3();
+  own := ${s}.incarnation_v4();
   at_time := clock_timestamp();
   clock_revision := ${CLOCK_REVISION};
   if m.incarnation <> own then${beginHistory}
@@ -370,18 +370,18 @@ begin
   for lease_id in select l.id from ${s}.leases l where l.expires <= at_time
     order by l.expires limit 200
   loop
-    m.revision := ${s}.end_lease_v3(lease_id, m.revision);
+    m.revision := ${s}.end_lease_v4(lease_id, m.revision);
   end loop;
   for i in 0 .. jsonb_array_length(items) - 1 loop
     item := items->i;
     case item->>'o'
     when 'txn' then
-      select x.ok, x.ops into ok, ops from ${s}.choose_v3(item) x;
+      select x.ok, x.ops into ok, ops from ${s}.choose_v4(item) x;
       answer := null;
       if item ? 'p' and m.alarms & 1 = 1 then answer := '{"e":"no-space"}';
-      elsif item ? 'x' then answer := ${s}.check_v3(ops, m.revision, m.compacted, at_time); end if;
+      elsif item ? 'x' then answer := ${s}.check_v4(ops, m.revision, m.compacted, at_time); end if;
       if answer is null then
-        select x.sub, x.results into sub, answer from ${s}.run_v3(ops, m.revision + 1, 0) x;
+        select x.sub, x.results into sub, answer from ${s}.run_v4(ops, m.revision + 1, 0) x;
         if sub > 0 then m.revision := m.revision + 1; end if;
         answer := '{"ok":' || ok || ',"h":' || m.revision || ',"o":[' || answer || ']}';
       end if;
@@ -410,7 +410,7 @@ begin
       if item->>'o' = 'grant' and m.alarms & 1 = 1 then answer := '{"e":"no-space"}';
       else
         select x.head, x.answer into m.revision, answer
-          from ${s}.lease_v3(item, m.revision, at_time) x;
+          from ${s}.lease_v4(item, m.revision, at_time) x;
         if not answer like '{"e"%' then
           answer := '{"h":' || m.revision || ',' || substr(answer, 2);
           answer := replace(answer, ',}', '}');
@@ -438,7 +438,7 @@ end $f$;`;
  * because a procedure can commit only then.
  */
 const apply = (s: string): string => `
-create or replace procedure ${s}.apply_v3(batch jsonb, inout result text)
+create or replace procedure ${s}.apply_v4(batch jsonb, inout result text)
 language plpgsql as $f$
 begin
   -- The call itself has begun a transaction, whose isolation cannot be chosen any more.
@@ -447,7 +447,7 @@ begin
   set local search_path = ${SEARCH_PATH};
   set transaction isolation level read committed;
   perform set_config('lock_timeout', batch->>'wait', true), ${PLANNER_SETTINGS};
-  result := ${s}.evaluate_v3(batch);
+  result := ${s}.evaluate_v4(batch);
   commit;
   -- A timeout during the commit only ends the wait for the synchronous standby, and reports no error.
   if current_setting('statement_timeout')::interval

@@ -22,14 +22,14 @@ const enter = (s: string): string => `
   ${newestRevision(s)}
   if seen is not null and (m.cluster <> (seen->>0)::bigint
       or (m.era, m.revision) < ((seen->>1)::int, (seen->>2)::bigint)) then
-    if m.incarnation <> ${s}.incarnation_v3() then return '{"moved":true}'; end if;
+    if m.incarnation <> ${s}.incarnation_v4() then return '{"moved":true}'; end if;
     return '{"regressed":["' || m.cluster || '",' || m.era || ',' || m.revision
       || ',' || ${CLOCK_REVISION} || ']}';
   end if;
   select extract(epoch from min(l.expires) - clock_timestamp()) * 1000 into due from ${s}.leases l;`;
 
 const read = (s: string): string => `
-create or replace function ${s}.read_v3(batch jsonb) returns text
+create or replace function ${s}.read_v4(batch jsonb) returns text
 language plpgsql stable as $f$
 declare
   m ${s}.meta; seen jsonb := batch->'seen'; due numeric; item jsonb; ok boolean; ops jsonb;
@@ -40,16 +40,16 @@ begin${enter(s)}
     case item->>'o'
     when 'r' then
       answer := case when item ? 'v'
-        then ${s}.check_v3(jsonb_build_array(item), m.revision, m.compacted, now()) end;
-      if answer is null then answer := ${s}.range_v3(item, m.revision); end if;
+        then ${s}.check_v4(jsonb_build_array(item), m.revision, m.compacted, now()) end;
+      if answer is null then answer := ${s}.range_v4(item, m.revision); end if;
     when 'txn' then
-      select x.ok, x.ops into ok, ops from ${s}.choose_v3(item) x;
-      answer := ${s}.check_v3(ops, m.revision, m.compacted, now());
+      select x.ok, x.ops into ok, ops from ${s}.choose_v4(item) x;
+      answer := ${s}.check_v4(ops, m.revision, m.compacted, now());
       if answer is null then
         answer := '';
         for j in 0 .. jsonb_array_length(ops) - 1 loop
           answer := answer || case when j > 0 then ',' else '' end
-            || ${s}.range_v3(ops->j, m.revision);
+            || ${s}.range_v4(ops->j, m.revision);
         end loop;
         answer := '{"ok":' || ok || ',"h":' || m.revision || ',"o":[' || answer || ']}';
       end if;
@@ -88,7 +88,7 @@ end $f$;`;
  * lowest and the highest key.
  */
 const poll = (s: string): string => `
-create or replace function ${s}.poll_v3(request jsonb) returns text
+create or replace function ${s}.poll_v4(request jsonb) returns text
 language plpgsql stable as $f$
 declare
   m ${s}.meta; seen jsonb := request->'seen'; due numeric;
@@ -150,7 +150,7 @@ end $f$;`;
  * lock on the row `meta`, because no request can read the removed entries.
  */
 const tidy = (s: string): string => `
-create or replace function ${s}.tidy_v3() returns text
+create or replace function ${s}.tidy_v4() returns text
 language plpgsql volatile as $f$
 declare bound bigint; low bigint; high bigint;
 begin

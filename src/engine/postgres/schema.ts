@@ -15,8 +15,8 @@ import { HoldfastError } from '../../model/errors.ts';
 import { procedures } from './procedures.ts';
 import { queries } from './queries.ts';
 
-/** The version of tables and functions. Versions 1 and 2 were never released. */
-export const FORMAT = 3;
+/** The version of tables and functions. Earlier versions were never released. */
+export const FORMAT = 4;
 
 /** The longest key. PostgreSQL requires that three index entries fit into a page. */
 export const KEY_BYTES_MAX = 2_000;
@@ -49,7 +49,7 @@ insert into ${s}.tidied (tidied) values (0);
 ${procedures(s)}
 ${queries(s)}
 insert into ${s}.meta
-  values (true, ${FORMAT}, ${cluster}, 0, 1, 0, 0, clock_timestamp(), ${s}.incarnation_v3(), 0);
+  values (true, ${FORMAT}, ${cluster}, 0, 1, 0, 0, clock_timestamp(), ${s}.incarnation_v4(), 0);
 `;
 
 /** Accepts only names that need no quoting, and that are short enough for derived names. */
