@@ -59,11 +59,15 @@ async function waitForReport(
   signal: AbortSignal,
 ): Promise<TickReport | undefined> {
   const range = reportsOfPeriod(context.authority.namespace, name, { fromMs: atMs, untilMs: atMs });
+  const isLost = (): Promise<boolean> =>
+    isTickLost(context, name, atMs, { signal }).catch((error) =>
+      signal.aborted ? false : Promise.reject(error),
+    );
   for await (const update of followWhileOpen(context, range, { signal })) {
     const kvs = update.type === 'state' ? update.kvs : update.events.map(({ kv }) => kv);
     if (kvs[0]) return parseReport(kvs[0]);
     // The range is read again after each loss of history. The first read may come after one, too.
-    if (update.type === 'state' && (await isTickLost(context, name, atMs, { signal }))) {
+    if (update.type === 'state' && (await isLost())) {
       const text = `the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
       throw new HoldfastError('job-failed', text);
     }
