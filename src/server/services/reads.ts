@@ -134,7 +134,7 @@ export class Reads {
     return this.#writes.run(options.client!.group, request, () => {
       // The owner of a shared directory limits the work and the size of its answers itself.
       const isUnlimited = !this.#options.engine.synchronous;
-      if (isUnlimited && countOperations(request) > REMOTE_OPERATIONS_MAX) throw tooLong();
+      if (isUnlimited) checkOperations(request, view.capabilities.operationsMax);
       if (!readsSeveralKeys(request)) return view.txn(request, options);
       if (isUnlimited && countOverlaps(request) > REMOTE_OVERLAPS_MAX) throw readsTooOften();
       const inTurn = this.#txns.inTurn(call, options.authorize);
@@ -202,9 +202,12 @@ export class Reads {
 
 const keepsValue = (one: PlainOperation): boolean => one.type === 'put' && one.ignoreValue === true;
 
-function tooLong(): HoldfastError {
-  const text = `a transaction may have ${REMOTE_OPERATIONS_MAX} comparisons and operations in all its lists; send it in parts`;
-  return new HoldfastError('too-many-operations', text);
+/** A transaction without nesting may always fill its three lists. Errors: `too-many-operations`. */
+function checkOperations(request: TxnRequest, listLengthMax: number): void {
+  const most = Math.max(REMOTE_OPERATIONS_MAX, 3 * listLengthMax);
+  if (countOperations(request) <= most) return;
+  const text = `a transaction may have ${most} comparisons and operations in all its lists; send it in parts`;
+  throw new HoldfastError('too-many-operations', text);
 }
 
 function readsTooOften(): HoldfastError {
