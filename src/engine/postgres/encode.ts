@@ -12,6 +12,7 @@
  * In transactions:
  *   c, s, f  comparisons, success branch, failure branch
  *   n, x, p  has nested transactions, needs checks, may put
+ *   w        must be weighed
  *
  * The JSON contains only hex digits, decimal digits and fixed words, so it can be a quoted SQL literal.
  * `literal` verifies that.
@@ -30,6 +31,7 @@ import type {
 } from '../../model/transaction.ts';
 import { mayPut } from '../../model/txn-contents.ts';
 import { BEYOND_KEYS, KEY_BYTES_MAX } from './schema.ts';
+import { mayBeTooLarge } from './weigh.ts';
 
 export type Json = Readonly<Record<string, unknown>>;
 
@@ -91,6 +93,7 @@ export function encodeTxn(request: TxnRequest): Json {
     ...(operations.some((op) => op.type === 'txn') && { n: 1 }),
     ...(operations.some(needsCheck) && { x: 1 }),
     ...(mayPut(request) && { p: 1 }),
+    ...(mayBeTooLarge(request) && { w: 1 }),
   };
 }
 

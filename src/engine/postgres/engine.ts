@@ -36,17 +36,10 @@ import { checkRange, checkTxn } from '../../mvcc/check.ts';
 import { addToHash, HASH_OF_NOTHING } from '../../mvcc/layout.ts';
 import type { CallOptions, Capabilities, Engine, Operator, Status } from '../contract.ts';
 import type { Driver } from './driver.ts';
-import {
-  decodeRange,
-  decodeResults,
-  encodeRange,
-  encodeTxn,
-  type Json,
-  type ResultJson,
-  unhex,
-} from './encode.ts';
+import { decodeRange, decodeResults, encodeRange, encodeTxn, type Json, unhex } from './encode.ts';
 import type { Answer, Exchange } from './exchange.ts';
 import { Follower } from './follower.ts';
+import { accept, type ItemAnswer } from './item-answer.ts';
 import { type Reply, RequestBatcher } from './request-batcher.ts';
 import { Sweeper } from './sweeper.ts';
 
@@ -61,21 +54,6 @@ export interface PostgresEngineOptions {
   readonly pollMs: number;
   readonly retainRevisions: number;
   readonly progressIntervalMs: number;
-}
-
-/** The answer to one request of a batch: its result, or in `e` the code of its refusal. */
-interface ItemAnswer extends ResultJson {
-  readonly e?: string;
-  readonly v?: number;
-  readonly l?: string;
-  readonly h?: number;
-  readonly ttl?: number;
-  readonly left?: number;
-  readonly keys?: readonly string[];
-  readonly ids?: readonly string[];
-  readonly size?: number;
-  readonly alarms?: number;
-  readonly version?: string;
 }
 
 /**
@@ -284,8 +262,9 @@ export class PostgresEngine implements Engine {
     if (this.#closed) throw engineClosed();
   }
 
-  async #write(json: Json, { signal }: CallOptions = {}, bytes = 0): Promise<Reply<ItemAnswer>> {
-    const options = { signal, bytes, isUrgent: json.o === 'alive' };
+  async #write(json: Json, call: CallOptions = {}, bytes = 0): Promise<Reply<ItemAnswer>> {
+    const { signal, client } = call;
+    const options = { signal, bytes, group: client?.group, isUrgent: json.o === 'alive' };
     return accept(await this.#writes.submit<ItemAnswer>(json, options), json);
   }
 
@@ -422,41 +401,6 @@ const EVERYTHING = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
 
 function headerOf(head: Answer): Header {
   return { revision: head.h, era: head.era };
-}
-
-/** Returns the reply, or throws if the request was refused. */
-function accept(reply: Reply<ItemAnswer>, json: Json): Reply<ItemAnswer> {
-  const { head, answer } = reply;
-  switch (answer.e) {
-    case undefined:
-      return reply;
-    case 'lease-not-found': {
-      const id = BigInt(answer.l ?? String(json.id ?? 0));
-      throw new HoldfastError('lease-not-found', `lease ${id.toString(16)} does not exist`);
-    }
-    case 'lease-exists':
-      throw new HoldfastError('lease-exists', 'a lease with this id already exists');
-    case 'key-not-found': {
-      const message = 'a put that keeps the present value or lease needs a key that exists';
-      throw new HoldfastError('key-not-found', message);
-    }
-    case 'compacted': {
-      const compactRevision = head.compacted;
-      const message = `revision ${answer.v} has been compacted; the oldest readable is ${compactRevision}`;
-      throw new HoldfastError('compacted', message, { compactRevision });
-    }
-    case 'future-revision': {
-      const message = `revision ${answer.v} does not exist yet; the newest is ${head.h}`;
-      throw new HoldfastError('future-revision', message);
-    }
-    case 'no-space':
-      throw new HoldfastError(
-        'no-space',
-        'the space alarm is on: delete, compact, then disarm the alarm',
-      );
-    default:
-      throw new HoldfastError('internal', `the database answered "${answer.e}"`);
-  }
 }
 
 /**

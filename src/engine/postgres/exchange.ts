@@ -27,7 +27,7 @@ export interface Answer {
   readonly compacted: number;
   /** Milliseconds until the next lease expires; `null` if there is none. */
   readonly due: number | null;
-  /** One answer for each request of the batch. */
+  /** One answer for each request of the batch. Writes at its end may have none: they have not run. */
   readonly a: readonly unknown[];
 }
 

@@ -17,6 +17,11 @@ import {
   REVISIONS_PER_MS,
 } from '../../model/new-history.ts';
 
+import { TXN_BYTES_MAX, weigh } from './weigh.ts';
+
+/** A batch ends after this time, so that renewals and other processes get the lock. The client sends the rest again. */
+const BATCH_MS = 200;
+
 /** An SQL expression for a key as JSON text. `value` is the expression for its value. */
 const kv = (row: string, value = `encode(${row}.value, 'hex')`): string =>
   `'["' || encode(${row}.key, 'hex') || '","' || ${value} || '",' || ${row}.created || ',' || ` +
@@ -196,9 +201,8 @@ create or replace function ${s}.run_v4(ops jsonb, rev bigint, inout sub int, out
 language plpgsql volatile as $f$
 declare
   op jsonb; piece text; k bytea; high bytea; v bytea; own bigint; former ${s}.live; known boolean;
-  gone int; gone_kvs text; inner_results text;
+  gone int; gone_kvs text; inner_results text; pieces text[] := '{}';
 begin
-  results := '';
   for i in 0 .. jsonb_array_length(ops) - 1 loop
     op := ops->i;
     k := decode(op->>'k', 'hex');
@@ -236,8 +240,9 @@ begin
       select x.sub, x.results into sub, inner_results from ${s}.run_v4(op->'ops', rev, sub) x;
       piece := '{"ok":' || (op->>'ok') || ',"o":[' || inner_results || ']}';
     end case;
-    results := results || case when i > 0 then ',' else '' end || piece;
+    pieces := array_append(pieces, piece);
   end loop;
+  results := array_to_string(pieces, ',');
 end $f$;`;
 
 /** Ends a lease and deletes its keys in one revision. Returns the newest revision. */
@@ -327,12 +332,12 @@ const beginHistory = `
     m.loss := clock_revision;
     m.incarnation := own;`;
 
-/** Evaluates a batch of writes. The row `meta` is locked until the commit. */
+/** Evaluates a batch of writes, or its beginning. The row `meta` is locked until the commit. */
 const evaluate = (s: string): string => `
 create or replace function ${s}.evaluate_v4(batch jsonb) returns text
 language plpgsql volatile as $f$
 declare
-  m ${s}.meta; stored ${s}.meta; item jsonb; at_time timestamptz; answer text; answers text := '';
+  m ${s}.meta; stored ${s}.meta; item jsonb; at_time timestamptz; answer text; answers text[] := '{}';
   ok boolean; ops jsonb; sub int; due numeric;
   lease_id bigint; seen jsonb := batch->'seen'; items jsonb := batch->'items'; own text;
   clock_revision bigint; restored boolean := false;
@@ -373,6 +378,7 @@ begin
     m.revision := ${s}.end_lease_v4(lease_id, m.revision);
   end loop;
   for i in 0 .. jsonb_array_length(items) - 1 loop
+    exit when i > 0 and clock_timestamp() > at_time + interval '${BATCH_MS} ms';
     item := items->i;
     case item->>'o'
     when 'txn' then
@@ -380,6 +386,9 @@ begin
       answer := null;
       if item ? 'p' and m.alarms & 1 = 1 then answer := '{"e":"no-space"}';
       elsif item ? 'x' then answer := ${s}.check_v4(ops, m.revision, m.compacted, at_time); end if;
+      if answer is null and item ? 'w' then
+        if ${s}.weigh_v4(ops) > ${TXN_BYTES_MAX} then answer := '{"e":"too-large"}'; end if;
+      end if;
       if answer is null then
         select x.sub, x.results into sub, answer from ${s}.run_v4(ops, m.revision + 1, 0) x;
         if sub > 0 then m.revision := m.revision + 1; end if;
@@ -417,7 +426,7 @@ begin
         end if;
       end if;
     end case;
-    answers := answers || case when i > 0 then ',' else '' end || answer;
+    answers := array_append(answers, answer);
   end loop;
   select extract(epoch from min(l.expires) - clock_timestamp()) * 1000 into due from ${s}.leases l;
   if m.revision <> stored.revision then perform pg_notify('${s}', m.revision::text); end if;
@@ -429,7 +438,7 @@ begin
     update ${s}.meta set revision = m.revision, compacted = m.compacted, era = m.era,
       alarms = m.alarms, clock = m.clock, incarnation = m.incarnation, loss = m.loss;
   end if;
-  return ${HEAD} || ',"a":[' || answers || ']}';
+  return ${HEAD} || ',"a":[' || array_to_string(answers, ',') || ']}';
 end $f$;`;
 
 /**
@@ -457,7 +466,7 @@ begin
 end $f$;`;
 
 export function procedures(schema: string): string {
-  return [incarnation, choose, check, range, run, endLease, applyLease, evaluate, apply]
+  return [incarnation, choose, check, weigh, range, run, endLease, applyLease, evaluate, apply]
     .map((make) => make(schema))
     .join('\n');
 }

@@ -33,7 +33,7 @@ create or replace function ${s}.read_v4(batch jsonb) returns text
 language plpgsql stable as $f$
 declare
   m ${s}.meta; seen jsonb := batch->'seen'; due numeric; item jsonb; ok boolean; ops jsonb;
-  answer text; answers text := ''; held ${s}.leases; pages bigint;
+  answer text; answers text[] := '{}'; pieces text[]; held ${s}.leases; pages bigint;
 begin${enter(s)}
   for i in 0 .. jsonb_array_length(batch->'items') - 1 loop
     item := batch->'items'->i;
@@ -46,11 +46,11 @@ begin${enter(s)}
       select x.ok, x.ops into ok, ops from ${s}.choose_v4(item) x;
       answer := ${s}.check_v4(ops, m.revision, m.compacted, now());
       if answer is null then
-        answer := '';
+        pieces := '{}';
         for j in 0 .. jsonb_array_length(ops) - 1 loop
-          answer := answer || case when j > 0 then ',' else '' end
-            || ${s}.range_v4(ops->j, m.revision);
+          pieces := array_append(pieces, ${s}.range_v4(ops->j, m.revision));
         end loop;
+        answer := array_to_string(pieces, ',');
         answer := '{"ok":' || ok || ',"h":' || m.revision || ',"o":[' || answer || ']}';
       end if;
     when 'lease' then
@@ -77,9 +77,9 @@ begin${enter(s)}
       answer := '{"size":' || pages || ',"alarms":' || m.alarms || ',"version":"'
         || current_setting('server_version_num') || '"}';
     end case;
-    answers := answers || case when i > 0 then ',' else '' end || answer;
+    answers := array_append(answers, answer);
   end loop;
-  return ${HEAD} || ',"a":[' || answers || ']}';
+  return ${HEAD} || ',"a":[' || array_to_string(answers, ',') || ']}';
 end $f$;`;
 
 /**

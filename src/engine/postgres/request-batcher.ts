@@ -6,7 +6,7 @@
  * Reads have a few batches at a time. If a batch takes long, the next one is sent without waiting, because
  * the connection may be dead.
  *
- * Invariant: a write is sent again only if the database rolled it back or never received it. If a write may
+ * Invariant: a write is sent again only if the database rolled it back, did not get to it, or never received it. If a write may
  * have been applied, its outcome is `unknown`, and the caller must check. A request that was aborted between
  * two attempts is not sent again.
  */
@@ -42,12 +42,16 @@ export interface SubmitOptions {
   readonly blind?: boolean;
   /** Goes before the requests that wait. */
   readonly isUrgent?: boolean;
+  /** The requests of different groups take turns. */
+  readonly group?: string | undefined;
 }
 
 interface Item {
   readonly json: Json;
   readonly blind: boolean;
   readonly bytes: number;
+  readonly isUrgent: boolean;
+  readonly group: string | undefined;
   readonly deadlineMs: number;
   settle(result: Reply<unknown> | HoldfastError): void;
   /** The request is a write that was sent, and may have been applied. */
@@ -78,7 +82,7 @@ export class RequestBatcher {
   }
 
   submit<T>(json: Json, options: SubmitOptions = {}): Promise<Reply<T>> {
-    const { signal, bytes = 0, blind = false } = options;
+    const { signal, bytes = 0, blind = false, isUrgent = false, group } = options;
     return new Promise((resolve, reject) => {
       if (this.#closed) return reject(this.#closed);
       if (signal?.aborted) return reject(abortError(signal, 'rejected'));
@@ -88,6 +92,8 @@ export class RequestBatcher {
         json,
         blind,
         bytes,
+        isUrgent,
+        group,
         mayBeApplied: false,
         settled: false,
         deadlineMs: this.#options.clock.now() + this.#options.callTimeoutMs,
@@ -102,8 +108,7 @@ export class RequestBatcher {
         },
       };
       this.#open.add(item);
-      if (options.isUrgent) this.#queue.unshift(item);
-      else this.#queue.push(item);
+      this.#queue.push(item);
       this.#armTimer();
       this.#start();
     });
@@ -160,7 +165,7 @@ export class RequestBatcher {
   }
 
   #take(): readonly Item[] {
-    this.#queue = this.#queue.filter((item) => !item.settled);
+    this.#queue = inTurns(this.#queue.filter((item) => !item.settled));
     const [first] = this.#queue;
     let bytes = 0;
     let count = 0;
@@ -181,7 +186,10 @@ export class RequestBatcher {
       if (batch.length === 0) return;
       try {
         const answer = await this.#send(batch);
-        for (const [i, item] of batch.entries()) item.settle({ head: answer, answer: answer.a[i] });
+        for (const [i, own] of answer.a.entries()) batch[i]!.settle({ head: answer, answer: own });
+        const rest = batch.slice(answer.a.length);
+        for (const item of rest) item.mayBeApplied = false;
+        this.#queue.unshift(...rest);
         return;
       } catch (error) {
         if (!this.#maySendAgain(batch, error)) return await this.#failed(batch, error);
@@ -250,6 +258,25 @@ export class RequestBatcher {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
   }
+}
+
+/** Urgent requests first, then the first request of each group, then the second of each, and so on. */
+function inTurns(items: Item[]): Item[] {
+  if (items.every(({ group, isUrgent }) => !isUrgent && group === items[0]!.group)) return items;
+  const urgent: Item[] = [];
+  const turns: Item[][] = [];
+  const counts = new Map<string | undefined, number>();
+  for (const item of items) {
+    if (item.isUrgent) {
+      urgent.push(item);
+      continue;
+    }
+    const turn = counts.get(item.group) ?? 0;
+    counts.set(item.group, turn + 1);
+    turns[turn] ??= [];
+    turns[turn].push(item);
+  }
+  return [urgent, ...turns].flat();
 }
 
 function outcomeOf(item: Item): 'rejected' | 'unknown' {
