@@ -224,6 +224,15 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
     await expect(read(() => 'k')).rejects.toThrow('too many operations');
   });
 
+  test('refuses a transaction that deletes the same range again and again', async () => {
+    const { client } = await startGateway(await openEngine());
+    const remove = { requestDeleteRange: { key: utf8('a'), rangeEnd: utf8('b') } };
+    const send = (count: number) =>
+      client.unary(KVService.Txn, { success: Array(count).fill(remove) });
+    await send(16);
+    await expect(send(17)).rejects.toThrow('too many operations');
+  });
+
   const comparing = (lists: number) => {
     const compare = Array.from({ length: 63 }, () => ({ key: utf8('k') }));
     return { success: Array.from({ length: lists }, () => ({ requestTxn: { compare } })) };

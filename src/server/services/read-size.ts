@@ -54,12 +54,14 @@ export function readsSeveralKeys(request: TxnRequest): boolean {
   return someOperation(request, readsSeveral) || someCompare(request, (one) => !isSingle(one));
 }
 
-/** The highest number of ranges in a transaction that contain the same key. Comparisons of single keys do not count. */
+/** The highest number of ranges in a transaction that contain the same key. Comparisons and deletes of single keys do not count. */
 export function countOverlaps(request: TxnRequest): number {
   const { compare, operations } = flattenTxn(request);
   const ranges = [
     ...compare.filter((one) => !isSingle(one)),
-    ...operations.filter(({ type }) => type === 'range'),
+    ...operations.filter(
+      (one) => one.type === 'range' || (one.type === 'delete' && !isSingle(one)),
+    ),
   ];
   const edges: [key: Bytes, change: number][] = [];
   for (const range of ranges.map(interval)) {

@@ -133,10 +133,9 @@ export class Reads {
       options = unlessAborted(call.signal, options);
     return this.#writes.run(options.client!.group, request, () => {
       // The owner of a shared directory limits the work and the size of its answers itself.
-      const isUnlimited = !this.#options.engine.synchronous;
-      if (isUnlimited) checkOperations(request, view.capabilities.operationsMax);
+      if (!this.#options.engine.synchronous)
+        checkRemoteWork(request, view.capabilities.operationsMax);
       if (!readsSeveralKeys(request)) return view.txn(request, options);
-      if (isUnlimited && countOverlaps(request) > REMOTE_OVERLAPS_MAX) throw readsTooOften();
       const inTurn = this.#txns.inTurn(call, options.authorize);
       // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
       return view.txn(request, Object.assign({}, options, { inTurn }));
@@ -202,17 +201,19 @@ export class Reads {
 
 const keepsValue = (one: PlainOperation): boolean => one.type === 'put' && one.ignoreValue === true;
 
-/** A transaction without nesting may always fill its three lists. Errors: `too-many-operations`. */
-function checkOperations(request: TxnRequest, listLengthMax: number): void {
+/** Errors: `too-many-operations`. */
+function checkRemoteWork(request: TxnRequest, listLengthMax: number): void {
+  const operations = countOperations(request);
+  // A transaction without nesting may always fill its three lists.
   const most = Math.max(REMOTE_OPERATIONS_MAX, 3 * listLengthMax);
-  if (countOperations(request) <= most) return;
-  const text = `a transaction may have ${most} comparisons and operations in all its lists; send it in parts`;
-  throw new HoldfastError('too-many-operations', text);
-}
-
-function readsTooOften(): HoldfastError {
-  const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;
-  return new HoldfastError('too-many-operations', text);
+  if (operations > most) {
+    const text = `a transaction may have ${most} comparisons and operations in all its lists; send it in parts`;
+    throw new HoldfastError('too-many-operations', text);
+  }
+  if (operations > REMOTE_OVERLAPS_MAX && countOverlaps(request) > REMOTE_OVERLAPS_MAX) {
+    const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;
+    throw new HoldfastError('too-many-operations', text);
+  }
 }
 
 async function* partsInTurn<T>(source: AsyncIterable<T>, inTurn: InTurn): AsyncGenerator<T> {

@@ -87,8 +87,9 @@ export class RemoteCalls {
   }
 }
 
-/** Counts a message with those that it contains. */
+/** Counts a message with those that it contains. A range counts as much as a call, because the engine walks its keys. */
 function countMessages(value: unknown): number {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return 0;
-  return Object.values(value).reduce((count: number, field) => count + countMessages(field), 1);
+  const own = (value as { rangeEnd?: Uint8Array }).rangeEnd?.length ? MESSAGES_PER_CALL : 1;
+  return Object.values(value).reduce((count: number, field) => count + countMessages(field), own);
 }
