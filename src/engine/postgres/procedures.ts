@@ -347,6 +347,8 @@ begin
     perform set_config('synchronous_commit', 'on', true);
   end if;
   select * into m from ${s}.meta for update;
+  -- A dump is being restored.
+  if not found then return null; end if;
   ${newestRevision(s)}
   stored := m;
   own := ${s}.incarnation_v4();

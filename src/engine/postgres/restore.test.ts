@@ -153,6 +153,21 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     await grant();
   });
 
+  test('is unavailable and unchanged while it has the leases of a dump, but not yet the table meta', async () => {
+    await using engine = await openEngine(server.url, { callTimeoutMs: 500 });
+    const { id: lease } = await engine.grantLease({ ttlMs: 60_000 });
+    await engine.txn({ success: [{ type: 'put', key: utf8('leased'), lease }] });
+    await sql(`create table kept as select * from holdfast.meta; delete from holdfast.meta;
+      update holdfast.leases set expires = now() where id = ${lease}`);
+    try {
+      const granting = engine.grantLease({ id: 77n, ttlMs: 60_000 });
+      await expect(granting).rejects.toMatchObject({ code: 'unavailable' });
+      expect(await sql(`select 'found' from holdfast.leases where id = 77`)).not.toContain('found');
+    } finally {
+      await sql('insert into holdfast.meta select * from kept; drop table kept');
+    }
+  });
+
   test('grants no token twice after a snapshot that the operator has declared', async () => {
     // A snapshot keeps the identity of the table, so only its content goes back here.
     const tables = ['meta', 'live', 'log', 'leases'];

@@ -6,7 +6,7 @@ import { isSingle } from '../../model/range.ts';
 import type { PlainOperation, TxnRequest } from '../../model/transaction.ts';
 import { flattenTxn } from '../../model/txn-contents.ts';
 
-/** About a quarter of a second. */
+/** Returning this much takes up to about two seconds on a busy machine. */
 export const TXN_BYTES_MAX: number = 8 * 2 ** 20;
 /** What a key counts besides its bytes. */
 const ROW_BYTES = 64;
