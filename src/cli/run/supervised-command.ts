@@ -105,9 +105,11 @@ function resultOf(supervisor: ChildProcess): Promise<Result | undefined> {
       result = message;
     });
     supervisor.once('error', reject);
-    supervisor.once('close', (code) => {
+    supervisor.once('close', (code, signal) => {
       const crash = code ? { error: `its supervisor ended with the exit code ${code}` } : undefined;
-      resolve(result ?? crash);
+      // systemd signals all processes of a unit, also a supervisor that has no handlers yet.
+      const isStopped = signal === 'SIGTERM' || signal === 'SIGINT';
+      resolve(result ?? (isStopped ? { signal, wasToldToEnd: true } : crash));
     });
   });
 }

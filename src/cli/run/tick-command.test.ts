@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { MAIN } from '../../../test/servers/holdfast.ts';
 import { type Client, connect } from '../../client.ts';
-import type { Tick } from '../../schedule/tick.ts';
+import { JobTerminatedError, type Tick } from '../../schedule/tick.ts';
 import { runTickCommand } from './tick-command.ts';
 
 // Processes start slowly on a busy machine.
@@ -74,6 +74,17 @@ test('a supervisor that crashes is reported as such', async () => {
   const job = (tick: Tick): Promise<void> => runTickCommand(tick, ['true'], program);
   const running = hf.schedule('crash', '0 0 1 1 *', job).run();
   await expect(running).rejects.toThrow('its supervisor ended with the exit code 7');
+});
+
+test('a supervisor that gets SIGTERM while it starts counts as told to end', async () => {
+  const program = join(directory, 'terminated.cjs');
+  writeFileSync(program, `process.kill(process.pid, 'SIGTERM'); setTimeout(() => {}, 60_000)`);
+  let failure: unknown;
+  const job = async (tick: Tick): Promise<void> => {
+    failure = await runTickCommand(tick, ['true'], program).catch((error) => error);
+  };
+  await hf.schedule('terminated', '0 0 1 1 *', job).run();
+  expect(failure).toBeInstanceOf(JobTerminatedError);
 });
 
 test('a command that must end has its grace time, also if the TTL is shorter', async () => {
