@@ -6,6 +6,7 @@ import type { Transaction } from '../recipes/transact.ts';
 import type { Expression } from './expression.ts';
 import { define, LATE_MS_MAX, type Rules, type ScheduleState } from './state.ts';
 import { type Change, changeState, readDecided } from './store.ts';
+import { tickId } from './tick.ts';
 
 /** When a process stored its expression, on both clocks. */
 export interface Definition {
@@ -42,9 +43,11 @@ export async function storeExpression(
 ): Promise<{ readonly definition: Definition | undefined; readonly state?: ScheduleState }> {
   const { clock } = context.authority;
   let definition = earlier;
+  let droppedMs: number | undefined;
   const step = async (stored: ScheduleState | undefined, at: Transaction): Promise<Change> => {
     const nowMs = clock.wall();
     const isWrong = wasClockSet(earlier, stored, clock);
+    droppedMs = isWrong ? stored?.nextMs : undefined;
     const isKept = earlier && !isWrong && !stored?.isRemoved && stored?.definedBy !== ended;
     if (stored && isKept) return { state: stored };
     const present =
@@ -59,5 +62,9 @@ export async function storeExpression(
     return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs } };
   };
   const { state } = await changeState(context, name, step, options);
+  if (droppedMs !== undefined && droppedMs <= clock.wall()) {
+    const text = `${tickId(name, droppedMs)} does not run, because the clock was set before this first tick; holdfast cron backfill adds it`;
+    context.log('warn', text, { schedule: name });
+  }
   return { definition, ...(state && { state }) };
 }

@@ -417,6 +417,21 @@ test.each([
   },
 );
 
+test('a first tick that a step of the clock skips is reported, and can be added', async () => {
+  const lines: string[] = [];
+  const log = (_level: string, message: string): unknown => lines.push(message);
+  const client = new Client(world.engine, { clock: world.clock, log });
+  const dueMs = Date.UTC(2030, 1, 1);
+  world.clock.setWall(dueMs - 120_000);
+  const schedule = client.schedule('monthly', '0 0 1 * *', () => {});
+  await world.run(world.clock.now() + 1_000);
+  world.clock.setWall(dueMs + 180_000);
+  await world.run(world.clock.now() + 120_000);
+  expect(lines.join()).toContain('monthly/2030-02-01T00:00:00.000Z does not run');
+  const due = new Date(dueMs);
+  expect(await finish(schedule.backfill(due, new Date(dueMs + 1)))).toEqual([due]);
+});
+
 test('a schedule that the clocks of its zone skip for a day is reported', async () => {
   const lines: string[] = [];
   const log = (_level: string, message: string): unknown => lines.push(message);
