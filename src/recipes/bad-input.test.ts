@@ -24,6 +24,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a call with a mistyped option': () => hf.lock('x').acquire({ timeout: 100 } as never),
   'a call with a number as options': () => hf.lock('x').acquire(100 as never),
   'a leadership without work': () => hf.election('x').lead(missing),
+  'a lock that would contain other recipes': async () => hf.lock('x.holdfast').tryAcquire(),
   'a try that should wait': () => hf.lock('x').tryAcquire({ wait: '5s' } as never),
   'a candidate with a mistyped option': () => hf.election('x').campaign({ valeu: 'a' } as never),
   'a read with a mistyped option': () => hf.cell('x').get({ timeout: 100 } as never),

@@ -32,7 +32,8 @@ export function checkName(name: string, namespace: string): string {
     !name.includes('\0') &&
     !name.startsWith('/') &&
     !name.endsWith('/') &&
-    !isReservedName(namespace + name);
+    // The keys of a lock begin with its name and a slash.
+    !isReservedName(`${namespace}${name}/`);
   if (isValid) return name;
   throw new HoldfastError(
     'invalid-argument',
