@@ -1,7 +1,7 @@
 /** A shared counter. Each change is applied once, even if its response is lost. */
 import { type Bytes, text } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
 import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
@@ -69,6 +69,10 @@ function parseNumber(kv: KeyValue | undefined): bigint {
   );
 }
 
+function throwAsRejected(error: unknown): never {
+  throw withOutcome(error, 'rejected');
+}
+
 const QUEUES = new WeakMap<ClientContext, Map<string, Promise<unknown>>>();
 
 /** Runs the changes of one client to one counter in sequence, so that they do not conflict with each other. */
@@ -86,7 +90,7 @@ async function serialize<T>(
   const own = Promise.all([before, over.promise]).then(() => {});
   queues.set(name, own);
   try {
-    if (before) await interruption.race(before);
+    if (before) await interruption.race(before).catch(throwAsRejected);
     return await work();
   } finally {
     over.resolve();

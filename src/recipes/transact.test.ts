@@ -1,6 +1,7 @@
 /** Transactions with concurrent writers. */
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
+import { ManualClock } from '../base/clock.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
@@ -105,4 +106,37 @@ it('a key that is written with a lease is deleted with it', async () => {
   await hf.engine.revokeLease(id);
   expect(await hf.cell('x').get()).toBeUndefined();
   await hf.close();
+});
+
+it('reports a conflict, and no outage, if the time ends in the pause after one', async () => {
+  await using engine = await openMemoryEngine();
+  const clock = new ManualClock();
+  await using hf = new Client(engine, { clock });
+  let runs = 0;
+  const work = async (transaction: Transaction): Promise<void> => {
+    runs++;
+    await transaction.get('x');
+    await engine.txn({ success: [{ type: 'put', key: utf8('x') }] });
+    transaction.put('x', 'lost');
+  };
+  const wakeAt = vi.spyOn(clock, 'wakeAt');
+  const ended = hf.transact(work, { wait: 1 }).catch((error) => error);
+  const isPausing = (): boolean => wakeAt.mock.calls.some(([atMs]) => atMs > 1 && atMs <= 20);
+  await expect.poll(isPausing).toBe(true);
+  clock.advance(1);
+  expect(await ended).toMatchObject({ code: 'conflict', outcome: 'rejected' });
+  expect(runs).toBe(1);
+});
+
+it('a change of a counter that has not been sent when its time ends is rejected', async () => {
+  const engine = new InterleavingEngine(await openMemoryEngine());
+  await using hf = new Client(engine, {}, { ownsEngine: true });
+  engine.range = () => new Promise(() => {});
+  const add = (wait: number) =>
+    hf
+      .counter('c')
+      .add(1, { wait })
+      .catch((error) => error.outcome);
+  const [reading, queued] = [add(100), add(20)];
+  expect([await reading, await queued]).toEqual(['rejected', 'rejected']);
 });

@@ -5,7 +5,7 @@
  */
 import { backOff } from '../base/backoff.ts';
 import { type Bytes, binaryString, concatBytes, fromBinaryString, utf8 } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type {
   Compare,
   KeyValue,
@@ -79,6 +79,7 @@ export async function commitWithin<T>(
       if (interruption.timedOut && !run.isReading) {
         throw new HoldfastError('deadline-exceeded', 'the work of the transaction took too long');
       }
+      if (error === interruption.error) throw withOutcome(error, 'rejected');
       // The revision of the first read has been compacted meanwhile.
       if (!HoldfastError.is(error, 'compacted')) throw error;
       continue;
@@ -88,10 +89,16 @@ export async function commitWithin<T>(
     const commit = await run.commit();
     if (commit !== 'conflict') return { result, applied: commit };
     // The pauses grow quickly, because with many writers most runs fail until these come one after the other.
-    await interruption.race(backOff(context.authority, 2 * attempt + 1));
+    await interruption.race(backOff(context.authority, 2 * attempt + 1)).catch((error) => {
+      throw interruption.timedOut ? conflictError(attempt + 1) : withOutcome(error, 'rejected');
+    });
   }
-  const message = `other writers changed the keys in each of ${RUNS_MAX} attempts`;
-  throw new HoldfastError('conflict', message);
+  throw conflictError(RUNS_MAX);
+}
+
+function conflictError(attempts: number): HoldfastError {
+  const text = `other writers changed the keys in each of ${attempts} attempts`;
+  return new HoldfastError('conflict', text);
 }
 
 class Run implements Transaction {
