@@ -371,10 +371,10 @@ begin
       'a grant. Call protectTable again, which revokes these rights', c.role, c.relation)
     from holdfast_guard.trigger_creators(tables) c where not holdfast_guard.is_trusted(coalesce(to_regrole(c.role)::oid, 0))
     limit 1), holdfast_guard.foreign_code(tables), holdfast_guard.default_rights(tables), (
-    select format('a trigger of the protected table %s was replaced. Call protectTable again', s.part)
+    select format('a trigger of the protected table %s was replaced or disabled. Call protectTable again', s.part)
     from pg_trigger t, holdfast_guard.statement_triggers(t.tgrelid, obj_description(t.oid, 'pg_trigger')) s
     where t.tgname = 'holdfast_guard' and t.tgrelid = any (tables) and obj_description(t.oid, 'pg_trigger') is not null
-      and not s.is_intact limit 1), verdict);
+      and (not s.is_intact or t.tgenabled in ('D', 'R')) limit 1), verdict);
 end
 $body$;
 `;

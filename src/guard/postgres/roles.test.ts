@@ -238,6 +238,11 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
       await PostgresGuard.open(pool);
       await expect(stranger.query('truncate seat')).rejects.toThrow('cannot be truncated');
     }
+
+    await pool.query('alter table seat disable trigger all');
+    await expect(PostgresGuard.open(pool)).rejects.toThrow('disabled');
+    await protectTable(pool, 'seat', 'seats/{id}');
+    await PostgresGuard.open(pool);
   });
 
   it('install repairs the rights after a restore without privileges', async () => {
