@@ -92,6 +92,23 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await run(['GET', '{r}missing'], ['GET', '{r}'])).toEqual([null, 'text']);
   });
 
+  it('reports a full Redis as exhausted, and changes nothing', async () => {
+    await client.call('CONFIG', 'SET', 'maxmemory', '1');
+    try {
+      const refusal = { code: 'resource-exhausted', outcome: 'rejected' };
+      await expect(guard.run(held(7n), set('more'))).rejects.toMatchObject(refusal);
+    } finally {
+      await client.call('CONFIG', 'SET', 'maxmemory', '0');
+    }
+    expect(await guard.mark('r')).toBe(0n);
+  });
+
+  it('runs more commands than a function can have arguments', async () => {
+    const commands = Array.from({ length: 50_000 }, () => ['INCR', '{r}']);
+    await guard.run(held(7n), { resource: 'r', keys: ['{r}'], commands });
+    expect(await client.get('{r}')).toBe('50000');
+  });
+
   it('reports a client without a connection as unavailable', async () => {
     const opening = RedisGuard.open(() => Promise.reject(new Error('The client is closed')));
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });

@@ -120,7 +120,7 @@ export type RedisWord = string | Buffer;
 
 /** `ioredis`. */
 interface IoRedis {
-  call(command: string, ...words: RedisWord[]): Promise<unknown>;
+  call(command: string, words: RedisWord[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: string | undefined };
 }
 /** `redis` (node-redis). */
@@ -307,7 +307,7 @@ function senderOf(client: RedisClient): Send {
         "client without one, `client.duplicate({ keyPrefix: '' })`, and write the prefix into `keys` and `commands`",
     );
   }
-  if (call) return ([command, ...words]) => call.call(client, String(command), ...words);
+  if (call) return ([command, ...words]) => call.call(client, String(command), words);
   if (sendCommand) return (words) => sendCommand.call(client, words);
   throw new HoldfastError(
     'invalid-argument',
@@ -349,6 +349,11 @@ function commandError(number: number, reply: string): HoldfastError {
 
 function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {
   const message = cause instanceof Error ? cause.message : String(cause);
+  // Redis refuses only the first write of a script for this reason.
+  if (/\bOOM command not allowed/.test(message)) {
+    const text = `Redis is full, and the guard cannot store a mark, also for a delete: raise maxmemory (${message})`;
+    return new HoldfastError('resource-exhausted', text, { cause });
+  }
   return new HoldfastError('unavailable', `Redis: ${message}`, { cause, outcome });
 }
 
