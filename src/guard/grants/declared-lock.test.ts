@@ -185,3 +185,8 @@ it('a guard of another process is refused, too, if it declares another lock', as
     message: expect.stringContaining('the lock "theirs"'),
   });
 });
+
+it.each([undefined, Promise.resolve()])('a guard refuses %s as the keys for seals', (keys) => {
+  const options = { seal: { keys, required: true } } as never;
+  expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow('await fetchSealKeys');
+});

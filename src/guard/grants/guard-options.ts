@@ -89,10 +89,17 @@ export function checkGuardOptions<T extends GuardOptions>(
   own: OptionNames<Omit<T, keyof GuardOptions>>,
 ): void {
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
-  if (options.seal !== undefined) checkOptions(options.seal, SEAL_RULE);
+  if (options.seal !== undefined) checkSealRule(options.seal);
   const { kind = 'lock' } = options;
   if (Object.hasOwn(KINDS, kind)) return;
   const text = `kind: expected ${Object.keys(KINDS).join(', ')}, got ${JSON.stringify(kind)}`;
+  throw new HoldfastError('invalid-argument', text);
+}
+
+function checkSealRule(rule: SealRule): void {
+  checkOptions(rule, SEAL_RULE);
+  if (rule.keys?.verifiers) return;
+  const text = 'seal.keys: expected the result of `sealKeySet(…)` or of `await fetchSealKeys(…)`';
   throw new HoldfastError('invalid-argument', text);
 }
 
