@@ -2,7 +2,9 @@
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
-import { reportsOfPeriod } from './records.ts';
+import { describeClaim } from '../recipes/line/claim.ts';
+import { Lock } from '../recipes/lock.ts';
+import { reportsOfPeriod, type StoredSchedule } from './records.ts';
 import { mayStart, type ScheduleState, type TickReport } from './state.ts';
 import { addTick, isTickLost, parseReport, readSchedules } from './store.ts';
 import { tickId } from './tick.ts';
@@ -84,9 +86,20 @@ async function warnUnlessStarted(
   const schedule = (await readSchedules(context)).find((one) => one.name === name);
   const tick = schedule?.state.open.find((one) => one.atMs === atMs);
   if (!schedule || tick?.attempts !== 0) return;
-  const busyOrAbsent =
-    schedule.runningMs.length > 0 ? 'another tick' : 'a process with this schedule';
-  const why = mayStart(schedule.state, tick) ? busyOrAbsent : 'the end of the pause';
+  const why = mayStart(schedule.state, tick)
+    ? await findObstacle(context, schedule)
+    : 'the end of the pause';
   const text = `${tickId(name, atMs)} has not started, and waits for ${why}`;
   context.log('warn', text, { schedule: name, waitedMs: START_MS });
+}
+
+async function findObstacle(
+  context: ClientContext,
+  { name, runningMs }: StoredSchedule,
+): Promise<string> {
+  if (runningMs.length > 0) return 'another tick';
+  const { holder } = await new Lock(name, context).inspect();
+  return holder
+    ? `the lock "${name}", held by ${describeClaim(holder)}`
+    : 'a process with this schedule';
 }

@@ -609,6 +609,18 @@ test('a tick that no process starts is reported, and goes on after the time limi
   await finish(client.close());
 });
 
+test('run warns if a lock with the name of the schedule keeps its tick from starting', async () => {
+  const lines: string[] = [];
+  const log = (level: string, message: string): unknown => level === 'warn' && lines.push(message);
+  const client = new Client(world.engine, { clock: world.clock, log });
+  a.schedule('s', '0 0 1 1 *', () => {});
+  await finish(a.schedules.list());
+  await finish(b.lock('s').acquire());
+  await finish(client.schedules.run('s', { wait: '6s' }).catch(() => {}));
+  expect(lines).toEqual([expect.stringContaining('waits for the lock "s", held by')]);
+  await finish(client.close());
+});
+
 test('stop waits for the tick that runs, and another process runs the next one', async () => {
   const schedule = a.schedule('s', CRON, jobOf(3));
   await until(1);

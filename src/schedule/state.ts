@@ -283,7 +283,7 @@ export interface Period {
 export function periodOf(dates: { readonly from: Date; readonly until: Date }): Period {
   const [fromMs, untilMs] = [Number(dates.from), Number(dates.until)];
   if (fromMs > 0 && fromMs <= untilMs) return { fromMs, untilMs };
-  const text = 'backfill: expected two `Date` objects since 1970, the earlier one first';
+  const text = 'backfill: expected two dates since 1970, the earlier one first';
   throw new HoldfastError('invalid-argument', text);
 }
 
