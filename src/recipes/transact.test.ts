@@ -140,3 +140,20 @@ it('a change of a counter that has not been sent when its time ends is rejected'
   const [reading, queued] = [add(100), add(20)];
   expect([await reading, await queued]).toEqual(['rejected', 'rejected']);
 });
+
+it('after its lease was revoked, a transaction that only reads continues on a new session', async () => {
+  const engine = await openMemoryEngine();
+  await using hf = new Client(engine, { log: () => {} }, { ownsEngine: true });
+  const revokeAfterWrite = async (): Promise<void> => {
+    await hf.transact((transaction) => transaction.put('x', '1'));
+    await engine.revokeLease((await hf.session()).id);
+  };
+  await revokeAfterWrite();
+  const read = await hf.transact((transaction) => transaction.get('x'));
+  expect(text(read!.value)).toBe('1');
+  await revokeAfterWrite();
+  await expect(hf.transact((transaction) => transaction.put('y', '1'))).rejects.toMatchObject({
+    code: 'session-lost',
+    message: expect.stringContaining('its lease has ended'),
+  });
+});

@@ -199,7 +199,7 @@ class Run implements Transaction {
     const success = [...this.#writes.values()];
     if (success.length === 0 && compare.length === 0) return undefined;
     const failure = this.#requirements.map((one): Operation => ({ type: 'txn', compare: [one] }));
-    const request = { compare, success, failure };
+    const request = { compare, success, failure, idempotent: success.length === 0 };
     const result = await applyOnceWithin(this.#context, request, this.#interruption);
     if (result.applied) return result;
     if (result.results.some((result) => result.type === 'txn' && !result.succeeded)) {

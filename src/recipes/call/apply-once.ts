@@ -222,8 +222,9 @@ function readOutcome(
   if (refused.succeeded) return { applied: false, results: reads, header };
   const [found] = refused.results;
   const stored = found?.type === 'range' ? found.kvs[0] : undefined;
+  if (!stored) throw session.abandon('its lease has ended, or the authority has lost its keys');
   // After a restore, the attempt key may have an old version.
-  if (stored?.version !== attempt.version) throw session.abandon();
+  if (stored.version !== attempt.version) throw session.abandon();
   if (stored.value[0] === REFUSED[0]) return { applied: false, results: reads, header };
   return { applied: true, revision: stored.modRevision, header };
 }

@@ -239,14 +239,13 @@ export class Session implements AsyncDisposable {
    * failover to a replica that lagged. Released claims may exist again, and revoking the lease deletes them.
    * Returns the error to throw.
    */
-  abandon(): unknown {
+  abandon(why = 'the authority has lost a part of its history'): unknown {
     const { clock } = this.authority;
     const revoke = (): void => void revokeLeases(this.authority, [Promise.resolve(this.id)]);
     // Holders get time to stop before their successors begin. `holdfast run` kills its command within it.
     if (this.#holdings.size > 0) clock.wakeAt(clock.now() + this.ttlMs / 4, revoke, true);
     else if (!this.#lost) revoke();
-    const lost = this.#lose('revoked', 'the authority has lost a part of its history');
-    return lostInFlight(lost);
+    return lostInFlight(this.#lose('revoked', why));
   }
 
   /** Registers a held key. If the session has ended, the holding is lost immediately. */
