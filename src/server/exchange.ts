@@ -26,7 +26,7 @@ export interface Exchange extends Ending {
   /** Aborts when the client leaves. */
   readonly signal: AbortSignal;
 
-  /** Can be read once. Throws if the client leaves before the end. */
+  /** Can be read once. Throws if the client leaves or the response ends before the end of the body. */
   readonly body: AsyncIterable<Uint8Array>;
   /**
    * Counts memory that the request holds. A negative number releases it. Returns false if the

@@ -144,3 +144,15 @@ describe('a request that is answered early', () => {
     await eventually(() => answers.includes('second answer'), 'its answer');
   });
 });
+
+test('a read of an unfinished body fails when the response has ended', async () => {
+  socket.write('POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 100\r\n\r\n{');
+  await eventually(() => open.length > 0, 'a request');
+  const parts = open[0]!.body[Symbol.asyncIterator]();
+  await parts.next();
+  const next = parts.next();
+  respond(open[0]!, page(504, 'text/plain', 'too late'));
+  await expect(within(next, 'the end of the read')).rejects.toMatchObject({
+    code: 'cancelled',
+  });
+});

@@ -2,7 +2,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { endOf } from '../base/abort.ts';
+import { abortable, endOf } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type ClientGroup, groupOf, rawSocket } from '../wire/net/client-group.ts';
@@ -238,9 +238,23 @@ class Http1Exchange implements Exchange {
   }
 
   get body(): AsyncIterable<Uint8Array> {
+    return this.#parts();
+  }
+
+  async *#parts(): AsyncGenerator<Uint8Array> {
     // By default, leaving the loop early destroys the request, and with it the connection, before the
     // response is sent.
-    return this.#request.iterator({ destroyOnReturn: false });
+    const parts = this.#request.iterator({ destroyOnReturn: false });
+    try {
+      for (;;) {
+        // After the response, Node.js no longer ends the request when its connection closes.
+        const { done, value } = await abortable(parts.next(), this.signal);
+        if (done) return;
+        yield value;
+      }
+    } finally {
+      parts.return?.().catch(() => {});
+    }
   }
 
   countRequestBytes(bytes: number): boolean {
