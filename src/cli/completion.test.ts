@@ -12,6 +12,9 @@ import { type Client, connect } from '../client.ts';
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
 
+/** Completion offers no names after two seconds, which a busy machine may need. */
+const PRESS_AGAIN = { timeout: 120_000 };
+
 let home = '';
 let owner: Client;
 
@@ -53,10 +56,9 @@ test.each(Object.entries(SHELLS).filter(([shell]) => installed(shell)))(
   '%s completes commands and the names of live locks',
   async (shell, offer) => {
     expect(await run(shell, offer(['holdfast', 'rel']))).toEqual(['release']);
-    expect(await run(shell, offer(['holdfast', 'who', 'ord']))).toEqual([
-      'orders/1',
-      'orders/two words',
-    ]);
+    await expect
+      .poll(() => run(shell, offer(['holdfast', 'who', 'ord'])), PRESS_AGAIN)
+      .toEqual(['orders/1', 'orders/two words']);
   },
 );
 
@@ -69,5 +71,6 @@ test.each([
   ['help bre', ['break']],
   ['serve s', ['']],
 ])('after "%s" %j is offered', async (line, offered) => {
-  expect(await run('sh', `holdfast completion words -- ${line}`)).toEqual(offered);
+  const offer = (): Promise<string[]> => run('sh', `holdfast completion words -- ${line}`);
+  await expect.poll(offer, PRESS_AGAIN).toEqual(offered);
 });

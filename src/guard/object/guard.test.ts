@@ -185,10 +185,10 @@ describe('the object store guard', () => {
   it('has more time for a larger content', async () => {
     const slow = async (request: Request): Promise<Response> => {
       const { byteLength } = await request.clone().arrayBuffer();
-      if (byteLength > 500_000) await pause(1_100, undefined, { signal: request.signal });
+      if (byteLength > 500_000) await pause(5_100, undefined, { signal: request.signal });
       return await fetch(request);
     };
-    const store = { url: server.url, fetch: slow, timeoutMs: 1_000 };
+    const store = { url: server.url, fetch: slow, timeoutMs: 5_000 };
     const guard = await ObjectGuard.open({ lock: 'r', store });
     await guard.write(held(5n), 'f', 'x'.repeat(1_000_000));
   });
