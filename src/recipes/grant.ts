@@ -265,6 +265,7 @@ export class Grant implements AsyncDisposable {
     const { closeAttempt } = this.#init;
     checkOptions(options, DETACH_OPTIONS);
     const ttlMs = options.ttl === undefined ? session.ttlMs : longMilliseconds(options.ttl, 'ttl');
+    if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'ttl: expected more than 0');
     this.ensureHeld();
     if (!closeAttempt) {
       const text = `"${name}": this kind of grant cannot be detached, only a simple lock, read-write lock or permit`;

@@ -93,6 +93,7 @@ export class Lock {
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // Such a time is often minutes or hours, which are large numbers also as seconds.
     const ttlMs = longMilliseconds(time, 'cooldown', Number.POSITIVE_INFINITY);
+    if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'cooldown: expected more than 0');
     if (this.#reentrant || this.#delayMs > 0) {
       const message = `"${this.name}": call \`cooldown\` on a lock without the options \`reentrant\` and \`lockDelay\``;
       throw new HoldfastError('unsupported', message);
@@ -106,7 +107,8 @@ export class Lock {
     } catch (error) {
       // Some errors of `detach` leave the grant held, and the caller cannot release it.
       if (grant.held) void grant.release().catch(() => {});
-      throw error;
+      // A very short time may be over before the authority has stored it.
+      if (!HoldfastError.is(error, 'lease-not-found')) throw error;
     }
     return true;
   }

@@ -14,7 +14,7 @@ import { applyOnceOnSession } from '../call/apply-once.ts';
 import type { Interruption } from '../call/interruption.ts';
 import type { GrantRecord } from '../grant.ts';
 import type { Session } from '../session/session.ts';
-import { grantLease, revokeUntilAnswered } from '../session/session-lease.ts';
+import { revokeUntilAnswered } from '../session/session-lease.ts';
 
 /** What the text of a detached grant contains. */
 export interface DetachedGrant extends GrantRecord {
@@ -45,7 +45,7 @@ export async function detachClaim(
   const { authority } = session;
   const claim = await readClaim(session, grant, interruption);
   // A lease whose answer was lost has no keys, and expires.
-  const lease = await session.call(() => grantLease(authority, ttlMs), interruption);
+  const lease = await session.call(() => authority.engine.grantLease({ ttlMs }), interruption);
   const { id } = lease;
   try {
     await interruption.race(Promise.resolve(authority.engine.detachLease?.(id)));

@@ -74,7 +74,8 @@ export class ClaimMonitor {
       for (const holding of checked) {
         const name = binaryString(holding.key);
         const isReplaced = newest.get(name)! > holding.createRevision;
-        const isDeleted = isReplaced || !(present ? present.has(name) : await exists(holding.key));
+        // The keys of a lease may be from a member that lags, so a read confirms that one is missing.
+        const isDeleted = isReplaced || !(present?.has(name) || (await exists(holding.key)));
         if (isDeleted && holdings.has(holding)) holding.lose('broken', 'its key was deleted');
       }
     } catch {

@@ -1,0 +1,73 @@
+/** Calls whose answers from the authority are slow, lost or out of date. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { beforeEach, expect, it } from 'vitest';
+import { deferred } from '../base/deferred.ts';
+import { Client } from '../client.ts';
+import type { Engine } from '../engine/contract.ts';
+import { openMemoryEngine } from '../engine/memory/engine.ts';
+import { HoldfastError } from '../model/errors.ts';
+import { makeToken } from '../model/token.ts';
+import { EngineWrapper } from '../testing/engine-wrapper.ts';
+import { eventually } from '../testing/waiting.ts';
+import { reservedKey } from './authority/keys.ts';
+
+let inner: Engine;
+let engine: EngineWrapper;
+let hf: Client;
+beforeEach(async () => {
+  inner = await openMemoryEngine();
+  engine = new EngineWrapper(inner);
+  hf = new Client(engine, { log: () => {} }, { ownsEngine: true });
+  return () => hf.close();
+});
+
+it('a cooldown may be shorter than the time of an answer', async () => {
+  await hf.session();
+  engine.grantLease = (request) => inner.grantLease(request).finally(() => pause(200));
+  expect(await hf.lock('x').cooldown('20ms')).toBe(true);
+});
+
+it('a cooldown or a detached grant without time is refused, and changes nothing', async () => {
+  const refused = { code: 'invalid-argument' };
+  await expect(hf.lock('x').cooldown('0s')).rejects.toMatchObject(refused);
+  const grant = await hf.lock('x').acquire();
+  await expect(grant.detach({ ttl: 0, wait: '5s' })).rejects.toMatchObject(refused);
+  expect(grant.held).toBe(true);
+});
+
+it('a report of a stale token leaves its record although an answer was lost', async () => {
+  let calls = 0;
+  engine.raiseEra = async (era) => {
+    const header = await inner.raiseEra(era);
+    if (++calls > 1) return header;
+    throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
+  };
+  const report = await hf.reportStale(makeToken(0, 1_000), { trusted: true });
+  expect(report).toEqual({ raised: true, era: 1 });
+  const { count } = await inner.range({ key: reservedKey('', 'era', '00001') });
+  expect(count).toBe(1);
+});
+
+it('a report of a stale token that is aborted while the era rises has an unknown outcome', async () => {
+  const controller = new AbortController();
+  engine.raiseEra = () => {
+    controller.abort();
+    return deferred<never>().promise;
+  };
+  const options = { trusted: true, signal: controller.signal };
+  await expect(hf.reportStale(makeToken(0, 1_000), options)).rejects.toMatchObject({
+    outcome: 'unknown',
+  });
+});
+
+it('a grant goes on if its key is missing only from the keys of its lease', async () => {
+  let answers = 0;
+  engine.leaseInfo = async (id, options) => {
+    const info = await inner.leaseInfo(id, options);
+    answers++;
+    return { ...info, keys: [] };
+  };
+  const grant = await hf.lock('x').acquire();
+  await eventually(() => answers > 1 || !grant.held, 'two checks of the keys');
+  expect(grant.held).toBe(true);
+});
