@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { processorMs } from '../../test/support/collisions.ts';
+import { measureCpuMs } from '../../test/support/collisions.ts';
 import {
   type Bytes,
   binaryString,
@@ -140,7 +140,7 @@ describe('decodeBase64', () => {
   test('takes no longer for the alphabet of URLs', () => {
     const msOf = (pair: string): number => {
       const value = pair.repeat(2_000_000);
-      return processorMs(() => decodeBase64(value));
+      return measureCpuMs(() => decodeBase64(value));
     };
     const usualMs = msOf('+/');
     expect(msOf('-_')).toBeLessThan(3 * usualMs + 20);

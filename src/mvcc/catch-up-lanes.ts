@@ -1,12 +1,12 @@
 /**
- * Assigns watches that are behind to passes over the log. Each group of clients has its own passes, so that thousands
- * of watches of one group do not delay the waiters of another group's locks.
+ * Assigns lagging watches to scans of the log. Each group of clients has its own scans, so a group with thousands of watches
+ * cannot delay another group that waits for a lock.
  */
 import type { WatchBatch } from '../model/watch.ts';
 import type { CatchUp } from './catch-up.ts';
 import type { Watcher } from './watcher.ts';
 
-/** Each pass takes memory. Further groups share the last lane. */
+/** Each scan takes memory. Further groups share the last lane. */
 const LANES_MAX = 8;
 
 interface Lane {
@@ -24,7 +24,7 @@ export class CatchUpLanes {
     this.#newCatchUp = newCatchUp;
   }
 
-  /** `isOld`: the watch needs a long history, for which the other watches of its group do not wait. */
+  /** `isOld`: the watch is far behind. It gets a separate scan, so that it does not delay the rest of its group. */
   add(watcher: Watcher, isOld: boolean): void {
     if (this.#find(watcher)) return;
     const { old, recent } = this.#laneOf(watcher.clientGroup);

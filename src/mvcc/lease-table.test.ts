@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { collidingIds, processorMs } from '../../test/support/collisions.ts';
+import { collidingIds, measureCpuMs } from '../../test/support/collisions.ts';
 import { LeaseTable } from './lease-table.ts';
 import { finishSync } from './steps.ts';
 
@@ -96,7 +96,7 @@ test('many leases are sorted in steps', () => {
 
 test('ids that a client has chosen for their hash take no longer than others', () => {
   const fillMs = (ids: readonly bigint[]): number =>
-    processorMs(() => {
+    measureCpuMs(() => {
       const leases = new LeaseTable();
       for (const id of ids) leases.add(id, 500, 500, 0, true);
     });

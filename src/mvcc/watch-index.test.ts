@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { processorMs } from '../../test/support/collisions.ts';
+import { measureCpuMs } from '../../test/support/collisions.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
 import { seededRandom } from '../base/random.ts';
 import { contains, type Interval, interval } from '../model/range.ts';
@@ -64,12 +64,12 @@ test('a key is compared with few of the ranges that do not contain it', () => {
   expect(comparisons).toBeLessThan(6 * 2 * 30);
 });
 
-test('watches of very long keys are found, and take no longer than those of slightly shorter ones', () => {
+test('watches of keys above the hash limit of V8 are found, and adding them is not slower', () => {
   const addMs = (length: number): number => {
     const keys = Array.from({ length: 2_000 }, (_, i) => utf8(String(i).padStart(length, 'k')));
     const watchers = keys.map((key) => ({ range: interval({ key }) }) as Watcher);
     const index = new WatchIndex();
-    const ms = processorMs(() => {
+    const ms = measureCpuMs(() => {
       for (const watcher of watchers) index.add(watcher);
     });
     expect(matching(index, keys[7]!)).toEqual([watchers[7]!.range]);
@@ -98,7 +98,7 @@ test('many groups are removed at once with few comparisons, and the others are s
   });
   reads = 0;
   index.deleteGroups(groups.filter((_, i) => i % 1_000 > 0));
-  // One by one, each takes about twenty.
+  // Deleting the groups one by one would read `start` about 20 times for each.
   expect(reads).toBeLessThan(2 * groups.length);
   expect(index.size).toBe(5);
   expect(matching(index, utf8('a12500'))).toEqual([0, 1_000, 2_000].map((i) => groups[i]!.range));

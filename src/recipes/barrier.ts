@@ -51,7 +51,8 @@ export class Barrier {
       if (!interruption.timedOut) throw error;
       // Distinguishes a closed barrier from an authority that does not answer.
       const { engine, clock } = authority;
-      const read = (): Promise<unknown> => interruption.confirm(clock, engine.range(range));
+      const read = (): Promise<unknown> =>
+        interruption.waitForConfirmation(clock, engine.range(range));
       isRead ||= !!(await read().catch(() => undefined));
       if (!isRead) throw error;
       throw new HoldfastError('deadline-exceeded', 'the barrier was not opened in time');

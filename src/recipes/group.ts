@@ -94,7 +94,7 @@ export class Group {
       token: makeToken(session.era, result.revision),
       key,
       createRevision: result.revision,
-      deleteClaim: () => session.sendEnd(end),
+      deleteClaim: () => session.sendCleanup(end),
     });
     return membership;
   }

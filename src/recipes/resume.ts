@@ -143,7 +143,7 @@ function deleterOf(session: Session, { key, createRevision }: KeyValue): () => P
   const compare = [hasCreateRevision(key, createRevision)];
   const end = (): Promise<TxnResult> =>
     session.authority.engine.txn({ compare, success: [{ type: 'delete', key }] });
-  return () => session.sendEnd(end);
+  return () => session.sendCleanup(end);
 }
 
 /** The leases of a restored store cannot be renewed. Their texts are void, because they may have been used since the backup. */

@@ -133,7 +133,9 @@ export class Semaphore {
   /** Returns the error after a timeout. It names a holder if the authority still answers. */
   async #timedOut(permits: Bytes, interruption: Interruption, error: unknown): Promise<unknown> {
     const { clock } = this.#context.authority;
-    const held = await interruption.confirm(clock, this.#readHeld(permits)).catch(() => undefined);
+    const held = await interruption
+      .waitForConfirmation(clock, this.#readHeld(permits))
+      .catch(() => undefined);
     if (!held) return unconfirmedEndError(error, interruption, this.name);
     // With a free permit, the time was spent on a slow authority.
     const isTaken = held.count >= this.permits || interruption.timedOutWaiting;
@@ -192,7 +194,7 @@ export class Semaphore {
     // If the session is lost, the place remains until the lease expires.
     const leaving = first.release().then(() => session.alive);
     const { clock } = session.authority;
-    if (await interruption.confirm(clock, leaving).catch(() => false)) return error;
+    if (await interruption.waitForConfirmation(clock, leaving).catch(() => false)) return error;
     return unconfirmedEndError(error, interruption, this.name);
   }
 
@@ -305,7 +307,7 @@ export class Semaphore {
         token,
         key,
         createRevision,
-        deleteClaim: () => session.sendEnd(end),
+        deleteClaim: () => session.sendCleanup(end),
         closeAttempt: () => Promise.resolve(),
       },
       slot,

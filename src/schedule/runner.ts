@@ -25,7 +25,7 @@ import { ScheduleReporter } from './reporter.ts';
 import { Requests } from './requests.ts';
 import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
-import { limitStop, type Schedule } from './schedule.ts';
+import { type Schedule, waitForStop } from './schedule.ts';
 import {
   mayStart,
   type OpenTick,
@@ -123,7 +123,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   stop(options?: WaitOptions): Promise<void> {
-    return limitStop(this.#context, this.name, this.#stop(), options);
+    return waitForStop(this.#context, this.name, this.#stop(), options);
   }
 
   async #stop(): Promise<void> {

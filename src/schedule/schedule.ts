@@ -15,15 +15,15 @@ export interface Schedule {
   /** Adds the ticks of a period that never started. See `Schedules.backfill`. */
   backfill(from: Date, until: Date, options?: WaitOptions): Promise<Date[]>;
   /**
-   * Starts no further tick in this process, except those that it has asked for with `run`. Resolves when all of these have
-   * started, and the running attempts have ended. Another process repeats those that have failed. A time limit or a signal
-   * ends the wait, but not the attempts.
+   * Stops starting ticks in this process. Ticks that were requested with `run` still start. Resolves when they have started,
+   * and all running attempts have ended. Another process repeats failed attempts. A time limit or a signal ends the wait, but
+   * not the attempts.
    */
   stop(options?: WaitOptions): Promise<void>;
 }
 
-/** Applies the limits of `Schedule.stop`. After the client has closed, there is nothing to wait for. */
-export function limitStop(
+/** Waits for `stopping`, until the caller's time limit or signal ends the wait. After the client has closed, there is nothing to wait for. */
+export function waitForStop(
   context: ClientContext,
   name: string,
   stopping: Promise<void>,

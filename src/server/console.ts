@@ -46,8 +46,8 @@ function redirect(location: string): Page {
 
 async function readPage(file: string, type: string): Promise<Page> {
   try {
-    // The path is the same from the sources and from the build. In a CommonJS bundle
-    // `import.meta.url` is undefined, so this throws.
+    // This relative path works from `src/` and from `dist/`. A CommonJS bundle has no `import.meta.url`, and so no
+    // console.
     const body = await readFile(new URL(`../../dist/console/${file}`, import.meta.url), 'utf8');
     const read = { status: 200, fields: { ...SECURITY_HEADERS, 'content-type': type }, body };
     pages.set(file, read);

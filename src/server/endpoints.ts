@@ -30,7 +30,7 @@ export interface EndpointOptions {
    * name resolve to this server, so other names are refused.
    */
   readonly hostNames: ReadonlySet<string>;
-  /** With TLS or on a Unix socket, no such page can reach `handle`, so the host name is not checked. */
+  /** Skips the check of the host name. DNS rebinding cannot reach a server that uses TLS or a Unix socket. */
   readonly isHostTrusted: boolean;
 }
 
@@ -44,26 +44,29 @@ interface PageRequest {
   readonly number: number;
 }
 
-/** A page that answers all requests that arrived before it was begun. */
+/** One response, shared by all requests that arrived before its rendering started. */
 class SharedPage {
-  readonly requests: number;
+  readonly lastRequestNumber: number;
   readonly page: Promise<Page>;
-  isMade = false;
+  isReady = false;
   readonly #waiting = new Set<() => void>();
 
-  constructor(requests: number, page: Promise<Page> | Page) {
-    this.requests = requests;
+  constructor(lastRequestNumber: number, page: Promise<Page> | Page) {
+    this.lastRequestNumber = lastRequestNumber;
     this.page = Promise.resolve(page);
     const wake = (): void => {
-      this.isMade = true;
+      this.isReady = true;
       for (const resolve of this.#waiting) resolve();
     };
     this.page.then(wake, wake);
   }
 
-  /** Resolves also when the client leaves. Awaiting `page` would keep its request in memory while the store stalls. */
-  async madeOrLeft(exchange: Exchange): Promise<void> {
-    if (this.isMade) return;
+  /**
+   * Resolves when the response is ready or the client disconnects. Awaiting `page` would keep the requests of disconnected
+   * clients in memory while the store stalls.
+   */
+  async waitUntilReadyOrDisconnected(exchange: Exchange): Promise<void> {
+    if (this.isReady) return;
     const { promise, resolve } = deferred<void>();
     this.#waiting.add(resolve);
     const removeListener = exchange.onEnd(resolve);
@@ -73,13 +76,13 @@ class SharedPage {
   }
 }
 
-/** For each connection. With thousands of waiting requests, each garbage collection would pause the server for long. */
+/** The most page requests that one connection may queue. Thousands of them cause long pauses for garbage collection. */
 const WAITING_PAGES_MAX = 100;
 
 /** Alarms that a health check can ignore. Other queries have no effect. */
 const EXCLUDABLE = ['NOSPACE', 'CORRUPT'];
 
-/** Not parsed as a URL, which takes milliseconds for a long name with other characters. */
+/** Matches a Host header. `new URL` would take milliseconds for a long name that is not ASCII. */
 const HOST = /^([\w.-]{1,254}|\[[\da-f:.]{2,45}\])(?::\d{0,5})?$/;
 
 export class Endpoints {
@@ -91,18 +94,18 @@ export class Endpoints {
   readonly #waiting = new WeakMap<object, number>();
   /** The number of requests for pages so far. */
   #requests = 0;
-  /** The newest page of each address. */
+  /** The newest response for each path and query. */
   readonly #newest = new Map<string, SharedPage>();
 
   constructor(options: EndpointOptions) {
     this.#options = options;
     this.#timeSlicer = new TimeSlicer(options.clock);
-    const live: MakePage = () => this.#check(false);
+    const live: MakePage = () => this.#checkStatus('live');
     this.#probes = new Map<string, MakePage>([
       ['/health', (excluded) => this.#health(excluded)],
       ['/healthz', live],
       ['/livez', live],
-      ['/readyz', () => this.#check(true)],
+      ['/readyz', () => this.#checkStatus('ready')],
       ['/version', version],
       ['/metrics', () => this.#metrics()],
     ]);
@@ -117,29 +120,30 @@ export class Endpoints {
     // Not normalized: all paths of this server are in their normal form.
     const [path = '', query = ''] = exchange.target.split('?', 2);
     const { gateway, isHostTrusted } = this.#options;
-    const method = gateway.find(path);
-    const number = method ? 0 : await this.#turn(exchange);
+    const rpc = gateway.find(path);
+    const number = rpc ? 0 : await this.#waitForTurn(exchange);
     if (exchange.isOver) return;
-    if (!this.#isSameOrigin(exchange)) return refuseHost(exchange);
+    if (!this.#isSameOrigin(exchange)) return refuseOrigin(exchange);
     if (!isHostTrusted && !this.#isOwnName(exchange)) return refuseHost(exchange);
-    if (method) return gateway.serve(method, exchange);
+    if (rpc) return gateway.serve(rpc, exchange);
     await this.#show(this.#pages, exchange, { path, query, number });
   }
 
   /** Handles a request on the port for probes, which has only health, version and metrics. */
   async probe(exchange: Exchange): Promise<void> {
-    const number = await this.#turn(exchange);
+    const number = await this.#waitForTurn(exchange);
     if (exchange.isOver) return;
-    if (!this.#isSameOrigin(exchange) || !this.#isOwnName(exchange)) return refuseHost(exchange);
+    if (!this.#isSameOrigin(exchange)) return refuseOrigin(exchange);
+    if (!this.#isOwnName(exchange)) return refuseHost(exchange);
     const [path = '', query = ''] = exchange.target.split('?', 2);
     await this.#show(this.#probes, exchange, { path, query, number });
   }
 
   /**
-   * Clients can ask for thousands of pages at once, so each turn of the event loop begins one.
-   * Returns the number of the request. It may be over by then, because it was refused or its client has left.
+   * Starts one page request per turn of the event loop, because clients can send thousands at once. Returns its sequence
+   * number. Check `exchange.isOver` afterwards: the request may have been refused, or the client may have disconnected.
    */
-  async #turn(exchange: Exchange): Promise<number> {
+  async #waitForTurn(exchange: Exchange): Promise<number> {
     const number = ++this.#requests;
     const { socket } = exchange;
     const waiting = this.#waiting.get(socket) ?? 0;
@@ -167,23 +171,23 @@ export class Endpoints {
     }
     const ignored = new URLSearchParams(query).getAll('exclude').map((name) => name.toUpperCase());
     const excluded = EXCLUDABLE.filter((name) => ignored.includes(name));
-    const address = `${path} ${excluded}`;
+    const cacheKey = `${path} ${excluded}`;
     for (;;) {
-      let shared = this.#newest.get(address);
+      let shared = this.#newest.get(cacheKey);
       // One at a time, because each may send a request to the store.
-      if (!shared || (shared.isMade && shared.requests < number)) {
+      if (!shared || (shared.isReady && shared.lastRequestNumber < number)) {
         shared = new SharedPage(this.#requests, make(excluded));
-        this.#newest.set(address, shared);
+        this.#newest.set(cacheKey, shared);
       }
-      await shared.madeOrLeft(exchange);
-      if (!shared.isMade) return;
-      if (shared.requests < number) continue;
+      await shared.waitUntilReadyOrDisconnected(exchange);
+      if (!shared.isReady) return;
+      if (shared.lastRequestNumber < number) continue;
       const response = await shared.page;
       return exchange.whenWritable(() => respond(exchange, response));
     }
   }
 
-  /** Refuses pages of other origins: browsers let them send requests, though not read responses. */
+  /** Refuses cross-origin requests. A browser sends them, although it hides the response from the script. */
   #isSameOrigin(exchange: Exchange): boolean {
     const origin = exchange.header('origin');
     if (origin === undefined) return true;
@@ -223,11 +227,11 @@ export class Endpoints {
   }
 
   /** Live: the process responds and the engine has not failed. Ready: it also accepts requests. */
-  async #check(ready: boolean): Promise<Page> {
+  async #checkStatus(wanted: 'live' | 'ready'): Promise<Page> {
     const { backend, readiness } = this.#options;
     try {
       await backend.reads.status();
-      if (!ready || readiness.ready) return page(200, 'text/plain', 'ok\n');
+      if (wanted === 'live' || readiness.ready) return page(200, 'text/plain', 'ok\n');
       return page(503, 'text/plain', 'shutting down\n');
     } catch (error) {
       return page(503, 'text/plain', `${HoldfastError.from(error).message}\n`);
@@ -243,6 +247,11 @@ export class Endpoints {
 
 function refuseHost(exchange: Exchange): void {
   const message = 'this host name is not allowed; add it with --advertise\n';
+  respond(exchange, page(403, 'text/plain', message));
+}
+
+function refuseOrigin(exchange: Exchange): void {
+  const message = 'cross-origin requests are not allowed; a proxy must keep the Host header\n';
   respond(exchange, page(403, 'text/plain', message));
 }
 

@@ -185,9 +185,10 @@ describe('partitions, watches and leases', () => {
   });
 
   it('a partition can lose only the answers', async () => {
-    using _partition = engine.partition({ lose: 'answers' });
+    using partition = engine.partition({ lose: 'answers' });
     await expect(engine.txn(put('1'))).rejects.toMatchObject(lost);
     expect(await stored()).toEqual(['1', 1]);
+    expect(partition.hits).toBe(1);
   });
 
   it('loses an answer that is on its way when the partition begins', async () => {

@@ -93,7 +93,7 @@ export function faultyEngine(engine: Engine, options: FaultOptions = {}): Faulty
 export class FaultyEngine extends EngineWrapper {
   readonly #clock: Clock;
   readonly #random: Random;
-  readonly #holder: PausableClock | undefined;
+  readonly #holderClock: PausableClock | undefined;
   readonly #rules: Installed[] = [];
   readonly #partitions = new Set<InstalledFault>();
   readonly #watches = new Set<FaultyWatch>();
@@ -106,7 +106,7 @@ export class FaultyEngine extends EngineWrapper {
     super(engine);
     this.#clock = options.clock ?? systemClock;
     this.#random = options.random ?? systemRandom;
-    this.#holder = options.holder;
+    this.#holderClock = options.holder;
     for (const rule of options.rules ?? []) this.inject(rule);
   }
 
@@ -117,6 +117,7 @@ export class FaultyEngine extends EngineWrapper {
     const fault: InstalledFault = new InstalledFault(() => {
       const at = this.#rules.findIndex((installed) => installed.fault === fault);
       if (at >= 0) this.#rules.splice(at, 1);
+      this.#partitions.delete(fault);
     });
     this.#rules.push({ rule, fault });
     return fault;
@@ -125,13 +126,9 @@ export class FaultyEngine extends EngineWrapper {
   /** Separates the caller from the engine until the fault is uninstalled. Running watches break. */
   partition(options: PartitionOptions = {}): InstalledFault {
     const verdict = options.lose === 'answers' ? dropAnswer() : dropRequest();
-    const inner = this.inject(() => verdict);
+    const fault = this.inject(() => verdict);
     // A partition precedes all other rules, because nothing else can happen to a lost message.
     this.#rules.unshift(this.#rules.pop()!);
-    const fault: InstalledFault = new InstalledFault(() => {
-      inner.uninstall();
-      this.#partitions.delete(fault);
-    });
     this.#partitions.add(fault);
     this.cutWatches();
     return fault;
@@ -214,7 +211,7 @@ export class FaultyEngine extends EngineWrapper {
   }
 
   override watch(request: WatchRequest, options?: CallOptions): Watch {
-    const verdict = this.#judge(this.#enter('watch', request));
+    const verdict = this.#judge(this.#recordCall('watch', request));
     if (verdict.kind === 'fail') return refusedWatch(verdict.error);
     if (verdict.kind === 'drop-request' || verdict.kind === 'drop-answer') {
       return refusedWatch(lost('no answer: the request for the watch was lost'));
@@ -222,7 +219,7 @@ export class FaultyEngine extends EngineWrapper {
     const lateMs = verdict.kind === 'delay' || verdict.kind === 'delay-answer' ? verdict.ms : 0;
     const hold = async (): Promise<void> => {
       await this.#sleep(lateMs, undefined, 'rejected');
-      await this.#holderRuns();
+      await this.#waitWhilePaused();
     };
     const inner = this.inner.watch(request, options);
     const watch = new FaultyWatch(inner, hold, (ended) => this.#watches.delete(ended));
@@ -243,13 +240,13 @@ export class FaultyEngine extends EngineWrapper {
   ): Promise<T> {
     const signal = options?.signal;
     if (signal?.aborted) throw abortError(signal, 'rejected');
-    const call = this.#enter(method, request);
-    await this.#holderRuns();
+    const call = this.#recordCall(method, request);
+    await this.#waitWhilePaused();
     const verdict = this.#judge(call);
     try {
       return await this.#carryOut(verdict, send, signal);
     } finally {
-      await this.#holderRuns();
+      await this.#waitWhilePaused();
     }
   }
 
@@ -293,7 +290,7 @@ export class FaultyEngine extends EngineWrapper {
     return end.value;
   }
 
-  #enter<M extends EngineMethod>(method: M, request: Requests[M]): Call {
+  #recordCall<M extends EngineMethod>(method: M, request: Requests[M]): Call {
     const nth = (this.#counts.get(method) ?? 0) + 1;
     this.#counts.set(method, nth);
     return { method, request, number: ++this.#calls, nth } as Call;
@@ -322,9 +319,9 @@ export class FaultyEngine extends EngineWrapper {
   }
 
   /** Waits while the holder is paused, but not after the engine was closed. */
-  async #holderRuns(): Promise<void> {
-    while (this.#holder?.paused) {
-      await abortable(this.#holder.whenRunning(), this.#closing.signal);
+  async #waitWhilePaused(): Promise<void> {
+    while (this.#holderClock?.paused) {
+      await abortable(this.#holderClock.whenRunning(), this.#closing.signal);
     }
   }
 }

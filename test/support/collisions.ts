@@ -15,7 +15,7 @@ export function collidingIds(count: number): bigint[] {
 }
 
 /** The processor time of `work`, which depends little on the load of the machine. */
-export function processorMs(work: () => void): number {
+export function measureCpuMs(work: () => void): number {
   const before = process.cpuUsage();
   work();
   return process.cpuUsage(before).user / 1_000;

@@ -1,9 +1,9 @@
 /**
  * Applies a transaction once or not at all, however often it is sent, and finds out its outcome.
  *
- * The transaction closes its attempt in both branches, and stores its outcome in the attempt key. A copy
- * that arrives later finds the attempt closed, changes nothing, and reads the stored outcome. A caller that
- * gives up sends a request that reads the outcome, or closes the attempt if there is none yet.
+ * Each call has an attempt key (see `session/attempt.ts`). Both branches of the transaction write the outcome to this key,
+ * which closes the attempt. A copy that arrives later finds the attempt closed, changes nothing, and reads the stored outcome.
+ * A caller that gives up sends a request that reads the outcome, or closes the attempt if there is none yet.
  */
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -29,8 +29,8 @@ export interface ApplyRequest {
   /** Reads to run if a comparison fails. */
   readonly failure?: readonly Operation[];
   /**
-   * Removes the effect if the call fails after the request was sent. Without it, the call returns that the request was
-   * applied.
+   * Reverts the request if it was applied, but the call was interrupted or lost its answer. Without `undo`, such a call
+   * returns `applied: true`.
    */
   readonly undo?: readonly Operation[];
   /** Called if the call has failed with an unknown outcome, and the request turns out to have been applied. */
@@ -43,7 +43,7 @@ export interface Applied {
   readonly applied: true;
   readonly revision: Revision;
   readonly header: Header;
-  /** Those of `success`. Absent if the first answer was lost. */
+  /** The results of the `success` operations. Absent if the first answer was lost. */
   readonly results?: readonly OperationResult[];
 }
 
@@ -74,10 +74,10 @@ export async function applyOnceWithin(
   request: ApplyRequest,
   interruption: Interruption,
 ): Promise<ApplyResult> {
-  let inDoubt: unknown;
+  let unknownOutcomeError: unknown;
   const mayRetry = (error: HoldfastError): boolean => {
-    if (error.outcome === 'unknown') inDoubt = error;
-    return !inDoubt || request.idempotent === true || canApplyOnlyOnce(request);
+    if (error.outcome === 'unknown') unknownOutcomeError = error;
+    return !unknownOutcomeError || request.idempotent === true || canApplyOnlyOnce(request);
   };
   try {
     const result = await withSession(
@@ -87,10 +87,10 @@ export async function applyOnceWithin(
       (session) => applyOnceOnSession(session, request, interruption),
     );
     // The comparison may have failed because the lost request was applied.
-    if (inDoubt && !result.applied && !request.idempotent) throw inDoubt;
+    if (unknownOutcomeError && !result.applied && !request.idempotent) throw unknownOutcomeError;
     return result;
   } catch (error) {
-    throw inDoubt ? withOutcome(error, 'unknown') : error;
+    throw unknownOutcomeError ? withOutcome(error, 'unknown') : error;
   }
 }
 
@@ -122,11 +122,11 @@ export async function applyOnceOnSession(
   const { engine } = session.authority;
   await closeAbandonedWrites(session.authority, interruption);
   const attempt = session.beginAttempt();
-  const { open } = attempt;
+  const { openCondition } = attempt;
   const txn = {
-    compare: [open, ...compare],
+    compare: [openCondition, ...compare],
     success: [...success, attempt.close(APPLIED)],
-    failure: [closeOrReadOutcome(attempt, open), ...failure],
+    failure: [closeOrReadOutcome(attempt, openCondition), ...failure],
   };
   try {
     const answer = await session.call(() => engine.txn(txn), interruption);
@@ -152,12 +152,12 @@ export async function applyOnceOnSession(
 /** Closes the attempt, or reads the outcome that a copy of the request has stored. */
 function closeOrReadOutcome(
   attempt: Attempt,
-  open: Compare,
+  openCondition: Compare,
   undo: readonly Operation[] = [],
 ): Operation {
   return {
     type: 'txn',
-    compare: [open],
+    compare: [openCondition],
     success: [attempt.close(REFUSED)],
     failure: [{ type: 'range', key: attempt.key }, ...undo],
   };
@@ -172,17 +172,17 @@ async function closeAndReadOutcome(
 ): Promise<ApplyResult | undefined> {
   const { authority } = session;
   const { engine } = authority;
-  // Later the attempt key may belong to another attempt.
-  const { open } = attempt;
+  // Keeps the comparison of now, because another attempt may reuse the key.
+  const { openCondition } = attempt;
   let result: ApplyResult | undefined;
   let hasFailed = false;
   let isUndoRefused = false;
   const send = async (): Promise<TxnResult> => {
-    const operation = closeOrReadOutcome(attempt, open, isUndoRefused ? [] : undo);
+    const operation = closeOrReadOutcome(attempt, openCondition, isUndoRefused ? [] : undo);
     try {
       return await engine.txn({ success: [operation] });
     } catch (error) {
-      // Later writes wait until this one is closed, but not until it can be undone.
+      // If the undo is refused for good, the next try omits it. Otherwise the open attempt would block all later writes.
       isUndoRefused ||= !isTransient(error) && !HoldfastError.is(error, 'no-space');
       throw error;
     }
@@ -195,7 +195,7 @@ async function closeAndReadOutcome(
       result = readOutcome(answer, attempt, session);
       if (hasFailed && result.applied) onAppliedLate?.();
       if (isUndoRefused && result.applied && undo.length > 0)
-        session.sendEnd(() => engine.txn({ success: undo }), undo).catch(() => {});
+        session.sendCleanup(() => engine.txn({ success: undo }), undo).catch(() => {});
     }
     return answer;
   };
@@ -204,8 +204,8 @@ async function closeAndReadOutcome(
     await retryUntilAnswered(authority, close, interruption).catch(() => {});
   }
   if (!result) {
-    const ending = session.sendEnd(close, undo);
-    await interruption.confirm(authority.clock, ending).catch(() => {});
+    const ending = session.sendCleanup(close, undo);
+    await interruption.waitForConfirmation(authority.clock, ending).catch(() => {});
   }
   hasFailed = !result;
   if (hasFailed) addAbandonedWrite(authority, close);
@@ -217,10 +217,10 @@ function readOutcome(
   attempt: Attempt,
   session: Session,
 ): ApplyResult {
-  const [refused, ...reads] = results;
-  if (refused?.type !== 'txn') throw new Error('expected the result of a nested transaction');
-  if (refused.succeeded) return { applied: false, results: reads, header };
-  const [found] = refused.results;
+  const [closing, ...reads] = results;
+  if (closing?.type !== 'txn') throw new Error('expected the result of a nested transaction');
+  if (closing.succeeded) return { applied: false, results: reads, header };
+  const [found] = closing.results;
   const stored = found?.type === 'range' ? found.kvs[0] : undefined;
   if (!stored) throw session.abandon('its lease has ended, or the authority has lost its keys');
   // After a restore, the attempt key may have an old version.

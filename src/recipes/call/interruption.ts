@@ -181,7 +181,7 @@ export class Interruption {
    * Settles like `work`, or resolves to `undefined` after `CONFIRMATION_MS`, counted over all confirmations
    * of the call. The work continues.
    */
-  confirm<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
+  waitForConfirmation<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
     this.#state.confirmUntilMs ??= clock.now() + CONFIRMATION_MS;
     return withTimeout(clock, work, this.#state.confirmUntilMs - clock.now());
   }

@@ -186,12 +186,14 @@ function send(
 
 /** True while the attempt is open, and the claim does not exist. */
 function comparisonsOfNewClaim({ attempt, parts }: LineEntry): Compare[] {
-  return [attempt.open, ...parts.map(({ key }) => hasCreateRevision(key, 0))];
+  return [attempt.openCondition, ...parts.map(({ key }) => hasCreateRevision(key, 0))];
 }
 
 function comparisonsToHold(entry: LineEntry): Compare[] {
   const { attempt, parts } = entry;
-  const compare = parts[0]!.line.coversOwnKeys ? [attempt.open] : comparisonsOfNewClaim(entry);
+  const compare = parts[0]!.line.coversOwnKeys
+    ? [attempt.openCondition]
+    : comparisonsOfNewClaim(entry);
   for (const { line } of parts) compare.push(line.empty);
   return compare;
 }

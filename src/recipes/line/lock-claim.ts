@@ -333,19 +333,20 @@ export class LockClaim {
     // Only so that its key can be used again. The caller need not wait for that.
     if (isUnsent && this.#attempt.isOpen) this.#attempt.end([]).catch(() => {});
     const reading = call.timedOut ? this.#readFirstClaim() : undefined;
-    const ended = !ending || (await call.confirm(authority.clock, ending).catch(() => undefined));
+    const ended =
+      !ending || (await call.waitForConfirmation(authority.clock, ending).catch(() => undefined));
     if (!ended) {
       if (!call.interrupted && !this.#session.alive) return this.#lossError(error, call);
       const known = this.#isCandidate ? undefined : this.#predecessor;
       return unconfirmedEndError(error, call, name, known && toClaim(known));
     }
     if (!reading) return error;
-    const first = await call.confirm(authority.clock, reading);
+    const first = await call.waitForConfirmation(authority.clock, reading);
     // Without a holder, the time was spent on a slow authority.
     if (!first && !call.timedOutWaiting) return withOutcome(error, 'rejected');
     const found = first && this.#describe(first);
     if (!(found instanceof Promise)) return notAcquiredError(name, found);
-    const holder = await call.confirm(authority.clock, found).catch(() => undefined);
+    const holder = await call.waitForConfirmation(authority.clock, found).catch(() => undefined);
     return notAcquiredError(name, holder);
   }
 

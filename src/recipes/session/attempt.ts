@@ -133,7 +133,7 @@ export class Attempts {
       const toClose: KeysToClose = new Map(attemptKey && open && [[attemptKey, open]]);
       // One of the operations was refused. Each attempt now ends in a request of its own.
       const end = (): Promise<TxnResult> => this.#close(operations, toClose);
-      if (batch.attempts > 1) return this.sendEnd(attempt, end, operations);
+      if (batch.attempts > 1) return this.sendCleanup(attempt, end, operations);
       this.#refusedEnds.set(attempt, end);
       throw error;
     });
@@ -169,7 +169,7 @@ export class Attempts {
    * ends. If the store is full, only `deletes` are applied at first. `claim` identifies what ends, so that a
    * release that the caller repeats is kept once.
    */
-  sendEnd(
+  sendCleanup(
     claim: object,
     end: () => Promise<TxnResult>,
     deletes: readonly Operation[],
@@ -278,7 +278,7 @@ export class Attempt {
   }
 
   /** True on the authority while the attempt is open. The write that begins the attempt compares it. */
-  get open(): Compare {
+  get openCondition(): Compare {
     return this.#open;
   }
 

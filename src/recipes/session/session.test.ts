@@ -80,7 +80,7 @@ describe('an interruption', () => {
   test('all confirmations of a call together take at most 75 ms', async () => {
     const clock = new ManualClock();
     const call = new Interruption();
-    const confirm = (): Promise<unknown> => call.confirm(clock, new Promise(() => {}));
+    const confirm = (): Promise<unknown> => call.waitForConfirmation(clock, new Promise(() => {}));
     const first = confirm();
     clock.advance(50);
     const second = confirm();

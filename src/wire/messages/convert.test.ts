@@ -104,7 +104,7 @@ test('a transaction with every kind of compare and operation survives the round 
   expect(txnToModel(decode(WireTxn, encode(WireTxn, txnToWire(txn))))).toEqual(txn);
 });
 
-test('the target of a compare selects the member of the union; a missing one is zero', () => {
+test('a compare reads only the field that its target names, and a missing field is 0', () => {
   const wire = decode(WireTxn, encode(WireTxn, { compare: [{ key, target: 2, version: 7 }] }));
   expect(txnToModel(wire).compare).toEqual([
     { key, end: utf8(''), result: '=', target: 'mod', value: 0 },
@@ -125,7 +125,7 @@ test('refuses invalid requests with the errors of etcd', () => {
   expect(range({ revision: -3, limit: -1 })()).toMatchObject({ revision: -3, limit: 0 });
 });
 
-test('a range without an order has sort order NONE on the wire', () => {
+test('the sort order defaults to NONE, or to ASCEND if a sort target is set', () => {
   expect(rangeToWire({ key })).toMatchObject({ sortOrder: 0, sortTarget: 0 });
   expect(rangeToWire({ key, sortTarget: 'mod' })).toMatchObject({ sortOrder: 1, sortTarget: 3 });
 });
