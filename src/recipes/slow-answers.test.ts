@@ -71,3 +71,12 @@ it('a grant goes on if its key is missing only from the keys of its lease', asyn
   await eventually(() => answers > 1 || !grant.held, 'two checks of the keys');
   expect(grant.held).toBe(true);
 });
+
+it('a deleted permit is lost although another session has taken its slot', async () => {
+  await using other = new Client(inner, { log: () => {} });
+  const permit = await hf.semaphore('s', 1).acquire();
+  await inner.txn({ success: [{ type: 'delete', key: permit.key }] });
+  const next = await other.semaphore('s', 1).acquire();
+  expect(next.key).toEqual(permit.key);
+  await eventually(() => !permit.held, 'the loss of the permit');
+});

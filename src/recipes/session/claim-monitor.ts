@@ -68,14 +68,16 @@ export class ClaimMonitor {
     try {
       const lease = await unlessRefused(send(() => engine.leaseInfo(id, { keys: true })));
       const present = lease && new Set(lease.keys?.map(binaryString));
-      const exists = async (key: Bytes): Promise<boolean> =>
-        (await unlessRefused(send(() => engine.range({ key, countOnly: true }))))?.count !== 0;
+      // The keys of a lease may be from a member that lags, so a read confirms that one is missing.
+      const isOnLease = async (key: Bytes): Promise<boolean> => {
+        const read = await unlessRefused(send(() => engine.range({ key, keysOnly: true })));
+        return read ? read.kvs[0]?.lease === id : !present;
+      };
       const newest = newestByKey(checked);
       for (const holding of checked) {
         const name = binaryString(holding.key);
         const isReplaced = newest.get(name)! > holding.createRevision;
-        // The keys of a lease may be from a member that lags, so a read confirms that one is missing.
-        const isDeleted = isReplaced || !(present?.has(name) || (await exists(holding.key)));
+        const isDeleted = isReplaced || !(present?.has(name) || (await isOnLease(holding.key)));
         if (isDeleted && holdings.has(holding)) holding.lose('broken', 'its key was deleted');
       }
     } catch {
