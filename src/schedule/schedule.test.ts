@@ -1,17 +1,18 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { text, utf8 } from '../base/bytes.ts';
+import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { inBackground, sleep } from '../base/clock.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Operation } from '../model/transaction.ts';
+import { reservedKey } from '../recipes/authority/keys.ts';
 import type { TickEnd } from '../recipes/instrumentation.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { fillAtNextWrite } from '../testing/full-store.ts';
 import { GOOD_CONDITIONS } from '../testing/simulation/network.ts';
 import { SimulatedWorld } from '../testing/simulation/world.ts';
-import { stateKey } from './records.ts';
+import { paddedMs, stateKey } from './records.ts';
 import type { ScheduleOptions } from './scheduler.ts';
 import type { ScheduleState, TickReport } from './state.ts';
 import type { Tick } from './tick.ts';
@@ -1024,4 +1025,23 @@ test('the report on a failed job names the cause of its error', async () => {
     throw new TypeError('fetch failed', { cause: new Error('ECONNREFUSED') });
   });
   await expect(finish(schedule.run())).rejects.toThrow('fetch failed (Error: ECONNREFUSED)');
+});
+
+test('more old reports are removed than one transaction may delete', async () => {
+  a.schedule('s', '0 0 * * *', () => {});
+  await until(0);
+  const keyOf = (i: number): Bytes => reservedKey('', 'tick', 's', paddedMs(firstMs - i));
+  for (let step = 0; step < 1_010; step++) {
+    const success = Array.from({ length: 100 }, (_, i): Operation => {
+      const age = 1 + step * 100 + i;
+      return { type: 'put', key: keyOf(age), value: utf8(`{"atMs":${firstMs - age}}`) };
+    });
+    await finish(world.engine.txn({ success }));
+  }
+  world.clock.skip(31 * 86_400_000);
+  await until(31 * 86_400 + 60);
+  world.clock.skip(86_400_000);
+  await until(32 * 86_400 + 120);
+  const old = { key: keyOf(200_000), end: keyOf(0), countOnly: true };
+  expect((await finish(world.engine.range(old))).count).toBe(0);
 });

@@ -29,6 +29,8 @@ import {
   type TickReport,
 } from './state.ts';
 
+const DELETED_AT_ONCE = 2_000;
+
 /** The newest moment that a removed schedule has decided. The keys of a transaction are relative to the namespace. */
 const DECIDED_KEY = reservedKey('', 'schedules', 'decided');
 const runningKey = (name: string, atMs: number): Bytes =>
@@ -244,10 +246,22 @@ export async function forgetReports(
   });
   // Not those that were added meanwhile.
   const last = reservedKey(namespace, 'tick', name, `${paddedMs(forgottenMs)}~`);
-  const success = [{ type: 'delete', key, end: last } as const];
-  await withLimits(context, {}, (interruption) =>
-    retryUntilAnswered(context.authority, () => engine.txn({ success }), interruption),
-  );
+  await deleteInSteps(context, key, last);
+}
+
+/** Engines limit what one transaction deletes, and a schedule may leave 86,400 reports a day. */
+async function deleteInSteps(context: ClientContext, key: Bytes, end: Bytes): Promise<void> {
+  const { engine } = context.authority;
+  const page = { key, end, keysOnly: true, limit: DELETED_AT_ONCE + 1 };
+  for (let hasMore = true; hasMore; ) {
+    const { kvs } = await readWithRetry(context, () => engine.range(page));
+    const next = kvs[DELETED_AT_ONCE];
+    const success = [{ type: 'delete', key, end: next?.key ?? end } as const];
+    await withLimits(context, {}, (interruption) =>
+      retryUntilAnswered(context.authority, () => engine.txn({ success }), interruption),
+    );
+    hasMore = next !== undefined;
+  }
 }
 
 /** Returns the newest reports first. */
