@@ -95,7 +95,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('reports a full Redis as exhausted, and changes nothing', async () => {
     await client.call('CONFIG', 'SET', 'maxmemory', '1');
     try {
-      const refusal = { code: 'resource-exhausted', outcome: 'rejected' };
+      const refusal = { code: 'resource-exhausted', outcome: 'unknown' };
       await expect(guard.run(held(7n), set('more'))).rejects.toMatchObject(refusal);
     } finally {
       await client.call('CONFIG', 'SET', 'maxmemory', '0');

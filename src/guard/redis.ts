@@ -349,10 +349,10 @@ function commandError(number: number, reply: string): HoldfastError {
 
 function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {
   const message = cause instanceof Error ? cause.message : String(cause);
-  // Redis refuses only the first write of a script for this reason.
+  // The outcome stays unknown, because the client may have sent an earlier copy that has not arrived yet.
   if (/\bOOM command not allowed/.test(message)) {
     const text = `Redis is full, and the guard cannot store a mark, also for a delete: raise maxmemory (${message})`;
-    return new HoldfastError('resource-exhausted', text, { cause });
+    return new HoldfastError('resource-exhausted', text, { cause, outcome });
   }
   return new HoldfastError('unavailable', `Redis: ${message}`, { cause, outcome });
 }
