@@ -154,7 +154,7 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
   });
 
   test('is unavailable and unchanged while it has the leases of a dump, but not yet the table meta', async () => {
-    await using engine = await openEngine(server.url, { callTimeoutMs: 500 });
+    await using engine = await openEngine(server.url);
     const { id: lease } = await engine.grantLease({ ttlMs: 60_000 });
     await engine.txn({ success: [{ type: 'put', key: utf8('leased'), lease }] });
     await sql(`create table kept as select * from holdfast.meta; delete from holdfast.meta;
