@@ -225,6 +225,13 @@ describe('a period that is back-filled', () => {
     expect(started(next.state, at(2)).tick.atMs).toBe(at(2));
   });
 
+  test('includes ticks that were cancelled before their first attempt', () => {
+    const reports = [0, 1].map(
+      (attempts) => ({ atMs: at(-attempts), state: 'cancelled', attempts }) as const,
+    );
+    expect(backfill(hourly(), period(-1, 0), { ...nothing, reports }).added).toEqual([at(0)]);
+  });
+
   test('begins after the newest forgotten moment, and is bounded', () => {
     const forgotten = { ...hourly(), forgottenMs: at(-3) };
     expect(() => backfill(forgotten, period(-3, 0), nothing)).toThrow(/history was removed/);

@@ -303,7 +303,9 @@ export function backfill(
   }
   const lastMs = Math.min(untilMs, about.nowMs, nextMs - 1);
   const moments = momentsOf(present, { fromMs, untilMs: lastMs });
-  const started = about.reports.filter(({ state }) => state !== 'skipped');
+  const started = about.reports.filter(
+    ({ state, attempts }) => state !== 'skipped' && attempts !== 0,
+  );
   const known = new Set([...open, ...started].map(({ atMs }) => atMs));
   const added = moments.filter((atMs) => !known.has(atMs));
   if (added.length === 0) return { state: present, added };
@@ -354,7 +356,10 @@ function missedToRun(state: ScheduleState, rules: Rules, dueMs: number): number 
 function decide(present: ScheduleState, dueMs: number, count: number, why: string): Step {
   const { nextMs, open } = present;
   if (nextMs === undefined || nextMs > dueMs) return { state: present, reports: [] };
-  const later = newestMoments(present, dueMs, count + 1).filter((atMs) => atMs > nextMs);
+  // Searching backwards takes a millisecond for each moment, and usually none was missed.
+  const hasMissed = (nextMoment(present, nextMs) ?? Number.POSITIVE_INFINITY) <= dueMs;
+  const newest = hasMissed ? newestMoments(present, dueMs, count + 1) : [];
+  const later = newest.filter((atMs) => atMs > nextMs);
   const due = [nextMs, ...later];
   const opened = count === 0 ? [] : due.slice(-count);
   const lastSkippedMs = due.at(-count - 1);
