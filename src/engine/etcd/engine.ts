@@ -142,14 +142,14 @@ export class EtcdEngine implements Engine {
     }
     const headerOf = history.header.bind(history);
     const memory = new QueueMemory(config.watchBytesMax);
-    const isEarly = version !== undefined && progressOvertakesEvents(version);
     this.#watches = new WatchGroups({
       channel,
       clock: inBackground(clock),
       memory,
       headerOf,
       readEnd: (seen) => this.#eras.readEnd(seen),
-      readQuiet: isEarly ? (watch) => this.#readQuiet(watch) : undefined,
+      readQuiet: (watch) => this.#readQuiet(watch),
+      isProgressEarly: version !== undefined && progressOvertakesEvents(version),
     });
     this.capabilities = {
       name: 'etcd',

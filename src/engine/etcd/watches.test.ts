@@ -122,6 +122,25 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(deliveredBefore).toBeLessThan(100);
   });
 
+  it('a view is refreshed although etcd ignores requests for progress until the next write', async () => {
+    // Debian's etcd is older than this behaviour, so the requests are dropped here.
+    const { stream } = Channel.prototype;
+    using spy = vi.spyOn(Channel.prototype, 'stream');
+    spy.mockImplementation(async function (this: Channel, ...args) {
+      const opened = await stream.apply(this, args);
+      const send = opened.call.send.bind(opened.call);
+      opened.call.send = (request) => 'progressRequest' in (request as object) || send(request);
+      return opened;
+    });
+    await using hf = await connect(await behindProxy());
+    const view = hf.view('settings/');
+    await view.waitFor();
+    const revision = await put('unrelated');
+    await hf.view('flags/').waitFor();
+    await view.refresh({ wait: '15s' });
+    expect(view.revision).toBe(revision);
+  });
+
   it('requests for progress cause few reads at a time', async ({ skip }) => {
     const engine = await behindProxy();
     skip(!progressOvertakesEvents((await engine.status()).version), 'this etcd needs no reads');

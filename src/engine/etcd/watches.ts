@@ -30,6 +30,9 @@ interface Stream {
   readonly creating: EtcdWatch[];
   /** The events of incomplete responses, by watch id. */
   readonly fragments: Map<number, Event[]>;
+  /** The highest revision at which one of its watches has started. */
+  lastStart: Revision;
+  isReadingEnd?: boolean;
   /** Set when the stream is open. */
   connection?: number;
 }
@@ -41,14 +44,11 @@ export interface WatchesOptions {
   readonly headerOf: (header: ResponseHeader | undefined) => Header;
   /** Reads the newest revision. Fails if it is below `seen`, because of a restore (`History`). */
   readonly readEnd: (seen: Revision) => Promise<Header>;
-  /**
-   * Only for servers whose progress reports can overtake earlier events. Returns the newest revision if nothing
-   * in the range of the watch has changed since its position.
-   */
-  readonly readQuiet: ReadQuiet | undefined;
+  /** Returns the newest revision if nothing in the range of the watch has changed since its position. */
+  readonly readQuiet: (watch: EtcdWatch) => Promise<Header | undefined>;
+  /** The server's progress reports can overtake earlier events, so each is confirmed with `readQuiet`. */
+  readonly isProgressEarly: boolean;
 }
-
-type ReadQuiet = (watch: EtcdWatch) => Promise<Header | undefined>;
 
 /** The pause before the stream is opened again. It doubles with each failure up to the maximum. */
 const RETRY_MS_MIN = 20;
@@ -143,8 +143,19 @@ export class Watches {
     const { clock } = this.#options;
     this.#cancelProgress = clock.wakeAt(clock.now() + PROGRESS_AGAIN_MS, () => {
       this.#cancelProgress = undefined;
-      if ([...this.#watches].some((watch) => watch.isProgressWanted)) this.#askProgress();
+      if (![...this.#watches].some((watch) => watch.isProgressWanted)) return;
+      if (this.#stream) void this.#confirmIfIgnored(this.#stream);
+      this.#askProgress();
     });
+  }
+
+  /** Newer etcd ignores requests for progress until the store has reached the start of every watch (etcd-io/etcd#20229). */
+  async #confirmIfIgnored(stream: Stream): Promise<void> {
+    if (stream.isReadingEnd) return;
+    stream.isReadingEnd = true;
+    const end = await this.#options.readEnd(0).catch(() => undefined);
+    stream.isReadingEnd = false;
+    if (end && end.revision < stream.lastStart) await this.#confirmAll(waitingForProgress(stream));
   }
 
   #send(stream: Stream, request: WatchRequestInit): void {
@@ -157,6 +168,7 @@ export class Watches {
     const stream: Stream = {
       byId: new Map(),
       creating: [],
+      lastStart: 0,
       fragments: new Map(),
       call: this.#options.channel.stream(WatchService.Watch, {
         onMessage: (response) => this.#received(stream, response),
@@ -187,6 +199,7 @@ export class Watches {
     this.#retryMs = RETRY_MS_MIN;
     if (!response.canceled) {
       watch.wasCreated(this.#options.headerOf(response.header));
+      stream.lastStart = Math.max(stream.lastStart, watch.position + 1);
       return;
     }
     stream.byId.delete(watch.id);
@@ -226,38 +239,30 @@ export class Watches {
     watch.receive({ header: this.#options.headerOf(response.header), events: all });
   }
 
-  /**
-   * The server sends one progress response for all watches that it has created on the stream. It says nothing about those
-   * that still wait for `#resume`.
-   */
-  #progress({ byId, creating }: Stream, response: WatchResponse): void {
-    const { readQuiet, headerOf } = this.#options;
-    const header = headerOf(response.header);
-    const isNew = new Set(creating);
-    const waiting = [...byId.values()].filter(
-      (watch) => watch.isProgressWanted && !isNew.has(watch),
-    );
-    if (readQuiet) void this.#confirmAll(waiting, readQuiet);
+  #progress(stream: Stream, response: WatchResponse): void {
+    const header = this.#options.headerOf(response.header);
+    const waiting = waitingForProgress(stream);
+    if (this.#options.isProgressEarly) void this.#confirmAll(waiting);
     else for (const watch of waiting) watch.progress(header);
   }
 
   /** Each confirmation is a request, so few run at a time. Watches that come meanwhile ask again (`#askProgress`). */
-  async #confirmAll(watches: readonly EtcdWatch[], readQuiet: ReadQuiet): Promise<void> {
+  async #confirmAll(watches: readonly EtcdWatch[]): Promise<void> {
     if (this.#isConfirming) return;
     this.#isConfirming = true;
     const remaining = watches.values();
     const confirmNext = async (): Promise<void> => {
-      for (const watch of remaining) await this.#confirm(watch, readQuiet);
+      for (const watch of remaining) await this.#confirm(watch);
     };
     await Promise.all(Array.from({ length: CONFIRMED_AT_ONCE }, confirmNext));
     this.#isConfirming = false;
   }
 
-  async #confirm(watch: EtcdWatch, readQuiet: ReadQuiet): Promise<void> {
+  async #confirm(watch: EtcdWatch): Promise<void> {
     if (watch.queue.hasEnded) return;
     const { position } = watch;
     try {
-      const header = await readQuiet(watch);
+      const header = await this.#options.readQuiet(watch);
       if (header && watch.position === position) watch.progress(header);
     } catch (error) {
       if (HoldfastError.is(error, 'compacted')) watch.queue.fail(error);
@@ -322,6 +327,12 @@ export class Watches {
     this.#stream = undefined;
     stream?.call.then(({ call }) => call.cancel()).catch(() => {});
   }
+}
+
+/** One progress response serves all watches that the server has created on the stream, but not those that wait for `#resume`. */
+function waitingForProgress({ byId, creating }: Stream): EtcdWatch[] {
+  const isNew = new Set(creating);
+  return [...byId.values()].filter((watch) => watch.isProgressWanted && !isNew.has(watch));
 }
 
 function keyTooLarge(bytes: number): HoldfastError {
