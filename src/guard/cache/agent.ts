@@ -155,6 +155,7 @@ export class CacheAgent {
   /** The listener for purges: `POST /path` or `PURGE /path`, with `Holdfast-Token`, and `Holdfast-Floor` if needed. */
   async control(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { url = '/' } = request;
+    await waitForPipeline(response);
     try {
       const needed = this.#lockOf(purgeablePath(url));
       const { [FLOOR_HEADER]: floor } = request.headers;

@@ -10,11 +10,14 @@ const pipelined = new WeakMap<Socket, number>();
 
 /**
  * Resolves when the earlier requests on the connection have been answered (pipelining of HTTP/1.1). Until then Node.js
- * does not report to this response that the connection has closed, so its request must not be admitted.
+ * does not report to this response that the connection has closed, so its request must not be admitted. Never resolves
+ * for a request behind the last answer of its connection.
  */
 export async function waitForPipeline(response: ServerResponse): Promise<void> {
-  if (response.socket !== null || response.writableFinished) return;
   const { socket } = response.req;
+  // Node.js may give such a request the socket out of turn, and then ends the process when it is answered.
+  if (!socket.writable) await new Promise(() => {});
+  if (response.socket !== null || response.writableFinished) return;
   const count = (pipelined.get(socket) ?? 0) + 1;
   pipelined.set(socket, count);
   if (count > PIPELINED_MAX) socket.destroy();

@@ -63,6 +63,15 @@ describe('the reverse proxy', () => {
     expect(await new Promise((resolve) => socket.write(body, resolve))).toBeFalsy();
   });
 
+  it('survives pipelined requests behind a refused upload, whose client resets the connection', async () => {
+    const url = await start(guardWith(), []);
+    const socket = connect(Number(new URL(url).port), '127.0.0.1');
+    const upload = 'PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx';
+    socket.write(upload.repeat(3), () => socket.resetAndDestroy());
+    await once(socket, 'close');
+    expect((await post(url, '5', 'x')).status).toBe(200);
+  });
+
   it('answers 409 to a stale token, 428 to a missing one, and 400 to an invalid one', async () => {
     const effects: string[] = [];
     const url = await start(guardWith(), effects);
