@@ -374,7 +374,8 @@ begin
     select format('a trigger of the protected table %s was replaced or disabled. Call protectTable again', s.part)
     from pg_trigger t, holdfast_guard.statement_triggers(t.tgrelid, obj_description(t.oid, 'pg_trigger')) s
     where t.tgname = 'holdfast_guard' and t.tgrelid = any (tables) and obj_description(t.oid, 'pg_trigger') is not null
-      and (not s.is_intact or t.tgenabled in ('D', 'R')) limit 1), verdict);
+      and (not s.is_intact or exists (select from pg_trigger own
+        where own.tgrelid = s.part and own.tgname = 'holdfast_guard' and own.tgenabled in ('D', 'R'))) limit 1), verdict);
 end
 $body$;
 `;

@@ -371,6 +371,9 @@ export function databaseError(error: unknown): HoldfastError {
     const outcome = state === 'HF006' ? 'unknown' : 'rejected';
     return new HoldfastError(code, message, { cause: error, outcome });
   }
+  // A value cannot be stored, such as a text with a zero byte.
+  if (state?.startsWith('22'))
+    return new HoldfastError('invalid-argument', message, { cause: error });
   // There is no such function or schema.
   if (state === '42883' || state === '3F000') return notInstalled(error);
   if (state === '42501') {

@@ -1,7 +1,7 @@
 /** What other roles of the database can do to a protected table and its holders. */
 import { execFileSync } from 'node:child_process';
 import pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
 import { installed } from '../../../test/servers/daemon.ts';
 import {
@@ -242,6 +242,17 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     await pool.query('alter table seat disable trigger all');
     await expect(PostgresGuard.open(pool)).rejects.toThrow('disabled');
     await protectTable(pool, 'seat', 'seats/{id}');
+    await PostgresGuard.open(pool);
+  });
+
+  it('open fails while the trigger of a partition is disabled', async () => {
+    await pool.query(`create table parted (id int) partition by list (id);
+      create table part partition of parted default`);
+    onTestFinished(async () => void (await pool.query('drop table parted')));
+    await protectTable(pool, 'parted', 'parted/{id}');
+    await pool.query('alter table part disable trigger holdfast_guard');
+    await expect(PostgresGuard.open(pool)).rejects.toThrow('disabled');
+    await protectTable(pool, 'parted', 'parted/{id}');
     await PostgresGuard.open(pool);
   });
 
