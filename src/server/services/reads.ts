@@ -27,6 +27,7 @@ import type { Call } from '../backend.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import { unlessAborted } from '../unless-aborted.ts';
 import { LongReads } from './long-reads.ts';
+import { deletesRange, RangeDeletes } from './range-deletes.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
 import type { RemoteCalls } from './remote-calls.ts';
 import { WriteMemory } from './write-memory.ts';
@@ -65,6 +66,7 @@ export class Reads {
   /** The parts of snapshots. */
   readonly #snapshots: LongReads;
   readonly #writes: WriteMemory;
+  readonly #rangeDeletes: RangeDeletes;
   readonly #statusReads = new SharedReads<Status>();
 
   constructor(options: ReadsOptions) {
@@ -86,6 +88,7 @@ export class Reads {
     this.#txns = newQueue();
     this.#snapshots = newQueue();
     this.#writes = new WriteMemory(budget.connectionBytesMax);
+    this.#rangeDeletes = new RangeDeletes(clock);
   }
 
   /** Concurrent calls share one, because a remote engine needs several requests for it. */
@@ -135,11 +138,20 @@ export class Reads {
       // The owner of a shared directory limits the work and the size of its answers itself.
       if (!this.#options.engine.synchronous)
         checkRemoteWork(request, view.capabilities.operationsMax);
-      if (!readsSeveralKeys(request)) return view.txn(request, options);
-      const inTurn = this.#txns.inTurn(call, options.authorize);
-      // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
-      return view.txn(request, Object.assign({}, options, { inTurn }));
+      else if (deletesRange(request)) {
+        return this.#rangeDeletes.run(call, (onEvaluated) =>
+          this.#txn(view, request, call, { ...options, onEvaluated }),
+        );
+      }
+      return this.#txn(view, request, call, options);
     });
+  }
+
+  #txn(view: Engine, request: TxnRequest, call: Call, options: TxnOptions): Promise<TxnResult> {
+    if (!readsSeveralKeys(request)) return view.txn(request, options);
+    const inTurn = this.#txns.inTurn(call, options.authorize);
+    // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
+    return view.txn(request, Object.assign({}, options, { inTurn }));
   }
 
   /** Describes a lease with all of its keys. Authorize the list that it returns. */
