@@ -145,6 +145,30 @@ test('a process that starts before its server connects when the server is there'
   await (await connecting).lock('a').acquire();
 });
 
+test('a program without a log is warned when another store answers', async () => {
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  const warnings = (): string => warn.mock.calls.join('\n');
+  const start = async (): Promise<RunningServer> => {
+    const server = await serve({ engine: await openMemoryEngine(), listen: { port: 0 } });
+    onTestFinished(() => server.close());
+    return server;
+  };
+  const proxy = await startProxy((await start()).port);
+  onTestFinished(() => proxy.close());
+  const hf = await connected(`etcd://127.0.0.1:${proxy.port}`, { ttl: '3s' });
+  hf.schedule('s', '* * * * * *', () => {});
+  // Of all long waits, only the first causes a warning.
+  await hf.lock('a').acquire();
+  hf.lock('a')
+    .acquire()
+    .catch(() => {});
+  await expect.poll(warnings, { timeout: 20_000 }).toContain('shows all such waits');
+  proxy.target = (await start()).port;
+  proxy.cut();
+  await expect.poll(warnings, { timeout: 30_000 }).toContain('another cluster answers');
+});
+
 /** An engine that refuses renewals, or does not answer them, during an outage. */
 class OutageEngine extends EngineWrapper {
   outage: 'none' | 'refusing' | 'silent' = 'none';

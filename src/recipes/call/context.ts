@@ -202,7 +202,10 @@ function mayPass(error: unknown): error is HoldfastError {
   );
 }
 
-/** Logs the first failure of a call, each loss of its session, and once that it has failed for long. */
+/**
+ * Logs the first failure of a call, each loss of its session, and once that it has failed for long. If another store has
+ * replaced the authority, it logs an error, because only an operator can end that.
+ */
 export function retryLogger(
   clock: Clock,
   log: Log,
@@ -210,10 +213,14 @@ export function retryLogger(
 ): (error: unknown, isLost?: boolean) => void {
   const sinceMs = clock.now();
   let nextMs = 0;
+  let wasReplaced = false;
   return (error, isLost) => {
     const waitedMs = Math.round(clock.now() - sinceMs);
-    if (waitedMs < nextMs && !isLost) return;
+    const isReplaced = HoldfastError.is(error, 'era-regressed');
+    const isNews = isLost || (isReplaced && !wasReplaced);
+    wasReplaced ||= isReplaced;
+    if (waitedMs < nextMs && !isNews) return;
     nextMs = waitedMs < LONG_WAIT_MS ? LONG_WAIT_MS : Number.POSITIVE_INFINITY;
-    log('warn', `${what}: ${error}`, { error, waitedMs });
+    log(isReplaced ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
   };
 }

@@ -18,11 +18,18 @@ export const LONG_WAIT_MS = 2_000;
 /**
  * The log of a client without one. The first long wait causes a warning of the process, because a forgotten
  * release or a stopped authority would otherwise look like a program that hangs. So does each error of a schedule or
- * a leader, which no call of the program returns.
+ * a leader, which no call of the program returns, and a store that has replaced the authority.
  */
 function warnOnce(): Log {
   let hasWarned = false;
-  return (level, message, { waitedMs, isStandby, schedule, election }) => {
+  let replacedMessage: string | undefined;
+  return (level, message, { waitedMs, isStandby, schedule, election, error }) => {
+    if (HoldfastError.is(error, 'era-regressed')) {
+      // Each waiting call logs it.
+      if (error.message !== replacedMessage) process.emitWarning(message, 'HoldfastWarning');
+      replacedMessage = error.message;
+      return;
+    }
     if (level === 'error' && (schedule ?? election) !== undefined) {
       process.emitWarning(message, 'HoldfastWarning');
       return;

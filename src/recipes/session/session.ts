@@ -230,11 +230,8 @@ export class Session implements AsyncDisposable {
   }
 
   /** Sends a request that ends a claim until it succeeds; see `attempt.ts`. Each claim has one function `end`. */
-  sendCleanup(
-    end: () => Promise<TxnResult>,
-    deletes: readonly Operation[] = [],
-  ): Promise<TxnResult> {
-    return this.#attempts.sendCleanup(end, () => this.call(end), deletes);
+  sendCleanup(end: () => Promise<TxnResult>, undo: readonly Operation[] = []): Promise<TxnResult> {
+    return this.#attempts.sendCleanup(end, () => this.call(end), undo);
   }
 
   /**
