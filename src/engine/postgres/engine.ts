@@ -196,6 +196,7 @@ export class PostgresEngine implements Engine {
   async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
     this.#enter();
     if (!isEra(era)) throw notAnEra(era);
+    this.#exchange.beforeRaise(era);
     try {
       return headerOf((await this.#write({ o: 'era', v: era }, call)).head);
     } catch (error) {

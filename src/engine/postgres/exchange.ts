@@ -83,8 +83,12 @@ export class Exchange {
    */
   readonly #limitMs: number;
   #seen: Seen | undefined;
+  /** While another store answers: the position that it must have. `#seen` is kept, because the known store may come back. */
+  #foreign: Seen | undefined;
   #onAnswer: (answer: Answer) => void = () => {};
   #eraWanted = 0;
+  /** For each era that this client has raised: the era in which its history began. */
+  readonly #raisedFrom = new Map<number, number>();
 
   constructor(options: ExchangeOptions) {
     this.#options = options;
@@ -100,9 +104,18 @@ export class Exchange {
     return { revision: this.#seen?.revision ?? 0, era: this.#seen?.era ?? 0 };
   }
 
-  /** See `Answer.loss`. */
-  get loss(): number {
-    return this.#seen?.loss ?? 0;
+  /**
+   * Names the history of an answer, by default of the newest one. Revisions of different histories cannot be compared. An era
+   * that another client has raised counts as a new history, because operators raise it after a restore.
+   */
+  historyOf({ loss = 0, era = 0 }: Partial<Seen> = this.#seen ?? {}): string {
+    return `${loss}/${this.#raisedFrom.get(era) ?? era}`;
+  }
+
+  /** Call before this client raises the era. Its watches go on, because the store refuses it if it has lost changes. */
+  beforeRaise(era: number): void {
+    const present = this.header.era;
+    if (era > present) this.#raisedFrom.set(era, this.#raisedFrom.get(present) ?? present);
   }
 
   /** After a restore, the lowest era that `raiseEra` must set; otherwise 0. */
@@ -111,6 +124,7 @@ export class Exchange {
   }
 
   async ask(procedure: Procedure, body: Json, options: AskOptions = {}): Promise<Answer> {
+    const foreign = this.#foreign;
     const text = await this.#send(this.#message(procedure, body, options), options.signal);
     const answer = JSON.parse(text ?? 'null') as (Answer & Verdict) | null;
     if (answer === null) {
@@ -119,6 +133,12 @@ export class Exchange {
     }
     if (answer.moved) {
       await this.ask('apply', { items: [] }, options);
+      return this.ask(procedure, body, options);
+    }
+    const refusedBy = answer.regressed?.[0];
+    // The known store is back, and was asked for the position of the other one.
+    if (foreign && refusedBy !== foreign.cluster && refusedBy === this.#seen?.cluster) {
+      this.#foreign = undefined;
       return this.ask(procedure, body, options);
     }
     this.#checkAnswer(answer);
@@ -155,7 +175,7 @@ export class Exchange {
 
   #message(procedure: Procedure, body: Json, { blind = false }: AskOptions): string {
     const { schema } = this.#options;
-    const seen = this.#seen;
+    const seen = this.#foreign ?? this.#seen;
     const claim = seen && !blind && { seen: [seen.cluster, seen.era, seen.revision] };
     if (procedure === 'apply') {
       const argument = literal({ ...body, ...claim, wait: this.#limitMs });
@@ -189,6 +209,7 @@ export class Exchange {
 
   #remember({ c, era, h, loss }: Answer): void {
     this.#seen = { cluster: c, era, revision: h, loss };
+    this.#foreign = undefined;
     this.#eraWanted = 0;
   }
 
@@ -196,16 +217,19 @@ export class Exchange {
     const seen = this.#seen!;
     this.#eraWanted ||= seen.era + 1;
     // A former primary has a lower era, and cannot reach this one by continuing. The present one may answer the next request.
-    if (era >= seen.era && !seen.isOnlyRequired) {
+    const isKnown = cluster === seen.cluster;
+    const hasRequirement = isKnown ? seen.isOnlyRequired : cluster === this.#foreign?.cluster;
+    if (era >= seen.era && !hasRequirement) {
       // If the clock of the database is behind, a new history has a higher era instead of a higher revision.
       const isBehind = clockRevision <= Math.max(seen.revision, revision);
       const wanted = isBehind ? { era: seen.era + 1, revision: 0 } : { revision: clockRevision };
-      this.#seen = { ...seen, cluster, ...wanted, isOnlyRequired: true };
+      const required = { ...seen, cluster, ...wanted, isOnlyRequired: true };
+      if (isKnown) this.#seen = required;
+      else this.#foreign = required;
     }
-    const what =
-      cluster === seen.cluster
-        ? `is at era ${era}, revision ${revision}, which is older than what this client has seen`
-        : 'was replaced by another one';
+    const what = isKnown
+      ? `is at era ${era}, revision ${revision}, which is older than what this client has seen`
+      : 'was replaced by another one';
     const message = `the store ${what}: raise its era (raiseEra)`;
     return new ExchangeError({
       code: 'era-regressed',

@@ -60,8 +60,8 @@ export class Follower implements WatchFeed {
   readonly #watchers = new Set<Watcher>();
   /** All watches that are up to date have the events up to this revision. */
   #position: Revision | undefined;
-  /** The value of `Answer.loss` to which `#position` belongs. */
-  #loss = 0;
+  /** The history to which `#position` belongs; see `Exchange.historyOf`. */
+  #history = '';
   #running = false;
   #woken = false;
   #notified = false;
@@ -73,7 +73,7 @@ export class Follower implements WatchFeed {
   }
 
   watch(request: WatchRequest): Watcher {
-    const watcher = new Watcher(request, this, this.#options.exchange.loss);
+    const watcher = new Watcher(request, this, this.#options.exchange.historyOf());
     this.#watchers.add(watcher);
     this.wake();
     return watcher;
@@ -276,13 +276,15 @@ export class Follower implements WatchFeed {
   }
 
   /** Fails the watches whose positions are older than a loss of changes. */
-  #failOutdated({ loss, compacted: compactRevision }: Answer): void {
-    if (this.#loss !== loss) this.#position = undefined;
-    this.#loss = loss;
+  #failOutdated(answer: Answer): void {
+    const { compacted: compactRevision } = answer;
+    const history = this.#options.exchange.historyOf(answer);
+    if (this.#history !== history) this.#position = undefined;
+    this.#history = history;
     for (const watcher of [...this.#watchers]) {
-      if (watcher.loss === loss) continue;
+      if (watcher.history === history) continue;
       const hasPosition = watcher.next !== undefined || (watcher.request.startRevision ?? 0) > 0;
-      watcher.loss = loss;
+      watcher.history = history;
       if (hasPosition) {
         const message =
           'the database was promoted or restored and may have lost changes; read anew';

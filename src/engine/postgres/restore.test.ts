@@ -1,10 +1,11 @@
 /** Dumps and snapshots, restored in any order and more than once: tokens must keep rising. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
+import { startProxy } from '../../../test/servers/proxy.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { type Client, connect } from '../../client.ts';
 import type { HoldfastError } from '../../model/errors.ts';
@@ -73,6 +74,20 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     await release();
     await client.close();
     return token;
+  };
+
+  /** Returns a function that restores it. A snapshot keeps the identity of the table, so only its content goes back. */
+  const takeSnapshot = async (): Promise<() => Promise<string>> => {
+    const tables = ['meta', 'live', 'log', 'leases'];
+    const forEach = (make: (table: string) => string): Promise<string> =>
+      sql(tables.map(make).join('; '));
+    await sql('drop schema if exists snapshot cascade; create schema snapshot');
+    await forEach((table) => `create table snapshot.${table} as select * from holdfast.${table}`);
+    return () =>
+      forEach(
+        (table) =>
+          `delete from holdfast.${table}; insert into holdfast.${table} select * from snapshot.${table}`,
+      );
   };
 
   /** Changes the store as a promotion does. */
@@ -168,22 +183,47 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     }
   });
 
+  test('is accepted by a client that has seen an empty store meanwhile', async () => {
+    const { engine } = await start();
+    const put = { success: [{ type: 'put', key: utf8('a') } as const] };
+    await engine.txn(put);
+    const text = await dump();
+    await sql('drop schema holdfast cascade');
+    await (await start()).close();
+    await expect(engine.txn(put)).rejects.toMatchObject({ code: 'era-regressed' });
+    await restore(text);
+    await engine.txn(put);
+  });
+
+  test('lets a view read anew if the era was raised before it has noticed a snapshot', async () => {
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const url = Object.assign(new URL(server.url), { port: String(proxy.port) });
+    await using reader = await connect(url.href);
+    const view = reader.view('snapshot/');
+    await view.waitFor();
+    await view.refresh();
+    const goBack = await takeSnapshot();
+    await (await start()).cell('snapshot/a').compareAndSet(0, 'lost');
+    await eventually(() => view.get('snapshot/a') !== undefined, 'the view');
+    proxy.target = undefined;
+    proxy.cut();
+    await goBack();
+    const { engine } = await start();
+    await engine.raiseEra((await engine.status()).header.era + 1);
+    proxy.target = server.port;
+    await view.refresh({ wait: '15s' });
+    expect(view.get('snapshot/a')).toBeUndefined();
+  });
+
   test('grants no token twice after a snapshot that the operator has declared', async () => {
-    // A snapshot keeps the identity of the table, so only its content goes back here.
-    const tables = ['meta', 'live', 'log', 'leases'];
-    const forEach = (make: (table: string) => string): Promise<string> =>
-      sql(tables.map(make).join('; '));
-    await sql('create schema snapshot');
-    await forEach((table) => `create table snapshot.${table} as select * from holdfast.${table}`);
+    const goBack = await takeSnapshot();
     const { engine } = await start();
     const key = utf8('a');
     const tokens: Token[] = [];
     for (let i = 0; i < 3; i++) {
       await engine.txn({ success: [{ type: 'put', key }] });
-      await forEach(
-        (table) =>
-          `delete from holdfast.${table}; insert into holdfast.${table} select * from snapshot.${table}`,
-      );
+      await goBack();
       await expect(engine.range({ key })).rejects.toMatchObject({ code: 'era-regressed' });
       await sql(`update holdfast.meta set incarnation = ''`);
       await engine.range({ key });

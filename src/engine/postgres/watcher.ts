@@ -21,8 +21,8 @@ export class Watcher implements WatchProducer {
   readonly queue: WatchQueue;
   readonly range: Interval;
   readonly request: WatchRequest;
-  /** The value of `Answer.loss` to which the position belongs. */
-  loss: number;
+  /** The history to which the position belongs; see `Exchange.historyOf`. */
+  history: string;
   readonly #feed: WatchFeed;
   /** The next revision that the watch needs; `undefined` until the watch is created. */
   next: Revision | undefined;
@@ -32,9 +32,9 @@ export class Watcher implements WatchProducer {
   /** No more events are read for this watch until its reader continues. */
   full = false;
 
-  constructor(request: WatchRequest, feed: WatchFeed, loss: number) {
+  constructor(request: WatchRequest, feed: WatchFeed, history: string) {
     this.request = request;
-    this.loss = loss;
+    this.history = history;
     this.#feed = feed;
     this.queue = new WatchQueue(this, feed.memory);
     this.range = watchedInterval(request);
