@@ -1,7 +1,7 @@
 /** The era on a real etcd: how it rises, and how a restored cluster is detected. */
 import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../test/servers/etcd.ts';
 import { startProxy } from '../../../test/servers/proxy.ts';
@@ -11,6 +11,7 @@ import { leaseHex } from '../../model/lease.ts';
 import { makeToken, type Token, tokenEra } from '../../model/token.ts';
 import { turn } from '../../testing/waiting.ts';
 import type { Engine } from '../contract.ts';
+import { Eras } from './eras.ts';
 import { open } from './open.ts';
 
 async function server(): Promise<Etcd> {
@@ -163,6 +164,17 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     }
     // The other clients accept the history, too, without a call of their own.
     expect(await grant(other!, lease.id)).toBeGreaterThan(before);
+  });
+
+  it('a watch that has seen lost revisions accepts an era that another call adopts meanwhile', async () => {
+    const { port } = await server();
+    using readEnd = vi.spyOn(Eras.prototype, 'readEnd');
+    const engine = await engineAt(port);
+    const eras = readEnd.mock.contexts[0] as Eras;
+    await (await engineAt(port)).raiseEra(1);
+    // As `Watches` does when it resumes.
+    await Promise.all([eras.readEnd(), eras.readEnd(1_000)]);
+    expect((await engine.status()).header.era).toBe(1);
   });
 
   it('an idle client notices a second restore of the same backup', async () => {

@@ -57,7 +57,9 @@ export class Eras {
     const { header, stored } = await this.#read(signal);
     const { revision, era } = headerToModel(header);
     const present = history.keepsEra ? era : eraOf(stored);
-    if (history.regressed && present >= history.eraWanted) {
+    // Another request may have adopted the new era meanwhile, but `seen` is from the former one.
+    const isRestored = present > start.era && present >= history.era && revision < start.seen;
+    if (history.regressed ? present >= history.eraWanted : isRestored) {
       this.#accept(header, stored);
     } else {
       history.confirm(header, start);
