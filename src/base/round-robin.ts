@@ -27,7 +27,7 @@ export interface Entry<Item> {
 /** A division, a group or a member that has items. */
 interface Branch {
   readonly name: unknown;
-  readonly parent: Parent;
+  parent: Parent;
 }
 
 interface Parent {
@@ -45,8 +45,28 @@ export class RoundRobin<Item> {
   readonly #members = new Map<unknown, MemberQueue<Item>>();
   readonly #root: Parent = { branches: new Map() };
 
+  /** For each paused group: the parent that holds its branch meanwhile. */
+  #paused: Map<string, Parent> | undefined;
+
+  /** Whether `next` has nothing to return. Paused groups may still have items. */
   get isEmpty(): boolean {
-    return this.#members.size === 0;
+    return this.#root.branches.size === 0;
+  }
+
+  /** `next` skips the items of the group, also later ones, until the returned function is called. One pause at a time. */
+  pause({ divisions = [], group }: QueueKey): () => void {
+    const aside: Parent = { branches: new Map() };
+    const name = `group ${group}`;
+    this.#paused ??= new Map();
+    this.#paused.set(group, aside);
+    const parent = this.#find(divisions);
+    const branch = parent?.branches.get(name);
+    if (branch) move(branch, aside);
+    return () => {
+      this.#paused!.delete(group);
+      const present = aside.branches.get(name);
+      if (present) move(present, createPath(this.#root, divisions));
+    };
   }
 
   add(key: QueueKey, item: Item): Entry<Item> {
@@ -87,12 +107,8 @@ export class RoundRobin<Item> {
   }
 
   #enter({ divisions = [], group, member }: QueueKey): MemberQueue<Item> {
-    let parent = this.#root;
-    for (const name of [...divisions, `group ${group}`]) {
-      const branch = parent.branches.get(name) ?? { name, parent, branches: new Map() };
-      parent.branches.set(name, branch);
-      parent = branch as Branch & Parent;
-    }
+    const aside = this.#paused?.get(group);
+    const parent = createPath(aside ?? this.#root, [...(aside ? [] : divisions), `group ${group}`]);
     const queue = { name: member, parent, first: undefined, last: undefined };
     parent.branches.set(member, queue);
     this.#members.set(member, queue);
@@ -101,11 +117,39 @@ export class RoundRobin<Item> {
 
   #leave(queue: MemberQueue<Item>): void {
     this.#members.delete(queue.name);
-    for (let branch: Branch | Parent = queue; 'parent' in branch; branch = branch.parent) {
-      branch.parent.branches.delete(branch.name);
-      if (branch.parent.branches.size > 0) return;
-    }
+    detach(queue);
   }
+
+  #find(names: readonly string[]): Parent | undefined {
+    let parent: Parent | undefined = this.#root;
+    for (const name of names) parent = parent?.branches.get(name) as Parent | undefined;
+    return parent;
+  }
+}
+
+/** Returns the branch at the end of a path, and creates those that are missing. */
+function createPath(root: Parent, names: readonly string[]): Parent {
+  let parent = root;
+  for (const name of names) {
+    const branch = parent.branches.get(name) ?? { name, parent, branches: new Map() };
+    parent.branches.set(name, branch);
+    parent = branch as Branch & Parent;
+  }
+  return parent;
+}
+
+/** Removes a branch, and the branches above it that have no other. */
+function detach(first: Branch): void {
+  for (let branch: Branch | Parent = first; 'parent' in branch; branch = branch.parent) {
+    branch.parent.branches.delete(branch.name);
+    if (branch.parent.branches.size > 0) return;
+  }
+}
+
+function move(branch: Branch, parent: Parent): void {
+  detach(branch);
+  branch.parent = parent;
+  parent.branches.set(branch.name, branch);
 }
 
 function isParent(branch: Branch): branch is Branch & Parent {

@@ -6,10 +6,6 @@ import { abortError } from './errors.ts';
 /** Registers `fail` to be called when a wait is cancelled. Returns a function that removes it. */
 type OnCancel = (fail: (error: unknown) => void) => () => void;
 
-export function cancelledBy(signal: AbortSignal): OnCancel {
-  return (fail) => onAbort(signal, () => fail(abortError(signal, 'rejected')));
-}
-
 export class ConcurrencyLimit {
   /** A change takes effect with the next call of `enter` or `leave`. */
   max: number;
@@ -30,7 +26,10 @@ export class ConcurrencyLimit {
    * one free place to begin, and then counts as `weight` tasks.
    */
   async run<T>(task: () => Promise<T>, signal?: AbortSignal, weight = 1): Promise<T> {
-    const place = this.enter(signal && cancelledBy(signal), weight);
+    const place = this.enter(
+      signal && ((fail) => onAbort(signal, () => fail(abortError(signal, 'rejected')))),
+      weight,
+    );
     if (place) await place;
     try {
       return await task();

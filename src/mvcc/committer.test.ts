@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { ManualClock } from '../base/clock.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { turn } from '../testing/waiting.ts';
@@ -10,7 +11,7 @@ function open(isBatchFull: boolean, options: Partial<CommitterOptions> = {}): Co
     store: Object.assign(new MemoryStore(), { isBatchFull }),
     state: FRESH_STATE,
     leases: { has: () => false },
-    now: () => 0,
+    clock: new ManualClock(),
     yieldToEventLoop: () => Promise.resolve(),
     publish: () => {},
     failed: () => {},
@@ -38,7 +39,10 @@ test.each([true, false])(
       await turn();
       sinceTurn = 0;
     };
-    const committer = open(false, { now: () => nowMs, yieldToEventLoop });
+    const committer = open(false, {
+      clock: { now: () => nowMs, wakeAt: () => () => {} },
+      yieldToEventLoop,
+    });
     const work = (): void => {
       nowMs++;
       longest = Math.max(longest, ++sinceTurn);
@@ -108,3 +112,48 @@ test('requests that are cancelled in a queue leave it, and need no rounds', asyn
   expect(rounds).toBeLessThan(10);
   expect(await Promise.all(outcomes)).toContain('rejected');
 });
+
+/** Submits requests that take `ms` on the clock, and records their order. */
+function openTimed() {
+  const clock = new ManualClock();
+  const committer = open(false, { clock });
+  const order: string[] = [];
+  const members = { ann: {}, ben: {} };
+  const write = (group: 'ann' | 'ben', name: string, ms = 0): Promise<unknown> => {
+    const work = (): void => {
+      order.push(name);
+      clock.skip(ms);
+    };
+    const client = { divisions: ['users'], group, member: members[group] };
+    return committer.submit(work, { client });
+  };
+  return { clock, committer, order, write };
+}
+
+test('after a slow request its group pauses for the same time, and keeps its order', async () => {
+  const { clock, order, write } = openTimed();
+  const [slow, second] = [write('ann', 'slow', 100), write('ann', 'second')];
+  await slow;
+  const third = write('ann', 'third');
+  clock.advance(99);
+  await write('ben', 'other');
+  await turn();
+  expect(order).toEqual(['slow', 'other']);
+  clock.advance(1);
+  await Promise.all([second, third]);
+  expect(order).toEqual(['slow', 'other', 'second', 'third']);
+});
+
+test.each(['before', 'after'])(
+  'a store that closes %s a slow request refuses the others of this group',
+  async (when) => {
+    const { clock, committer, order, write } = openTimed();
+    const slow = write('ann', 'slow', 100);
+    const others = Promise.allSettled([write('ann', 'second'), write('ben', 'other')]);
+    if (when === 'after') await slow;
+    committer.refuse(new HoldfastError('closed', 'closed'));
+    await committer.settled();
+    expect(await others).toMatchObject([{ reason: { outcome: 'rejected' } }, { value: undefined }]);
+    expect([order, clock.pending]).toEqual([['slow', 'other'], 0]);
+  },
+);

@@ -1,13 +1,15 @@
 /**
  * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one
  * round durable, the next one is evaluated on the resulting state. If a round cannot take all of them, clients
- * take turns, so that one client with many requests does not delay the others.
+ * take turns, so that one client with many requests does not delay the others. After a slow request, its group of
+ * clients pauses for the same time, so that no group occupies the event loop.
  *
  * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered
  * after the commit, too, because the state that caused them may not be durable earlier. If a round fails, the
  * outcome of its requests is unknown. The committer then stops and refuses all others.
  */
 import { onAbort } from '../base/abort.ts';
+import type { Clock } from '../base/clock.ts';
 import { type Entry, type QueueKey, RoundRobin } from '../base/round-robin.ts';
 import type { CallOptions } from '../engine/contract.ts';
 import { abortError, HoldfastError, withOutcome } from '../model/errors.ts';
@@ -26,6 +28,9 @@ const TURN_MS = 4;
 const ROUND_REQUESTS_MAX = 4_096;
 /** Reading the clock takes a noticeable part of a quick request, so it is read after this many of them. */
 const QUICK_REQUESTS_PER_CHECK = 8;
+/** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
+const SLOW_MS = 10;
+const PAUSE_MS_MAX = 250;
 
 /** For requests without a client, which stay in order. */
 const NO_CLIENT: QueueKey = { group: '', member: {} };
@@ -60,7 +65,7 @@ export interface CommitterOptions {
   readonly leastRevision?: Revision;
   readonly leases: LeaseRegister;
   readonly requestBytesMax?: number;
-  readonly now: () => number;
+  readonly clock: Pick<Clock, 'now' | 'wakeAt'>;
   /** Resolves after the event loop has run. */
   readonly yieldToEventLoop: () => Promise<void>;
   /** Called at the start of each round, before its requests are evaluated. */
@@ -82,6 +87,10 @@ export class Committer {
   #arrived: Pending[] = [];
   /** The requests that earlier rounds could not take. */
   readonly #backlog = new RoundRobin<Pending>();
+  /** For each paused group, a function that ends its pause. */
+  readonly #pauses = new Map<string, () => void>();
+  /** Groups whose remaining requests are refused, because they would delay the closing of the store. */
+  readonly #refusedGroups = new Set<string>();
   /** A scheduled round that has not taken its requests yet. */
   #next: Promise<void> | undefined;
   #last: Promise<void> = Promise.resolve();
@@ -131,15 +140,19 @@ export class Committer {
     return signal ? this.#cancellable(pending, answer, signal) : answer;
   }
 
-  /** Resolves when everything submitted so far has been answered; never rejects. */
+  /** Call after `refuse`. Resolves when all requests have been answered; never rejects. */
   async settled(): Promise<void> {
     while (this.#next) await this.#next;
     await this.#last;
   }
 
-  /** Refuses later requests. Those in the queue are still carried out. */
+  /** Refuses later requests. Those in the queue are still carried out, unless their group sends slow ones. */
   refuse(error: HoldfastError): void {
     this.#refusal ??= error;
+    for (const [group, endPause] of this.#pauses) {
+      this.#refusedGroups.add(group);
+      endPause();
+    }
   }
 
   async #cancellable<T>(pending: Pending, answer: Promise<T>, signal: AbortSignal): Promise<T> {
@@ -161,23 +174,23 @@ export class Committer {
     if (this.#isTurnOver) await this.#options.yieldToEventLoop();
     const taken: Pending[] = [];
     const { onCommit } = this;
-    const sinceMs = onCommit ? this.#options.now() : 0;
+    const sinceMs = onCommit ? this.#options.clock.now() : 0;
     try {
       const round = await this.#options.store.commit((table) => this.#evaluate(table, taken));
       this.#finish(round);
-      onCommit?.(this.#options.now() - sinceMs);
+      onCommit?.(this.#options.clock.now() - sinceMs);
     } catch (error) {
       this.#fail(error, taken);
     }
   }
 
   get #isTurnOver(): boolean {
-    return this.#turnEndMs !== undefined && this.#options.now() > this.#turnEndMs;
+    return this.#turnEndMs !== undefined && this.#options.clock.now() > this.#turnEndMs;
   }
 
   #beginTurn(): void {
-    const { now, yieldToEventLoop } = this.#options;
-    this.#turnEndMs = now() + TURN_MS;
+    const { clock, yieldToEventLoop } = this.#options;
+    this.#turnEndMs = clock.now() + TURN_MS;
     void yieldToEventLoop().then(() => {
       this.#turnEndMs = undefined;
     });
@@ -209,15 +222,48 @@ export class Committer {
     let next = 0;
     try {
       // Usually there is no backlog, and nothing has to be sorted by client.
-      while (backlog.isEmpty && next < arrived.length && this.#hasRoom(taken)) {
-        attempt(arrived[next++]!, writer, taken);
+      while (this.#hasNoBacklog && next < arrived.length && this.#hasRoom(taken)) {
+        this.#attempt(arrived[next++]!, writer, taken);
       }
     } finally {
       for (const pending of arrived.slice(next)) {
         if (!pending.cancelled) pending.entry = backlog.add(pending.client, pending);
       }
     }
-    while (!backlog.isEmpty && this.#hasRoom(taken)) attempt(backlog.next()!, writer, taken);
+    while (!backlog.isEmpty && this.#hasRoom(taken)) this.#attempt(backlog.next()!, writer, taken);
+  }
+
+  get #hasNoBacklog(): boolean {
+    return this.#backlog.isEmpty && this.#pauses.size === 0;
+  }
+
+  #attempt(pending: Pending, writer: Writer, taken: Pending[]): void {
+    const { client, isQuick } = pending;
+    if (this.#refusal && this.#refusedGroups.has(client.group)) pending.reject(this.#refusal);
+    else if (isQuick || client === NO_CLIENT) attempt(pending, writer, taken);
+    else {
+      const { clock } = this.#options;
+      const sinceMs = clock.now();
+      attempt(pending, writer, taken);
+      const ms = clock.now() - sinceMs;
+      if (ms >= SLOW_MS) this.#pause(client, Math.min(ms, PAUSE_MS_MAX));
+    }
+  }
+
+  #pause(client: QueueKey, ms: number): void {
+    if (this.#refusal) return void this.#refusedGroups.add(client.group);
+    // A connection that has logged in may still have its queue in its former group.
+    if (this.#pauses.has(client.group)) return;
+    const { clock } = this.#options;
+    const resume = this.#backlog.pause(client);
+    const end = (): void => {
+      cancelTimer();
+      this.#pauses.delete(client.group);
+      resume();
+      if (!this.#backlog.isEmpty && !this.#failed) this.#begin();
+    };
+    const cancelTimer = clock.wakeAt(clock.now() + ms, end);
+    this.#pauses.set(client.group, end);
   }
 
   #hasRoom(taken: readonly Pending[]): boolean {
@@ -242,15 +288,16 @@ export class Committer {
     const refusal = withOutcome(failure, 'rejected');
     const lost = withOutcome(failure, 'unknown');
     const waiting = this.#arrived;
+    const isFirst = !this.#failed;
+    this.#failed = true;
     this.#arrived = [];
+    for (const endPause of this.#pauses.values()) endPause();
     while (!this.#backlog.isEmpty) waiting.push(this.#backlog.next()!);
     this.#next = undefined;
     this.#refusal = refusal;
     for (const pending of taken) pending.reject(lost);
     for (const pending of waiting) pending.reject(refusal);
-    if (this.#failed) return;
-    this.#failed = true;
-    this.#options.failed(refusal);
+    if (isFirst) this.#options.failed(refusal);
   }
 }
 

@@ -128,7 +128,7 @@ function openLeaseManager(): {
     store,
     state: FRESH_STATE,
     leases: { has: () => true },
-    now: () => clock.now(),
+    clock,
     yieldToEventLoop: turn,
     publish: () => {},
     failed: () => {},

@@ -145,7 +145,7 @@ export class LocalEngine {
       leastRevision,
       leases,
       requestBytesMax: limits.requestBytesMax,
-      now: () => options.clock.now(),
+      clock,
       yieldToEventLoop,
       prepare: (writer) => this.#space.trim(writer),
       publish: (next, revisions) => {

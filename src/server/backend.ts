@@ -5,6 +5,7 @@ import type { Clock } from '../base/clock.ts';
 import type { QueueKey } from '../base/round-robin.ts';
 import { systemRandom } from '../base/system.ts';
 import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
+import { abortError } from '../model/errors.ts';
 import { type LeaseInfo, type LeaseKeysRequest, randomLeaseId } from '../model/lease.ts';
 import { refuseServerAsEngine } from '../model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
@@ -79,6 +80,8 @@ export interface Call {
   readonly identity: Identity;
   /** Ends waits when the call ends. A write that has been sent to the engine is not cancelled. */
   readonly signal: AbortSignal;
+  /** While it is false, `signal` has not aborted. That is cheaper to ask, because `signal` is created when it is read. */
+  readonly isOver?: boolean;
   readonly connection: Connection;
   /** The call came over the JSON gateway, whose clients do not control how long a connection lasts. */
   readonly isGateway?: boolean;
@@ -272,7 +275,12 @@ export class Backend {
     };
     const checked = (options?: CallOptions): CallOptions => {
       authorize();
-      return { ...options, authorize };
+      const own = options?.authorize;
+      const both: CallOptions['authorize'] = (present) => {
+        own?.(present);
+        authorize(present);
+      };
+      return { ...options, authorize: both };
     };
     return {
       ...this.reads.engine(call),
@@ -348,6 +356,7 @@ export class Backend {
     const view = this.#view(call);
     // Access control may be turned on while the request waits.
     const authorize = (): void => {
+      throwIfLeft(call);
       if (this.authorizer.isOpen) return;
       const { requirements } = requiredAccess(request, this.engine.capabilities.operationsMax);
       this.authorizeAgain(call, view, requirements);
@@ -361,7 +370,8 @@ export class Backend {
     await this.leaseAccess.lookUpOwners(call, requirements);
     const view = this.authorizedView(call, requirements, leases);
     for (const lease of leases) await this.leaseAccess.authorize(lease, 'write', call);
-    const result = await view.txn(request, this.writeOptions(call));
+    const authorize = (): void => throwIfLeft(call);
+    const result = await view.txn(request, { ...this.writeOptions(call), authorize });
     const release = mayForceRelease(request) ? confirmedRelease(request, result) : undefined;
     if (release) this.audit.released(call, release);
     return result;
@@ -380,4 +390,9 @@ export class Backend {
 function newAuditLog({ engine, clock, name, log }: BackendOptions): AuditLog {
   const onFailure = (message: string, reason: string): void => log?.('warn', message, { reason });
   return new AuditLog({ engine, clock, server: name, onFailure });
+}
+
+/** Drops a queued write. Thousands of short but costly ones would keep the store busy long after their client has left. */
+function throwIfLeft(call: Call): void {
+  if (call.isOver !== false && call.signal.aborted) throw abortError(call.signal, 'rejected');
 }

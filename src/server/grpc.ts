@@ -134,6 +134,10 @@ class GrpcCall implements Call, Credentials {
     return this.#call.signal;
   }
 
+  get isOver(): boolean {
+    return this.#call.isOver;
+  }
+
   get address(): string {
     return this.#call.session.remoteAddress;
   }

@@ -59,22 +59,32 @@ test.each([
   await backend.close();
 });
 
-test('a queued put that would rewrite a value is dropped when its client leaves', async () => {
-  const clock = new ManualClock();
-  await using engine = await openMemoryEngine({ clock });
-  await engine.txn({ success: [{ type: 'put', key: KEY }] });
-  const tokens = new StoredTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
-  const backend = await Backend.open({ engine, clock, ...options });
-  const leaving = new AbortController();
-  const call = { identity: {}, signal: leaving.signal, queueKey: { group: '', member: {} } };
-  const put = { type: 'put', key: KEY, ignoreValue: true } as const;
-  const queued = backend.txn({ success: [put] }, call as unknown as Call);
-  leaving.abort();
-  await expect(queued).rejects.toMatchObject({ outcome: 'rejected' });
-  expect((await engine.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
-  await backend.close();
-});
+test.each([undefined, 'root'])(
+  'a queued write of %s is dropped when its client leaves',
+  async (user) => {
+    const clock = new ManualClock();
+    await using engine = await openMemoryEngine({ clock });
+    await engine.txn({ success: [{ type: 'put', key: KEY }] });
+    const tokens = new StoredTokens(engine, clock);
+    const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+    const backend = await Backend.open({ engine, clock, ...options });
+    if (user) await backend.access.change((state) => users.enable(addRoot(state, user)));
+    const leaving = new AbortController();
+    const call = {
+      identity: { user },
+      signal: leaving.signal,
+      queueKey: { group: '', member: {} },
+    };
+    const queued = backend.txn(
+      { success: [{ type: 'delete', key: KEY }] },
+      call as unknown as Call,
+    );
+    leaving.abort();
+    await expect(queued).rejects.toMatchObject({ outcome: 'rejected' });
+    expect((await engine.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
+    await backend.close();
+  },
+);
 
 test.each([
   ['a put that keeps its value', undefined, true],

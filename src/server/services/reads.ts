@@ -14,20 +14,17 @@ import { isSingle } from '../../model/range.ts';
 import type { Status } from '../../model/status.ts';
 import type {
   LeaseId,
-  PlainOperation,
   RangeRequest,
   RangeResult,
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import { countOperations, someOperation } from '../../model/txn-contents.ts';
+import { countOperations } from '../../model/txn-contents.ts';
 import type { ClientMemoryBudget } from '../../wire/net/client-memory-budget.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../backend.ts';
 import type { Tenants } from '../tenants/tenants.ts';
-import { unlessAborted } from '../unless-aborted.ts';
 import { LongReads } from './long-reads.ts';
-import { deletesRange, RangeDeletes } from './range-deletes.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
 import type { RemoteCalls } from './remote-calls.ts';
 import { WriteMemory } from './write-memory.ts';
@@ -66,7 +63,6 @@ export class Reads {
   /** The parts of snapshots. */
   readonly #snapshots: LongReads;
   readonly #writes: WriteMemory;
-  readonly #rangeDeletes: RangeDeletes;
   readonly #statusReads = new SharedReads<Status>();
 
   constructor(options: ReadsOptions) {
@@ -88,7 +84,6 @@ export class Reads {
     this.#txns = newQueue();
     this.#snapshots = newQueue();
     this.#writes = new WriteMemory(budget.connectionBytesMax);
-    this.#rangeDeletes = new RangeDeletes(clock);
   }
 
   /** Concurrent calls share one, because a remote engine needs several requests for it. */
@@ -130,28 +125,16 @@ export class Reads {
   /** Runs a transaction on `view`. Authorize it first; `authorize` runs again if it has to wait. */
   txn(view: Engine, request: TxnRequest, call: Call, given?: TxnOptions): Promise<TxnResult> {
     // Without a client, it would share a queue with the expiry of leases and other work of the server.
-    let options = given?.client ? given : { ...given, client: call.queueKey };
-    // A short request can rewrite a long value. Thousands of them would keep the store busy long after their client left.
-    if (!options.signal && someOperation(request, keepsValue))
-      options = unlessAborted(call.signal, options);
+    const options = given?.client ? given : { ...given, client: call.queueKey };
     return this.#writes.run(options.client!.group, request, () => {
       // The owner of a shared directory limits the work and the size of its answers itself.
       if (!this.#options.engine.synchronous)
         checkRemoteWork(request, view.capabilities.operationsMax);
-      else if (deletesRange(request)) {
-        return this.#rangeDeletes.run(call, (onEvaluated) =>
-          this.#txn(view, request, call, { ...options, onEvaluated }),
-        );
-      }
-      return this.#txn(view, request, call, options);
+      if (!readsSeveralKeys(request)) return view.txn(request, options);
+      const inTurn = this.#txns.inTurn(call, options.authorize);
+      // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
+      return view.txn(request, Object.assign({}, options, { inTurn }));
     });
-  }
-
-  #txn(view: Engine, request: TxnRequest, call: Call, options: TxnOptions): Promise<TxnResult> {
-    if (!readsSeveralKeys(request)) return view.txn(request, options);
-    const inTurn = this.#txns.inTurn(call, options.authorize);
-    // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
-    return view.txn(request, Object.assign({}, options, { inTurn }));
   }
 
   /** Describes a lease with all of its keys. Authorize the list that it returns. */
@@ -210,8 +193,6 @@ export class Reads {
     };
   }
 }
-
-const keepsValue = (one: PlainOperation): boolean => one.type === 'put' && one.ignoreValue === true;
 
 /** Errors: `too-many-operations`. */
 function checkRemoteWork(request: TxnRequest, listLengthMax: number): void {

@@ -80,7 +80,7 @@ export class Quotas {
     const estimatedMs = costOfTxn(request);
     let evaluatedMs = 0;
     const onEvaluated = (ms: number): void => {
-      evaluatedMs = ms;
+      evaluatedMs += ms;
     };
     const write = (): Promise<TxnResult> => this.#write(request, () => work({ onEvaluated }));
     let resultMs = 0;
