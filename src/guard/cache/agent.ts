@@ -136,7 +136,7 @@ export class CacheAgent {
   /** The listener that caches use as their backend. */
   async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     response.on('error', () => {});
-    await waitForPipeline(response);
+    if (!(await waitForPipeline(response))) return void request.socket.destroy();
     try {
       const path = pagePath(request.url ?? '/');
       const parts = forwardedRequest(request);
@@ -155,7 +155,7 @@ export class CacheAgent {
   /** The listener for purges: `POST /path` or `PURGE /path`, with `Holdfast-Token`, and `Holdfast-Floor` if needed. */
   async control(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { url = '/' } = request;
-    await waitForPipeline(response);
+    if (!(await waitForPipeline(response))) return;
     try {
       const needed = this.#lockOf(purgeablePath(url));
       const { [FLOOR_HEADER]: floor } = request.headers;

@@ -138,6 +138,23 @@ it('a purge fails until a stalled cache has finished with an old answer that it 
   await agent.purge(held(2n), '/page');
 });
 
+it('a purge succeeds although the cache begins an upload on the connection that it ends', async () => {
+  const origin = await startOrigin();
+  const agent = startAgent({ origin: origin.url, caches: [] });
+  const { port } = new URL(
+    await listen((request, response) => void agent.serve(request, response)),
+  );
+  const cache = connect({ port: Number(port), host: '127.0.0.1', allowHalfOpen: true });
+  closing.push(() => cache.destroy());
+  let received = '';
+  cache.on('data', (chunk) => (received += chunk)).on('error', () => {});
+  cache.write('GET /page HTTP/1.1\r\nhost: a\r\nholdfast-stores-late: 1\r\n\r\n');
+  await expect.poll(() => received).toContain('content 0001');
+  const upload = `POST /form HTTP/1.1\r\nhost: a\r\ncontent-length: 500000\r\n\r\n`;
+  cache.once('end', () => cache.end(upload + 'x'.repeat(500_000)));
+  await agent.purge(held(2n), '/page');
+});
+
 it('an idle connection of another client does not delay a purge', async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [], purgeMs: 1_000 });

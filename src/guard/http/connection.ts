@@ -10,19 +10,23 @@ const pipelined = new WeakMap<Socket, number>();
 
 /**
  * Resolves when the earlier requests on the connection have been answered (pipelining of HTTP/1.1). Until then Node.js
- * does not report to this response that the connection has closed, so its request must not be admitted. Never resolves
- * for a request behind the last answer of its connection.
+ * does not report to this response that the connection has closed, so its request must not be admitted. Returns false
+ * if the connection takes no more answers. Then drop the request: Node.js may end the process if it is answered out of turn.
  */
-export async function waitForPipeline(response: ServerResponse): Promise<void> {
+export async function waitForPipeline(response: ServerResponse): Promise<boolean> {
   const { socket } = response.req;
-  // Node.js may give such a request the socket out of turn, and then ends the process when it is answered.
-  if (!socket.writable) await new Promise(() => {});
-  if (response.socket !== null || response.writableFinished) return;
+  if (!socket.writable) {
+    // Behind an unread body, Node.js would not see the end of the connection.
+    response.req.resume();
+    return false;
+  }
+  if (response.socket !== null || response.writableFinished) return true;
   const count = (pipelined.get(socket) ?? 0) + 1;
   pipelined.set(socket, count);
   if (count > PIPELINED_MAX) socket.destroy();
   await new Promise((resolve) => response.once('socket', resolve));
   pipelined.set(socket, (pipelined.get(socket) ?? 0) - 1);
+  return true;
 }
 
 /** How long an aborted request may wait for its client. */

@@ -107,7 +107,7 @@ async function serve(
 ): Promise<void> {
   request.on('error', () => {});
   response.on('error', () => {});
-  await waitForPipeline(response);
+  if (!(await waitForPipeline(response))) return;
   try {
     if (isUpgrade(request)) return answer(request, response, NOT_IMPLEMENTED);
     const parts = forwardedRequest(request);
