@@ -4,6 +4,8 @@ import { toPath } from '../base/directories.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 const SERVER_ADDRESS = /^([^/\\]+:\d+|localhost|\d+(\.\d+){3})$/;
+/** A variable without a value, a connection string of PostgreSQL, or a scheme without its colon. */
+const MISTAKEN_SETTING = /^(undefined$|null$|\$|\w+=|\w+\/\/)/;
 
 export function pathOf(url: string): string {
   if (SERVER_ADDRESS.test(url)) {
@@ -17,6 +19,12 @@ export function pathOf(url: string): string {
     throw new HoldfastError(
       'invalid-argument',
       'the URL of the authority begins with a quote, a space or other text before its scheme: remove it',
+    );
+  }
+  if (MISTAKEN_SETTING.test(url)) {
+    throw new HoldfastError(
+      'invalid-argument',
+      'the URL of the authority has no scheme, or is a variable that was not replaced: write postgres://…, etcd://…, or ./path for a directory',
     );
   }
   if (url === ':memory:') {

@@ -128,6 +128,11 @@ describe('a directory that is no store', () => {
       expect(() => pathOf(url)).toThrow(/^the URL of the authority begins with .*: remove it$/),
   );
 
+  test.each(['undefined', '$URL', 'host=db user=app', 'postgres//db'])(
+    'is a mistaken setting: %s',
+    (url) => expect(() => pathOf(url)).toThrow('has no scheme'),
+  );
+
   test('is a file, or is below one', async () => {
     writeFileSync(path, 'mine');
     await expect(openFileEngine(path)).rejects.toMatchObject({ code: 'not-a-store' });

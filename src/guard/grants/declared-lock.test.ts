@@ -165,6 +165,7 @@ it('a permit is refused if a lock was declared before', async () => {
 it('a placeholder that no guard knows is refused', async () => {
   const options = { lock: 'orders/{id}' };
   expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow('{id} in "orders/{id}"');
+  expect(() => new HttpGuard(new MemoryMarks(), { lock: `orders/\${name}` })).toThrow('not known');
   await expect(FencedDirectory.open(join(root, 'files'), options)).rejects.toThrow('write {name}');
   expect(existsSync(join(root, 'files'))).toBe(false);
 });

@@ -122,7 +122,7 @@ export function lockOf(
 
 /** Refuses placeholders that would be taken literally. Errors: `invalid-argument`. */
 export function checkPlaceholders({ lock = NAME }: Pick<GuardOptions, 'lock'>): void {
-  const [unknown] = lock.replaceAll(NAME, '').match(/\{\w*\}/) ?? [];
+  const [unknown] = lock.match(/\$\{\w*\}/) ?? lock.replaceAll(NAME, '').match(/\{\w*\}/) ?? [];
   if (unknown === undefined) return;
   const text = `lock: ${unknown} in "${lock}" is not known; write {name} for the name of the resource`;
   throw new HoldfastError('invalid-argument', text);

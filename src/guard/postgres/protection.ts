@@ -153,7 +153,7 @@ begin
   if coalesce(lock, '') = '' then
     raise exception using errcode = 'HF004', message = format('name the lock that protects table %s', relation);
   end if;
-  if parts is null and lock ~ '[{}]' then
+  if (parts is null and lock ~ '[{}]') or lock ~ '[$][{]' then
     raise exception using errcode = 'HF004',
       message = format('%L does not name the lock of each row: write one column in braces, as in orders/{id}', lock);
   end if;
