@@ -61,6 +61,14 @@ it('a report of a stale token that is aborted while the era rises has an unknown
 });
 
 it('a grant goes on if its key is missing only from the keys of its lease', async () => {
+  // As in etcd 3.7.
+  engine.range = async (request) => {
+    const result = await inner.range(request);
+    return {
+      ...result,
+      kvs: result.kvs.map((kv) => (request.keysOnly ? { ...kv, lease: 0n } : kv)),
+    };
+  };
   let answers = 0;
   engine.leaseInfo = async (id, options) => {
     const info = await inner.leaseInfo(id, options);

@@ -68,9 +68,10 @@ export class ClaimMonitor {
     try {
       const lease = await unlessRefused(send(() => engine.leaseInfo(id, { keys: true })));
       const present = lease && new Set(lease.keys?.map(binaryString));
-      // The keys of a lease may be from a member that lags, so a read confirms that one is missing.
+      // The keys of a lease may be from a member that lags, so a read confirms that one is missing. With `keysOnly`,
+      // etcd 3.7 would omit the lease.
       const isOnLease = async (key: Bytes): Promise<boolean> => {
-        const read = await unlessRefused(send(() => engine.range({ key, keysOnly: true })));
+        const read = await unlessRefused(send(() => engine.range({ key })));
         return read ? read.kvs[0]?.lease === id : !present;
       };
       const newest = newestByKey(checked);
