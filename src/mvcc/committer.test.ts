@@ -124,19 +124,23 @@ function openTimed() {
       order.push(name);
       clock.skip(ms);
     };
-    const client = { divisions: ['users'], group, member: members[group] };
+    // Clients on a Unix socket have a group without a name.
+    const client = { group: group === 'ann' ? '' : group, member: members[group] };
     return committer.submit(work, { client });
   };
   return { clock, committer, order, write };
 }
 
-test('after a slow request its group pauses for the same time, and keeps its order', async () => {
-  const { clock, order, write } = openTimed();
+test('after its second slow request a group pauses for the same time, and keeps its order', async () => {
+  const { clock, committer, order, write } = openTimed();
+  await write('ann', 'single', 100);
+  order.length = 0;
   const [slow, second] = [write('ann', 'slow', 100), write('ann', 'second')];
   await slow;
   const third = write('ann', 'third');
   clock.advance(99);
   await write('ben', 'other');
+  await committer.submit(() => {});
   await turn();
   expect(order).toEqual(['slow', 'other']);
   clock.advance(1);
@@ -148,6 +152,8 @@ test.each(['before', 'after'])(
   'a store that closes %s a slow request refuses the others of this group',
   async (when) => {
     const { clock, committer, order, write } = openTimed();
+    await write('ann', 'single', 100);
+    order.length = 0;
     const slow = write('ann', 'slow', 100);
     const others = Promise.allSettled([write('ann', 'second'), write('ben', 'other')]);
     if (when === 'after') await slow;

@@ -1,8 +1,8 @@
 /**
  * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one
  * round durable, the next one is evaluated on the resulting state. If a round cannot take all of them, clients
- * take turns, so that one client with many requests does not delay the others. After a slow request, its group of
- * clients pauses for the same time, so that no group occupies the event loop.
+ * take turns, so that one client with many requests does not delay the others. A group of clients that repeats
+ * slow requests pauses after each for the same time, so that it does not occupy the event loop.
  *
  * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered
  * after the commit, too, because the state that caused them may not be durable earlier. If a round fails, the
@@ -31,9 +31,11 @@ const QUICK_REQUESTS_PER_CHECK = 8;
 /** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
 const SLOW_MS = 10;
 const PAUSE_MS_MAX = 250;
+/** Only if another slow request has ended within this time before. A single one may be a garbage collection. */
+const REPEATED_WITHIN_MS = 1_000;
 
 /** For requests without a client, which stay in order. */
-const NO_CLIENT: QueueKey = { group: '', member: {} };
+const NO_CLIENT: QueueKey = { group: 'own work', member: {} };
 
 interface Pending {
   readonly client: QueueKey;
@@ -98,6 +100,7 @@ export class Committer {
   #turnEndMs: number | undefined;
   #refusal: HoldfastError | undefined;
   #failed = false;
+  #lastSlowEndMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: CommitterOptions) {
     this.#options = options;
@@ -246,7 +249,10 @@ export class Committer {
       const sinceMs = clock.now();
       attempt(pending, writer, taken);
       const ms = clock.now() - sinceMs;
-      if (ms >= SLOW_MS) this.#pause(client, Math.min(ms, PAUSE_MS_MAX));
+      if (ms < SLOW_MS) return;
+      const isRepeated = sinceMs - this.#lastSlowEndMs < REPEATED_WITHIN_MS;
+      this.#lastSlowEndMs = sinceMs + ms;
+      if (isRepeated) this.#pause(client, Math.min(ms, PAUSE_MS_MAX));
     }
   }
 
