@@ -150,6 +150,7 @@ export class EtcdEngine implements Engine {
       readEnd: (seen) => this.#eras.readEnd(seen),
       readQuiet: (watch) => this.#readQuiet(watch),
       isProgressEarly: version !== undefined && progressOvertakesEvents(version),
+      mayIgnoreProgress: !history.keepsEra,
     });
     this.capabilities = {
       name: 'etcd',

@@ -48,6 +48,8 @@ export interface WatchesOptions {
   readonly readQuiet: (watch: EtcdWatch) => Promise<Header | undefined>;
   /** The server's progress reports can overtake earlier events, so each is confirmed with `readQuiet`. */
   readonly isProgressEarly: boolean;
+  /** False for Holdfast servers, which answer each request for progress. */
+  readonly mayIgnoreProgress: boolean;
 }
 
 /** The pause before the stream is opened again. It doubles with each failure up to the maximum. */
@@ -151,7 +153,7 @@ export class Watches {
 
   /** Newer etcd ignores requests for progress until the store has reached the start of every watch (etcd-io/etcd#20229). */
   async #confirmIfIgnored(stream: Stream): Promise<void> {
-    if (stream.isReadingEnd) return;
+    if (stream.isReadingEnd || !this.#options.mayIgnoreProgress) return;
     stream.isReadingEnd = true;
     const end = await this.#options.readEnd(0).catch(() => undefined);
     stream.isReadingEnd = false;

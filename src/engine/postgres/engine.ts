@@ -196,10 +196,11 @@ export class PostgresEngine implements Engine {
   async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
     this.#enter();
     if (!isEra(era)) throw notAnEra(era);
-    this.#exchange.beforeRaise(era);
+    const onFailure = this.#exchange.beforeRaise(era);
     try {
       return headerOf((await this.#write({ o: 'era', v: era }, call)).head);
     } catch (error) {
+      onFailure();
       if (!HoldfastError.is(error, 'era-regressed')) throw error;
     }
     const wanted = Math.max(era, this.#exchange.eraWanted);

@@ -112,10 +112,15 @@ export class Exchange {
     return `${loss}/${this.#raisedFrom.get(era) ?? era}`;
   }
 
-  /** Call before this client raises the era. Its watches go on, because the store refuses it if it has lost changes. */
-  beforeRaise(era: number): void {
+  /**
+   * Call before this client raises the era. Its watches go on, because the store refuses it if it has lost changes.
+   * Returns a function to call if the request fails.
+   */
+  beforeRaise(era: number): () => void {
     const present = this.header.era;
-    if (era > present) this.#raisedFrom.set(era, this.#raisedFrom.get(present) ?? present);
+    if (era <= present) return () => {};
+    this.#raisedFrom.set(era, this.#raisedFrom.get(present) ?? present);
+    return () => this.#raisedFrom.delete(era);
   }
 
   /** After a restore, the lowest era that `raiseEra` must set; otherwise 0. */
