@@ -77,9 +77,8 @@ async function measure(network: ContentNetwork, changes: number): Promise<Result
   const fixed = perChange('authorityMessages') + own;
   const delayMs = quantile(durationsMs, 0.5);
   const receivers = regions.slice(1).flatMap(({ address }) => address.caches);
-  const measureCpuMs = perChange('measureCpuMs') / receivers.length;
-  const manyMs =
-    delayMs + ROUND_TRIPS * DISTANCE_MS + (measureCpuMs * MANY_CACHES) / regions.length;
+  const processorMs = perChange('processorMs') / receivers.length;
+  const manyMs = delayMs + ROUND_TRIPS * DISTANCE_MS + (processorMs * MANY_CACHES) / regions.length;
   return {
     [`messages of a change, ${caches.length} caches`]: Math.round(fixed + perCache * caches.length),
     [`messages of a change, ${MANY_CACHES} caches, calculated`]: Math.round(

@@ -58,7 +58,7 @@ export type Message =
   /** The URLs of the caches that have not confirmed the purge of the first page. */
   | { readonly type: 'purged'; readonly unconfirmed: readonly string[] }
   /** What this process has done so far. */
-  | { readonly type: 'report'; readonly requests: number; readonly measureCpuMs: number };
+  | { readonly type: 'report'; readonly requests: number; readonly processorMs: number };
 
 const tell = (message: Message): void => void process.send?.(message);
 
@@ -80,7 +80,7 @@ async function run(options: CandidateOptions): Promise<void> {
     } else if (order.type === 'purge') tell(await purge(outbox, order));
     else {
       const { user, system } = process.cpuUsage();
-      tell({ type: 'report', requests, measureCpuMs: (user + system) / 1_000 });
+      tell({ type: 'report', requests, processorMs: (user + system) / 1_000 });
     }
   });
   process.once('disconnect', () => process.exit());

@@ -21,7 +21,7 @@ export interface Usage {
   /** Of the purge leaders, with the caches, the origin and each other. */
   readonly messages: number;
   /** Of the purge leaders that have only received purges. */
-  readonly measureCpuMs: number;
+  readonly processorMs: number;
 }
 
 export class ContentNetwork {
@@ -94,7 +94,7 @@ export class ContentNetwork {
       authorityMessages: sum(counts),
       // Each request has an answer.
       messages: 2 * sum(reports.map(({ requests }) => requests)),
-      measureCpuMs: sum(reports.slice(1).map(({ measureCpuMs }) => measureCpuMs)),
+      processorMs: sum(reports.slice(1).map(({ processorMs }) => processorMs)),
     };
   }
 
