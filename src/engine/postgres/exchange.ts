@@ -146,7 +146,9 @@ export class Exchange {
       this.#foreign = undefined;
       return this.ask(procedure, body, options);
     }
-    this.#checkAnswer(answer);
+    const isUnchecked = options.blind && answer.c && this.#seen && answer.c !== this.#seen.cluster;
+    // Otherwise a request for the status would make this client accept another store.
+    if (!isUnchecked) this.#checkAnswer(answer);
     return answer;
   }
 

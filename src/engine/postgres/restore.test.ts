@@ -190,6 +190,8 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     const text = await dump();
     await sql('drop schema holdfast cascade');
     await (await start()).close();
+    await sql('update holdfast.meta set era = 30000');
+    await engine.status();
     await expect(engine.txn(put)).rejects.toMatchObject({ code: 'era-regressed' });
     await restore(text);
     await engine.txn(put);
