@@ -78,6 +78,11 @@ export interface TxnOptions extends CallOptions {
    */
   readonly shareRevision?: boolean | undefined;
   /**
+   * The era in which the revisions were read that the transaction compares. An engine whose revisions can repeat after a restore
+   * refuses it with `compacted` in a later era. Only for transactions that attach a lease, and not with `shareRevision`.
+   */
+  readonly readInEra?: number | undefined;
+  /**
    * Called with the milliseconds for which all other requests had to wait for this one, also if it is refused.
    * Embedded engines call it when they evaluate a transaction that writes.
    */

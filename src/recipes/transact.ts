@@ -199,8 +199,15 @@ class Run implements Transaction {
     const success = [...this.#writes.values()];
     if (success.length === 0 && compare.length === 0) return undefined;
     const failure = this.#requirements.map((one): Operation => ({ type: 'txn', compare: [one] }));
-    const request = { compare, success, failure, idempotent: success.length === 0 };
-    const result = await applyOnceWithin(this.#context, request, this.#interruption);
+    const readInEra = (await this.#firstRead)?.header.era;
+    const request = { compare, success, failure, readInEra, idempotent: success.length === 0 };
+    const result = await applyOnceWithin(this.#context, request, this.#interruption).catch(
+      (error) => {
+        const isOfEarlierEra = HoldfastError.is(error, 'compacted');
+        if (!isOfEarlierEra || (error.outcome === 'unknown' && !request.idempotent)) throw error;
+      },
+    );
+    if (!result) return 'conflict';
     if (result.applied) return result;
     if (result.results.some((result) => result.type === 'txn' && !result.succeeded)) {
       throw new HoldfastError(
@@ -264,7 +271,8 @@ export class Cell {
   }
 
   /**
-   * Sets the value if the key still has `revision`. Returns the new revision, or `undefined` on a conflict.
+   * Sets the value if the key still has `revision`. Returns the new revision, or `undefined` on a conflict. A restored
+   * etcd repeats revisions unless they were bumped, so prefer `update` to keeping a revision for long.
    */
   async compareAndSet(
     revision: Revision,

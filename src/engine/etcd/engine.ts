@@ -199,14 +199,15 @@ export class EtcdEngine implements Engine {
   }
 
   /** Not `async`, like `#sendOne` and `#txn`, because every write would pay for the promises. */
-  txn(request: TxnRequest, { signal, shareRevision = false }: TxnOptions = {}): Promise<TxnResult> {
+  txn(request: TxnRequest, options: TxnOptions = {}): Promise<TxnResult> {
+    const { signal, shareRevision, readInEra } = options;
     try {
       this.#enter(signal);
       checkTxn(request, this.capabilities);
       if (this.#batcher && shareRevision && mayWrite(request)) {
         return this.#batcher.submit(request, signal);
       }
-      return this.#sendOne(request, { signal });
+      return this.#sendOne(request, { signal }, readInEra);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -383,16 +384,19 @@ export class EtcdEngine implements Engine {
   }
 
   /** May throw before anything is sent. */
-  #sendOne(request: TxnRequest, options: Partial<SendOptions>): Promise<TxnResult> {
+  #sendOne(request: TxnRequest, options: Partial<SendOptions>, era?: number): Promise<TxnResult> {
     const writes = mayWrite(request);
     const effect = writes ? 'write' : 'read';
-    const send = (one: TxnRequest): Promise<TxnResult> => this.#txn(one, effect, options);
+    const send = (one: TxnRequest): Promise<TxnResult> => {
+      this.#history.checkReadIn(era);
+      return this.#txn(one, effect, options);
+    };
     if (this.#history.keepsEra) return send(request);
     if (!writes) return this.#eras.sendRead(request, send);
     if (!attachesLease(request)) return send(request);
     const { operationsMax } = this.capabilities;
-    return this.#eras.send(async (era) => {
-      const guarded = guardEra(request, era, operationsMax);
+    return this.#eras.send(async (unchanged) => {
+      const guarded = guardEra(request, unchanged, operationsMax);
       return guarded.unwrap(await send(guarded.request));
     });
   }

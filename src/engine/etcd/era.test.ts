@@ -177,6 +177,18 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect((await engine.status()).header.era).toBe(1);
   });
 
+  it('a transaction runs again in a new era, in which its revisions may be those of other values', async () => {
+    const { port } = await server();
+    const [hf, operator] = [await clientAt(port), await engineAt(port)];
+    let runs = 0;
+    await hf.transact(async (transaction) => {
+      await transaction.get('k');
+      if (++runs === 1) await operator.raiseEra(1);
+      transaction.put('k', `run ${runs}`);
+    });
+    expect((await hf.cell('k').get())?.value).toEqual(utf8('run 2'));
+  });
+
   it('an idle client notices a second restore of the same backup', async () => {
     let etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));

@@ -35,6 +35,8 @@ export interface ApplyRequest {
   readonly undo?: readonly Operation[];
   /** Called if the call has failed with an unknown outcome, and the request turns out to have been applied. */
   readonly onAppliedLate?: (() => void) | undefined;
+  /** See `TxnOptions`. */
+  readonly readInEra?: number | undefined;
   /** Applying it twice has the same effect as once. */
   readonly idempotent?: boolean;
 }
@@ -118,7 +120,7 @@ export async function applyOnceOnSession(
   request: ApplyRequest,
   interruption: Interruption,
 ): Promise<ApplyResult> {
-  const { compare = [], success, failure = [] } = request;
+  const { compare = [], success, failure = [], readInEra } = request;
   const { engine } = session.authority;
   await closeAbandonedWrites(session.authority, interruption);
   const attempt = session.beginAttempt();
@@ -129,7 +131,7 @@ export async function applyOnceOnSession(
     failure: [closeOrReadOutcome(attempt, openCondition), ...failure],
   };
   try {
-    const answer = await session.call(() => engine.txn(txn), interruption);
+    const answer = await session.call(() => engine.txn(txn, { readInEra }), interruption);
     attempt.finish();
     if (answer.succeeded) {
       const { header, results } = answer;
