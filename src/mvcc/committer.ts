@@ -307,6 +307,13 @@ export class Committer {
   }
 }
 
+/** Options for a request that others wait for, so that it must not wait behind the other requests of its group. */
+export function aheadOfBacklog(options: CallOptions): CallOptions {
+  const { client } = options;
+  if (!client) return options;
+  return { ...options, client: { ...client, group: `ahead of ${client.group}`, member: {} } };
+}
+
 /** The error of a store that has stopped. An exception other than a HoldfastError is a fault in the software. */
 export function commitFailed(error: unknown): HoldfastError {
   if (HoldfastError.is(error)) return error;

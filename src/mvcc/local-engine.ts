@@ -35,7 +35,7 @@ import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch.ts
 import { refusedWatch } from '../model/watch-queue.ts';
 import { backupTooSlow, dump } from './backup.ts';
 import { checkNumber, checkRange, checkTxn, type Limits, type TxnCounts } from './check.ts';
-import { Committer } from './committer.ts';
+import { aheadOfBacklog, Committer } from './committer.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
 import { LARGE_READ } from './large-reads.ts';
@@ -221,7 +221,11 @@ export class LocalEngine {
         onEvaluated?.(this.#options.clock.now() - sinceMs);
       }
     };
-    return this.#committer.submit(run, call, counts.operations === 1 && counts.puts === 1);
+    return this.#committer.submit(
+      run,
+      onGrowth ? aheadOfBacklog(call) : call,
+      counts.operations === 1 && counts.puts === 1,
+    );
   }
 
   /** Throws `LARGE_READ` if the transaction must wait for its turn first. */

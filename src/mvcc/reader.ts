@@ -3,6 +3,7 @@
  * in slices, so that no amount of data blocks the event loop.
  */
 import type { Bytes } from '../base/bytes.ts';
+import type { QueueKey } from '../base/round-robin.ts';
 import type { CallOptions, InTurn, StoreHash } from '../engine/contract.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import type { LeaseKeysRequest } from '../model/lease.ts';
@@ -41,6 +42,7 @@ import type { Store, TableReader } from './table.ts';
 
 /** Lists of the keys of a lease that are made at a time: a small request can ask for a long one. */
 const KEY_LISTS_MAX = 2;
+const UNKNOWN_CLIENT: QueueKey = { group: 'unknown client', member: {} };
 const EVERY_KEY = prefixRange(new Uint8Array(0));
 
 /** A read of one view of the table. */
@@ -135,9 +137,10 @@ export class Reader {
   }
 
   async #run<T>(read: Read<T>, call: CallOptions): Promise<T> {
+    const { signal, client = UNKNOWN_CLIENT } = call;
     // A short read does not wait for its turn among long ones, even if it cannot run at once.
     const short = this.#runner.isBusy
-      ? await this.#runner.run(this.#tryFirstStep(read), call.signal)
+      ? await this.#runner.run(this.#tryFirstStep(read, call), signal, undefined, client)
       : this.#runner.runSync(this.#onCommitted(read));
     return short ? short.value : this.#runInSlices(read, call);
   }
@@ -148,7 +151,8 @@ export class Reader {
   }
 
   // biome-ignore lint/correctness/useYield: it has one step.
-  *#tryFirstStep<T>(read: Read<T>): Steps<{ readonly value: T } | undefined> {
+  *#tryFirstStep<T>(read: Read<T>, call: CallOptions): Steps<{ readonly value: T } | undefined> {
+    call.authorize?.();
     return finishSync(this.#onCommitted(read));
   }
 

@@ -2,9 +2,12 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { systemClock } from '../base/system.ts';
+import type { InTurn } from '../engine/contract.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
+import { HoldfastError } from '../model/errors.ts';
 import type { TxnRequest } from '../model/transaction.ts';
+import { trackSettlement } from '../testing/recipes/world.ts';
 import { LocalEngine } from './local-engine.ts';
 import { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';
@@ -102,4 +105,46 @@ test('the event loop runs between steps that take longer than a slice and its re
   }
   await runner.run(steps());
   expect(turns).toBe(10);
+});
+
+const clientOf = (group: string) => ({ client: { group, member: {} } });
+
+test('many short reads of one client do not delay the read of another, and are dropped when it leaves', async () => {
+  const { engine, endTurn } = await open();
+  let [answered, hasLeft] = [0, false];
+  const authorize = (): void => {
+    if (hasLeft) throw new HoldfastError('cancelled', 'the client left');
+  };
+  const eve = { ...clientOf('eve'), authorize };
+  const flood = Array.from({ length: READS }, () =>
+    engine.txn(READ_TXN, eve).then(() => answered++),
+  );
+  const settled = trackSettlement(Promise.allSettled(flood));
+  const other = trackSettlement(engine.txn(READ_TXN, clientOf('ann')));
+  while (!other.settled) await endTurn();
+  hasLeft = true;
+  while (!settled.settled) await endTurn();
+  expect(answered).toBeLessThan(READS / 4);
+});
+
+test('a write that has its turn among the large reads does not wait behind the other writes of its client', async () => {
+  const { engine, endTurn } = await open();
+  const key = utf8('large');
+  const value = new Uint8Array(1_000_000);
+  const stored = trackSettlement(engine.txn({ success: [{ type: 'put', key, value }] }));
+  while (!stored.settled) await endTurn();
+  let [answered, answeredBefore] = [0, 0];
+  const eve = clientOf('eve');
+  const inTurn: InTurn = (read) => read(() => {}).finally(() => (answeredBefore = answered));
+  const reads = Array.from({ length: 8 }, () => ({ type: 'range', key }) as const);
+  const large = engine.txn(
+    { success: [{ type: 'put', key: utf8('a') }, ...reads] },
+    { ...eve, inTurn },
+  );
+  const small = { success: [{ type: 'delete', key: utf8('a') } as const] };
+  const flood = Array.from({ length: READS }, () => engine.txn(small, eve).then(() => answered++));
+  const all = trackSettlement(Promise.all([large, ...flood]));
+  while (!all.settled) await endTurn();
+  expect(answeredBefore).toBeGreaterThan(0);
+  expect(answeredBefore).toBeLessThan(READS);
 });

@@ -1,8 +1,9 @@
 /**
  * Runs several long computations concurrently in slices of half a millisecond. The event loop runs between
  * two slices, however many computations are waiting. Short computations run at once, but together not longer
- * than a slice before the event loop runs again.
+ * than a slice before the event loop runs again. Clients take turns with each other, and with the store's own work.
  */
+import { type QueueKey, RoundRobin } from '../base/round-robin.ts';
 import type { OnGrowth } from '../engine/contract.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 import { finishSync, type Steps } from './steps.ts';
@@ -11,7 +12,10 @@ const SLICE_MS = 0.5;
 /** If the last slice ended longer ago than this, the next one starts without waiting for the event loop. */
 const REST_MS = 5;
 
+const OWN_WORK: QueueKey = { group: 'own work', member: {} };
+
 interface Task {
+  readonly client: QueueKey;
   readonly steps: Steps<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
@@ -27,7 +31,7 @@ export interface StepRunnerOptions {
 
 export class StepRunner {
   readonly #options: StepRunnerOptions;
-  #tasks: Task[] = [];
+  readonly #tasks = new RoundRobin<Task>();
   #isWorking = false;
   /** Until this time, the event loop must run before the next slice. */
   #restUntilMs = Number.NEGATIVE_INFINITY;
@@ -61,10 +65,16 @@ export class StepRunner {
     }
   }
 
-  run<T>(steps: Steps<T>, signal?: AbortSignal, onGrowth?: OnGrowth): Promise<T> {
+  /** Without `client`, the caller must limit the number of its computations. */
+  run<T>(
+    steps: Steps<T>,
+    signal?: AbortSignal,
+    onGrowth?: OnGrowth,
+    client = OWN_WORK,
+  ): Promise<T> {
     return new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
-      this.#tasks.push({ steps, resolve, reject, signal, onGrowth });
+      this.#tasks.add(client, { client, steps, resolve, reject, signal, onGrowth });
       if (!this.#isWorking) void this.#work();
     });
   }
@@ -72,7 +82,7 @@ export class StepRunner {
   /** Fails all computations with this error, including later ones. */
   stop(error: HoldfastError): void {
     this.#refusal = error;
-    for (const task of this.#tasks.splice(0)) abandon(task, error);
+    while (!this.#tasks.isEmpty) abandon(this.#tasks.next()!, error);
   }
 
   #beginTurn(): number {
@@ -86,12 +96,12 @@ export class StepRunner {
     this.#isWorking = true;
     // Waits for the end of the turn, so that all computations of one turn start together.
     await Promise.resolve();
-    while (this.#tasks.length > 0) {
+    while (!this.#tasks.isEmpty) {
       if (this.#options.now() < this.#restUntilMs) await this.#options.yieldToEventLoop();
       const untilMs = this.#options.now() + SLICE_MS;
       // One task gets the whole slice. If it ends earlier, the next one gets the rest.
       do this.#advance(untilMs);
-      while (this.#tasks.length > 0 && this.#options.now() < untilMs);
+      while (!this.#tasks.isEmpty && this.#options.now() < untilMs);
       // From the end of the slice: its last step may have taken longer than the rest.
       this.#restUntilMs = this.#options.now() + REST_MS;
     }
@@ -99,7 +109,7 @@ export class StepRunner {
   }
 
   #advance(untilMs: number): void {
-    const task = this.#tasks.shift();
+    const task = this.#tasks.next();
     if (!task) return;
     const { steps, signal, onGrowth } = task;
     const refusal = this.#refusal ?? (signal?.aborted && abortError(signal, 'rejected'));
@@ -117,7 +127,7 @@ export class StepRunner {
       }
       if (bytes > 0) onGrowth?.(bytes);
       if (step.done) task.resolve(step.value);
-      else this.#tasks.push(task);
+      else this.#tasks.add(task.client, task);
     } catch (error) {
       abandon(task, HoldfastError.from(error, 'rejected'));
     }

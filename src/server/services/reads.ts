@@ -141,7 +141,7 @@ export class Reads {
   leaseKeys(id: LeaseId, call: Call): Promise<LeaseInfo> {
     const view = this.#options.view(call);
     const inTurn = this.#present.inTurn(call);
-    const wanted = { signal: call.signal, keys: true };
+    const wanted = { signal: call.signal, client: call.queueKey, keys: true };
     if (this.#options.remoteCalls.isRemote) return inTurn(() => view.leaseInfo(id, wanted));
     return view.leaseInfo(id, { ...wanted, inTurn });
   }
