@@ -106,7 +106,7 @@ export class PurgeOutbox {
     return unconfirmed;
   }
 
-  /** Replaces or removes a stored purge. Keeps a later purge of the same page and grant, which covers this one. */
+  /** Replaces or removes a stored purge. Keeps a later purge of the same page, floor and grant, which covers this one. */
   async #replace(purge: Purge, next?: Purge): Promise<void> {
     const key = keyOf(purge);
     await this.#table.update((table) => {
@@ -127,6 +127,6 @@ function readToken(grant: string): Token {
   return token ?? tokenInSeal(seal!);
 }
 
-function keyOf({ grant, target }: Purge): string {
-  return `${PREFIX}${target} ${grant}`;
+function keyOf({ grant, target, floor }: Purge): string {
+  return `${PREFIX}${target} ${floor} ${grant}`;
 }

@@ -123,6 +123,17 @@ function outboxes(): (regions: readonly CacheRegion[]) => PurgeOutbox {
   };
 }
 
+it('a stored purge is not replaced by one with a lower floor', async () => {
+  const { agent, region } = await startRegion('east', [0]);
+  const open = outboxes();
+  const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
+  await cutOff.purge(GRANT, '/page', { withinMs: 50 });
+  await cutOff.purge(GRANT, '/page', { withinMs: 50, floor: 5n });
+  await cutOff.close();
+  await open([region]).repeat();
+  expect(await agent.floor('/page')).toBe(7n);
+});
+
 it('the next sender repeats the purges that an earlier one has not finished', async () => {
   const { agent, region } = await startRegion('east', [0]);
   let receive = (): void => {};

@@ -6,6 +6,8 @@ import { systemClock } from '../../base/system.ts';
 
 /** So many requests of a connection may wait for the answers before theirs. More close it: each takes memory. */
 const PIPELINED_MAX = 100;
+/** How long such a request may wait with an incomplete body. Behind it, Node.js does not see that the client has left. */
+const UNREAD_BODY_MS = 5_000;
 const pipelined = new WeakMap<Socket, number>();
 
 /**
@@ -24,7 +26,10 @@ export async function waitForPipeline(response: ServerResponse): Promise<boolean
   const count = (pipelined.get(socket) ?? 0) + 1;
   pipelined.set(socket, count);
   if (count > PIPELINED_MAX) socket.destroy();
+  const closeIfUnread = (): unknown => response.req.complete || socket.destroy();
+  const cancel = systemClock.wakeAt(systemClock.now() + UNREAD_BODY_MS, closeIfUnread, true);
   await new Promise((resolve) => response.once('socket', resolve));
+  cancel();
   pipelined.set(socket, (pipelined.get(socket) ?? 0) - 1);
   return true;
 }

@@ -13,6 +13,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '../../../test/support/listening.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { within } from '../../testing/waiting.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { HttpGuard, refusalOf } from './guard.ts';
@@ -70,6 +71,20 @@ describe('the reverse proxy', () => {
     socket.write(upload.repeat(3), () => socket.resetAndDestroy());
     await once(socket, 'close');
     expect((await post(url, '5', 'x')).status).toBe(200);
+  });
+
+  it('ends a silent answer whose client has left behind a pipelined upload', async () => {
+    const ended = deferred<void>();
+    const silent: RequestListener = (_, response) =>
+      response.once('close', ended.resolve).write('.');
+    const upstream = await listen(createServer(silent));
+    const url = await listen(createGuardProxy(guardWith(), { upstream }));
+    const socket = connect(Number(new URL(url).port), '127.0.0.1');
+    const upload = `PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 200000\r\n\r\n${'x'.repeat(100_000)}`;
+    socket.write(`GET /events HTTP/1.1\r\nhost: a\r\n\r\n${upload}`);
+    await once(socket, 'data');
+    socket.resetAndDestroy();
+    await within(ended.promise, 'the end of the answer');
   });
 
   it('answers 409 to a stale token, 428 to a missing one, and 400 to an invalid one', async () => {

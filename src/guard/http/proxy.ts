@@ -62,6 +62,9 @@ export interface GuardProxyOptions {
   readonly workMsMax?: number | undefined;
 }
 
+/** Otherwise the connection of a client that has vanished would stay open for as long as its answer is silent. */
+const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 60_000 };
+
 /**
  * Returns a server that does not listen yet. It closes only when no client reads an answer, which may never end: call
  * `closeAllConnections()` after a grace period. When it has closed, the service may still work for clients that have
@@ -87,7 +90,7 @@ export function createGuardProxy(guard: HttpGuard, options: GuardProxyOptions): 
   };
   // By itself Node.js refuses requests without `Host` and those with an unknown `Expect`. They would wait for earlier
   // answers without a limit.
-  const server = createServer({ ...times, requireHostHeader: false }, onRequest);
+  const server = createServer({ ...times, ...KEEP_ALIVE, requireHostHeader: false }, onRequest);
   return server.on('checkExpectation', onRequest);
 }
 
