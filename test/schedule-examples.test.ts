@@ -69,7 +69,7 @@ async function runProgram(code: string): Promise<string> {
 test('the commands of README.md', async () => {
   const [locked = '', scheduled = ''] = example('npx holdfast run', 'README.md').split('\n');
   await shell(locked);
-  await whileRunning(scheduled, () => shell("holdfast cron run '0 3 * * * ./job.sh'"));
+  await whileRunning(scheduled, () => shell('holdfast cron run job'));
   expect(whatRan()).toBe('job.sh\njob.sh\n');
 });
 
