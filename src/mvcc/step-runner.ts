@@ -70,7 +70,7 @@ export class StepRunner {
     steps: Steps<T>,
     signal?: AbortSignal,
     onGrowth?: OnGrowth,
-    client = OWN_WORK,
+    client: QueueKey = OWN_WORK,
   ): Promise<T> {
     return new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
