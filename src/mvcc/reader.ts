@@ -140,7 +140,7 @@ export class Reader {
     const { signal, client = UNKNOWN_CLIENT } = call;
     // A short read does not wait for its turn among long ones, even if it cannot run at once.
     const short = this.#runner.isBusy
-      ? await this.#runner.run(this.#tryFirstStep(read, call), signal, undefined, client)
+      ? await this.#runner.runShort(this.#tryFirstStep(read, call), client, signal)
       : this.#runner.runSync(this.#onCommitted(read));
     return short ? short.value : this.#runInSlices(read, call);
   }

@@ -148,3 +148,23 @@ test('a write that has its turn among the large reads does not wait behind the o
   expect(answeredBefore).toBeGreaterThan(0);
   expect(answeredBefore).toBeLessThan(READS);
 });
+
+test('short reads fill their slices beside a long computation, which goes on, too', async () => {
+  let [nowMs, turns, longSteps] = [0, 0, 0];
+  const yieldToEventLoop = async (): Promise<void> => void turns++;
+  const runner = new StepRunner({ now: () => nowMs, yieldToEventLoop });
+  function* takeTime(ms: number, steps: number): Steps<void> {
+    for (let i = 1; i < steps; i++, longSteps++) {
+      nowMs += ms;
+      yield;
+    }
+    nowMs += ms;
+  }
+  const long = runner.run(takeTime(0.5, 1_000));
+  const short = (_: unknown, i: number): Promise<void> =>
+    runner.runShort(takeTime(0.01, 1), clientOf(`user ${i}`).client, undefined);
+  await Promise.all(Array.from({ length: 500 }, short));
+  expect(turns).toBeLessThan(50);
+  expect(longSteps).toBeGreaterThan(5);
+  await long;
+});

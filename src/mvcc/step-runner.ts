@@ -1,7 +1,7 @@
 /**
  * Runs several long computations concurrently in slices of half a millisecond. The event loop runs between
  * two slices, however many computations are waiting. Short computations run at once, but together not longer
- * than a slice before the event loop runs again. Clients take turns with each other, and with the store's own work.
+ * than a slice before the event loop runs again. Those that must wait get every second slice, in which their clients take turns.
  */
 import { type QueueKey, RoundRobin } from '../base/round-robin.ts';
 import type { OnGrowth } from '../engine/contract.ts';
@@ -12,10 +12,7 @@ const SLICE_MS = 0.5;
 /** If the last slice ended longer ago than this, the next one starts without waiting for the event loop. */
 const REST_MS = 5;
 
-const OWN_WORK: QueueKey = { group: 'own work', member: {} };
-
 interface Task {
-  readonly client: QueueKey;
   readonly steps: Steps<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
@@ -31,7 +28,8 @@ export interface StepRunnerOptions {
 
 export class StepRunner {
   readonly #options: StepRunnerOptions;
-  readonly #tasks = new RoundRobin<Task>();
+  #tasks: Task[] = [];
+  readonly #shortTasks = new RoundRobin<Task>();
   #isWorking = false;
   /** Until this time, the event loop must run before the next slice. */
   #restUntilMs = Number.NEGATIVE_INFINITY;
@@ -65,16 +63,19 @@ export class StepRunner {
     }
   }
 
-  /** Without `client`, the caller must limit the number of its computations. */
-  run<T>(
-    steps: Steps<T>,
-    signal?: AbortSignal,
-    onGrowth?: OnGrowth,
-    client: QueueKey = OWN_WORK,
-  ): Promise<T> {
+  run<T>(steps: Steps<T>, signal?: AbortSignal, onGrowth?: OnGrowth): Promise<T> {
     return new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
-      this.#tasks.add(client, { client, steps, resolve, reject, signal, onGrowth });
+      this.#tasks.push({ steps, resolve, reject, signal, onGrowth });
+      if (!this.#isWorking) void this.#work();
+    });
+  }
+
+  /** Runs a computation of one step. Unlike with `run`, clients may queue any number of them. */
+  runShort<T>(step: Steps<T>, client: QueueKey, signal: AbortSignal | undefined): Promise<T> {
+    return new Promise<T>((yes, reject) => {
+      const resolve = yes as (value: unknown) => void;
+      this.#shortTasks.add(client, { steps: step, resolve, reject, signal, onGrowth: undefined });
       if (!this.#isWorking) void this.#work();
     });
   }
@@ -82,7 +83,8 @@ export class StepRunner {
   /** Fails all computations with this error, including later ones. */
   stop(error: HoldfastError): void {
     this.#refusal = error;
-    while (!this.#tasks.isEmpty) abandon(this.#tasks.next()!, error);
+    for (const task of this.#tasks.splice(0)) abandon(task, error);
+    while (!this.#shortTasks.isEmpty) abandon(this.#shortTasks.next()!, error);
   }
 
   #beginTurn(): number {
@@ -96,20 +98,28 @@ export class StepRunner {
     this.#isWorking = true;
     // Waits for the end of the turn, so that all computations of one turn start together.
     await Promise.resolve();
-    while (!this.#tasks.isEmpty) {
+    for (let isShortFirst = true; this.#hasTasks; isShortFirst = !isShortFirst) {
       if (this.#options.now() < this.#restUntilMs) await this.#options.yieldToEventLoop();
       const untilMs = this.#options.now() + SLICE_MS;
       // One task gets the whole slice. If it ends earlier, the next one gets the rest.
-      do this.#advance(untilMs);
-      while (!this.#tasks.isEmpty && this.#options.now() < untilMs);
+      do this.#advance(this.#nextTask(isShortFirst), untilMs);
+      while (this.#hasTasks && this.#options.now() < untilMs);
       // From the end of the slice: its last step may have taken longer than the rest.
       this.#restUntilMs = this.#options.now() + REST_MS;
     }
     this.#isWorking = false;
   }
 
-  #advance(untilMs: number): void {
-    const task = this.#tasks.next();
+  get #hasTasks(): boolean {
+    return this.#tasks.length > 0 || !this.#shortTasks.isEmpty;
+  }
+
+  #nextTask(isShortFirst: boolean): Task | undefined {
+    if (isShortFirst) return this.#shortTasks.next() ?? this.#tasks.shift();
+    return this.#tasks.shift() ?? this.#shortTasks.next();
+  }
+
+  #advance(task: Task | undefined, untilMs: number): void {
     if (!task) return;
     const { steps, signal, onGrowth } = task;
     const refusal = this.#refusal ?? (signal?.aborted && abortError(signal, 'rejected'));
@@ -127,7 +137,7 @@ export class StepRunner {
       }
       if (bytes > 0) onGrowth?.(bytes);
       if (step.done) task.resolve(step.value);
-      else this.#tasks.add(task.client, task);
+      else this.#tasks.push(task);
     } catch (error) {
       abandon(task, HoldfastError.from(error, 'rejected'));
     }
