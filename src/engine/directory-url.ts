@@ -5,7 +5,7 @@ import { HoldfastError } from '../model/errors.ts';
 
 const SERVER_ADDRESS = /^([^/\\]+:\d+|localhost|\d+(\.\d+){3})$/;
 /** A variable without a value, a connection string of PostgreSQL, or a scheme without its colon. */
-const MISTAKEN_SETTING = /^(undefined$|null$|\$|(host|user|dbname)=|(postgres(ql)?|etcds?)\/\/)/;
+const MISTAKEN_SETTING = /^(undefined$|null$|\$|\w+=|\w+\/\/)/;
 
 export function pathOf(url: string): string {
   if (SERVER_ADDRESS.test(url)) {

@@ -128,7 +128,7 @@ describe('a directory that is no store', () => {
       expect(() => pathOf(url)).toThrow(/^the URL of the authority begins with .*: remove it$/),
   );
 
-  test.each(['undefined', '$URL', 'host=db user=app', 'postgres//db'])(
+  test.each(['undefined', '$URL', 'port=5432 host=db', 'postgres//db'])(
     'is a mistaken setting: %s',
     (url) => expect(() => pathOf(url)).toThrow('has no scheme'),
   );
