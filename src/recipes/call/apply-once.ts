@@ -92,7 +92,11 @@ export async function applyOnceWithin(
     if (unknownOutcomeError && !result.applied && !request.idempotent) throw unknownOutcomeError;
     return result;
   } catch (error) {
-    throw unknownOutcomeError ? withOutcome(error, 'unknown') : error;
+    if (!unknownOutcomeError) throw error;
+    // This error would advise to start again, although the lost request may have been applied.
+    throw HoldfastError.is(error, 'compacted') && !request.idempotent
+      ? unknownOutcomeError
+      : withOutcome(error, 'unknown');
   }
 }
 
