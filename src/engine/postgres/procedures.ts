@@ -406,11 +406,12 @@ begin
         answer := '{}';
       end if;
     when 'era' then
-      m.era := greatest(m.era, (item->>'v')::int);
-      if item ? 'lost' then
+      -- The store may have been restored unnoticed, and no lost revision may be used again.
+      if item ? 'lost' or (item->>'v')::int > m.era then
         m.revision := greatest(m.revision, clock_revision);
-        m.loss := clock_revision;
       end if;
+      if item ? 'lost' then m.loss := clock_revision; end if;
+      m.era := greatest(m.era, (item->>'v')::int);
       answer := '{}';
     when 'alarm' then
       m.alarms := case when item ? 'on' then m.alarms | (item->>'v')::int

@@ -218,6 +218,17 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     expect(view.get('snapshot/a')).toBeUndefined();
   });
 
+  test('uses no lost revision again after a snapshot, if a new process raises the era', async () => {
+    await using earlier = await openEngine(server.url);
+    const goBack = await takeSnapshot();
+    const put = { success: [{ type: 'put', key: utf8('a') } as const] };
+    const lost = await earlier.txn(put);
+    await goBack();
+    await using later = await openEngine(server.url);
+    await later.raiseEra(lost.header.era + 1);
+    expect((await later.txn(put)).header.revision).toBeGreaterThan(lost.header.revision);
+  });
+
   test('grants no token twice after a snapshot that the operator has declared', async () => {
     const goBack = await takeSnapshot();
     const { engine } = await start();
