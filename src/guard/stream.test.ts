@@ -374,6 +374,19 @@ describe('the stream guard', () => {
     }
   });
 
+  it('sends no bytes of a client that was cut off during the preamble', async () => {
+    const device = Object.assign(new SlowDevice(), { hold: true });
+    const { guard, connect } = await start(device, { preamble: Buffer.from('[reset]') });
+    const { socket } = await connect('holdfast 1\na');
+    await expect.poll(() => device.held.length, { timeout: 10_000 }).toBe(1);
+    const closed = guard.close();
+    await once(socket, 'close');
+    device.hold = false;
+    device.held.shift()!();
+    await closed;
+    expect(device.taken).toBe('[reset]');
+  });
+
   it('does not send the preamble again when a holder reconnects', async () => {
     const device = new SlowDevice();
     const { guard, connect } = await start(device, { preamble: Buffer.from('[reset]') });

@@ -216,6 +216,7 @@ export class StreamGuard {
     const holder = `${grant.token} ${orderOfHolder(grant.order)}`;
     if (preamble && this.#resetFor !== holder) await this.#sendPreamble(preamble);
     this.#resetFor = holder;
+    if (socket.destroyed) return;
     this.#verifier.reportAdmitted(grant);
     this.#startClient(socket, grant, rest);
   }

@@ -110,6 +110,8 @@ export function readGrant(
   if (!isWell) throw invalid(grant);
   if (kind === 'read-write-lock' && mode === undefined) throw withoutMode();
   const about = { kind: exclusiveKind(kind), slot, order, holder, authorityName, mode, ensureHeld };
+  // Other languages send an empty text for a missing one. As a name, it would replace that of the real authority.
+  if (authorityName === '') about.authorityName = undefined;
   return { ...about, locks, token: parseToken(token), seal };
 }
 
