@@ -469,7 +469,7 @@ export class Client implements AsyncDisposable {
     await withTimeout(clock, Promise.allSettled(ended), CLOSE_MS_MAX);
     // Not earlier: the error of a call may end the process, which would leave the locks to the TTL.
     this.#isOver = true;
-    const text = 'the client was closed during this call: is an `await` missing?';
+    const text = 'the client was closed during this call (a shutdown, or a missing `await`)';
     for (const fail of [...this.#calls]) fail(closedError(text));
     if (this.#ownsEngine) await withTimeout(clock, this.engine.close(), untilMs - clock.now());
   }

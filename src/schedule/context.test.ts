@@ -13,3 +13,9 @@ test('a job inherits neither the locks nor the async context of the call that as
   const { result } = await tenant.run('ann', () => lock.run(() => schedule.run()));
   expect(JSON.parse(result!)).toEqual({ tenant: 'none', hasEntered: false });
 });
+
+test('the report shows the fields of a plain object that a job has thrown', async () => {
+  await using hf = await connect('memory:', { log: () => {} });
+  const schedule = hf.schedule('s', '0 0 1 1 *', () => Promise.reject({ status: 500 }));
+  await expect(schedule.run()).rejects.toThrow('{"status":500}');
+});

@@ -63,10 +63,9 @@ export function describeError(error: unknown): string {
   try {
     // The message of `fetch` says only that it has failed.
     const cause = error instanceof Error && !HoldfastError.is(error) ? error.cause : undefined;
-    return `${String(error)}${cause instanceof Error ? ` (${cause})` : ''}`.slice(
-      0,
-      RESULT_LENGTH_MAX,
-    );
+    const isPlain = String(error) === '[object Object]';
+    const text = (isPlain ? asText(error) : undefined) ?? String(error);
+    return `${text}${cause instanceof Error ? ` (${cause})` : ''}`.slice(0, RESULT_LENGTH_MAX);
   } catch {
     return asText(error) ?? 'an error without text';
   }
