@@ -24,7 +24,7 @@ import {
   type WaitOptions,
   withTimeout,
 } from './call/interruption.ts';
-import { detachClaim } from './line/detached.ts';
+import { detachClaim, endedError } from './line/detached.ts';
 import { hasCreateRevision } from './line/line.ts';
 import { SealCache, type SealOptions } from './session/seals.ts';
 import type { Holding, Session } from './session/session.ts';
@@ -284,6 +284,7 @@ export class Grant implements AsyncDisposable {
     try {
       await call.race(closeAttempt());
       const detached = await detachClaim(session, grant, ttlMs, call);
+      if (this.#releasing) throw endedError(grant);
       this.#releasing = Promise.resolve();
       this.#isDetached = true;
       return detached;

@@ -88,3 +88,14 @@ it('a deleted permit is lost although another session has taken its slot', async
   expect(next.key).toEqual(permit.key);
   await eventually(() => !permit.held, 'the loss of the permit');
 });
+
+it('detach fails if the grant is released before its answer has arrived', async () => {
+  const grant = await hf.lock('x').acquire();
+  engine.txn = async (request, options) => {
+    const result = await inner.txn(request, options);
+    const isMove = request.compare?.some(({ target }) => target === 'mod');
+    if (isMove) await grant.release();
+    return result;
+  };
+  await expect(grant.detach({ ttl: '1h' })).rejects.toMatchObject({ code: 'grant-lost' });
+});
