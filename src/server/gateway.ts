@@ -255,6 +255,13 @@ export class Gateway {
     let takenBytes = 0;
     try {
       for await (const part of exchange.body) {
+        // Before it is scanned, because hundreds of connections may bring their first part in one turn.
+        if (part.length > SHORT_REQUEST_BYTES) {
+          held += part.length;
+          if (!exchange.countRequestBytes(part.length)) throw refusal('too many requests');
+          await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+          if (exchange.isOver) return;
+        }
         for (const text of objects.feed(part)) {
           cancel();
           isArriving = false;
@@ -277,10 +284,6 @@ export class Gateway {
         if (!hasRoom) throw refusal('too many requests');
         if (objects.bytesSinceObject > SHORT_REQUEST_BYTES) {
           this.#options.callers.requireUser(call.identity);
-        }
-        // White space takes time, but no memory, which is what `exchange.turn` counts.
-        if (part.length > SHORT_REQUEST_BYTES) {
-          await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
         }
         await exchange.turn(part.length);
       }

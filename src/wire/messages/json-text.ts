@@ -198,6 +198,14 @@ export function jsonText(bytes: Bytes): string {
 const OPEN = 0x7b;
 const CLOSE = 0x7d;
 
+/** Returns the index of the next quote or backslash, or the last index. Long requests are mostly strings. */
+function skipPlain(chunk: Bytes, from: number): number {
+  const last = chunk.length - 1;
+  let at = from;
+  while (at < last && chunk[at] !== QUOTE && chunk[at] !== BACKSLASH) at++;
+  return at;
+}
+
 /**
  * Splits a stream of JSON objects, the body of a streaming call, into one text per object. Works on
  * bytes, so a chunk may end within a character.
@@ -230,6 +238,7 @@ export class JsonObjects {
     let start = 0;
     this.bytesSinceObject += chunk.length;
     for (let i = 0; i < chunk.length; i++) {
+      if (this.#inString && !this.#escaped) i = skipPlain(chunk, i);
       const byte = chunk[i]!;
       if (this.#depth === 0) {
         if (byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09) continue;
