@@ -186,11 +186,12 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
   test('is accepted by a client that has seen an empty store meanwhile', async () => {
     const { engine } = await start();
     const put = { success: [{ type: 'put', key: utf8('a') } as const] };
-    await engine.txn(put);
+    const { era, revision } = (await engine.txn(put)).header;
     const text = await dump();
     await sql('drop schema holdfast cascade');
     await (await start()).close();
-    await sql('update holdfast.meta set era = 30000');
+    // Ahead of the known store, but in the same era: a higher one would tell the client to accept it.
+    await sql(`update holdfast.meta set era = ${era}, revision = ${revision + 1}`);
     await engine.status();
     await expect(engine.txn(put)).rejects.toMatchObject({ code: 'era-regressed' });
     await restore(text);
