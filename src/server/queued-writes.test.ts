@@ -75,12 +75,14 @@ test.each([undefined, 'root'])(
       signal: leaving.signal,
       queueKey: { group: '', member: {} },
     };
-    const queued = backend.txn(
-      { success: [{ type: 'delete', key: KEY }] },
-      call as unknown as Call,
-    );
+    const writes = [
+      { type: 'put', key: KEY, ignoreValue: true },
+      { type: 'delete', key: KEY },
+    ] as const;
+    const queued = writes.map((one) => backend.txn({ success: [one] }, call as unknown as Call));
     leaving.abort();
-    await expect(queued).rejects.toMatchObject({ outcome: 'rejected' });
+    const dropped = { reason: { outcome: 'rejected' } };
+    expect(await Promise.allSettled(queued)).toMatchObject([dropped, dropped]);
     expect((await engine.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
     await backend.close();
   },
