@@ -50,8 +50,10 @@ describe.skipIf(!installed('etcd'))('etcd (Debian)', () => {
     txnResultToModel(await client.unary(KVService.Txn, txnToWire(request)));
 
   test('puts, reads and deletes; revisions, versions and leases come back as they are', async () => {
-    const lease = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
-    expect(lease.ID).toBeGreaterThan(2n ** 53n);
+    // No `number` can hold this id. An id that etcd chooses depends on its port, and may be small.
+    const ID = 2n ** 62n + 1n;
+    const lease = await client.unary(LeaseService.LeaseGrant, { ID, TTL: 60 });
+    expect(lease.ID).toBe(ID);
     await client.unary(KVService.Put, { key: utf8('a'), value: utf8('1'), lease: lease.ID });
     const found = await range('a');
     expect(found.kvs[0]).toMatchObject({ version: 1, lease: lease.ID });
