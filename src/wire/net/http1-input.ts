@@ -4,7 +4,6 @@
  * chunks of one byte.
  */
 import type { Socket } from 'node:net';
-import { groupOf } from './client-group.ts';
 import type { InputScheduler } from './input-scheduler.ts';
 
 /** How many lines are processed at once. Time is spent on lines (headers, chunks), not on their length. */
@@ -23,6 +22,7 @@ export function scheduleHttp1Input(
   onFault: (error: unknown) => void,
 ): void {
   const [receive] = socket.listeners('data') as [(part: Buffer) => void];
+  const schedule = scheduler.inputOf(socket);
   let isWaiting = false;
   let isReading = false;
   const read = (): Buffer | null => {
@@ -64,7 +64,7 @@ export function scheduleHttp1Input(
     if (!isWaiting) {
       isWaiting = true;
       arriving = chunk;
-      scheduler.add(groupOf(socket), processPart);
+      schedule(processPart);
       if (!arriving) return;
       arriving = undefined;
     }

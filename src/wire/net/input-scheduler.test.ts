@@ -1,3 +1,4 @@
+import { Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
@@ -56,4 +57,25 @@ test('short requests are processed at once, but only for a millisecond of a turn
   expect(processed).toBe(4);
   await nextTurn();
   expect(processed).toBe(8);
+});
+
+test('a storm of new connections does not delay an older one of the same client', async () => {
+  const clock = new ManualClock();
+  const scheduler = new InputScheduler(clock);
+  const processed: string[] = [];
+  const open = (name: string): (() => void) => {
+    const schedule = scheduler.inputOf(new Socket());
+    return () =>
+      schedule(() => {
+        processed.push(name);
+        clock.advance(1);
+        return false;
+      });
+  };
+  const sendOnOld = open('old');
+  clock.advance(5_000);
+  for (let i = 0; i < 100; i++) open('new')();
+  sendOnOld();
+  while (scheduler.isBusy) await nextTurn();
+  expect(processed.slice(0, 4)).toEqual(['new', 'new', 'old', 'new']);
 });

@@ -2,13 +2,15 @@
  * Shares the event loop between the connections of a server while they process their input. One read can bring
  * thousands of requests, so input is processed in parts, for about a millisecond in each turn of the event loop.
  * Users and clients without a login take turns, then the groups of either, then the connections of a group.
+ * A group's new connections take turns with its older ones, so that a storm of them does not delay the renewal of its leases.
  *
  * Use it for bytes that arrive: it starts at once if nothing else waits, and creates no promises. For long work on
  * a request that has been read, use `TimeSlicer`, where a call can leave the queue when it ends.
  */
+import type { Socket } from 'node:net';
 import type { Clock } from '../../base/clock.ts';
 import { RoundRobin } from '../../base/round-robin.ts';
-import { type ClientGroup, queueKeyIn } from './client-group.ts';
+import { type ClientGroup, groupOf, queueKeyIn } from './client-group.ts';
 
 /** A write needs up to three turns, so a flood of input delays it by three times this. */
 const TURN_MS = 1;
@@ -17,13 +19,16 @@ export const PART_MS = 1;
 /** While users are active, clients without a login get shorter parts, and each of these ends the turn. */
 const SHORT_PART_MS = 0.2;
 const USERS_ACTIVE_MS = 10_000;
+/** How long a connection counts as new. */
+const NEW_MS = 5_000;
 
 /** Processes a connection's input for about `ms`. Returns whether more is left. */
-type ProcessPart = (ms: number) => boolean;
+export type ProcessPart = (ms: number) => boolean;
 
 interface Waiting {
   readonly group: ClientGroup;
   readonly processPart: ProcessPart;
+  readonly newUntilMs: number;
 }
 
 export class InputScheduler {
@@ -45,7 +50,7 @@ export class InputScheduler {
         return;
       }
       const ms = this.#partMs(waiting.group, nowMs);
-      if (waiting.processPart(ms)) this.#enter(waiting);
+      if (waiting.processPart(ms)) this.#enter(waiting, nowMs);
       if (ms === SHORT_PART_MS) untilMs = Math.min(untilMs, nowMs + ms);
       nowMs = this.#clock.now();
     } while (nowMs < untilMs);
@@ -65,12 +70,22 @@ export class InputScheduler {
    * Calls `processPart` in turn with those of other connections, until it returns false. The first call is
    * immediate if no other input waits, which saves time for a single short request.
    */
-  add(group: ClientGroup, processPart: ProcessPart): void {
+  add(
+    group: ClientGroup,
+    processPart: ProcessPart,
+    newUntilMs: number = Number.NEGATIVE_INFINITY,
+  ): void {
     if (!this.#isScheduled && !this.#processAtOnce(group, processPart)) return;
-    this.#enter({ group, processPart });
+    this.#enter({ group, processPart, newUntilMs }, this.#clock.now());
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     setImmediate(this.#serve);
+  }
+
+  /** Returns `add` for the input of a connection that was just opened. */
+  inputOf(socket: Socket): (processPart: ProcessPart) => void {
+    const newUntilMs = this.#clock.now() + NEW_MS;
+    return (processPart) => this.add(groupOf(socket), processPart, newUntilMs);
   }
 
   /** Returns whether input is left. Does nothing if other input has just taken a turn's time. */
@@ -92,7 +107,9 @@ export class InputScheduler {
     return isAnonymous && nowMs - this.#userAtMs < USERS_ACTIVE_MS ? SHORT_PART_MS : PART_MS;
   }
 
-  #enter(waiting: Waiting): void {
-    this.#waiting.add(queueKeyIn(waiting.group, waiting.processPart), waiting);
+  #enter(waiting: Waiting, nowMs: number): void {
+    const { divisions = [], group, member } = queueKeyIn(waiting.group, waiting.processPart);
+    const age = nowMs < waiting.newUntilMs ? 'new' : 'established';
+    this.#waiting.add({ divisions: [...divisions, group], group: age, member }, waiting);
   }
 }

@@ -280,7 +280,7 @@ export class Http2Server {
   #startTls(tls: TlsServer, socket: Socket): void {
     const transport = new TlsTransport(socket, {
       inOwnTurn: (step) => this.#inOwnTurn(socket, step),
-      inParts: (processPart) => this.#scheduler.add(groupOf(socket), processPart),
+      inParts: this.#scheduler.inputOf(socket),
     });
     tls.emit('connection', transport);
     // The TLS socket reads only from a connected socket.

@@ -11,8 +11,7 @@ import type { Socket } from 'node:net';
 import type { Clock } from '../../base/clock.ts';
 import type { Connection } from '../http2/connection.ts';
 import { INTERNAL_ERROR } from '../http2/errors.ts';
-import { groupOf } from './client-group.ts';
-import type { InputScheduler } from './input-scheduler.ts';
+import type { InputScheduler, ProcessPart } from './input-scheduler.ts';
 import { readInto } from './read-into.ts';
 
 /** More unsent output than this stops reading while the socket is blocked. */
@@ -88,9 +87,10 @@ export class SocketDriver {
     this.#clock = clock;
     this.#events = events;
     this.receivedAtMs = clock.now();
+    const schedule = scheduler?.inputOf(socket);
     const read = (chunk: Uint8Array): void => {
       this.receivedAtMs = clock.now();
-      if (scheduler) this.#enqueue(chunk, scheduler);
+      if (schedule) this.#enqueue(chunk, schedule);
       else this.#process(chunk);
     };
     // 'data' delivers bytes that the socket has buffered already, and all bytes where `readInto` is
@@ -125,9 +125,9 @@ export class SocketDriver {
     process.nextTick(this.#flushLater);
   }
 
-  #enqueue(chunk: Uint8Array, scheduler: InputScheduler): void {
+  #enqueue(chunk: Uint8Array, schedule: (processPart: ProcessPart) => void): void {
     this.inputBytes += chunk.length;
-    if (this.#input.push(chunk) === 1) scheduler.add(groupOf(this.socket), this.#processPart);
+    if (this.#input.push(chunk) === 1) schedule(this.#processPart);
     if (this.#input.length >= FULL_READS_MAX) this.socket.pause();
     // Counts the memory.
     if (chunk.length >= FULL_READ_BYTES) this.#events.onTurn();
