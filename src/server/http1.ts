@@ -7,16 +7,13 @@ import type { Clock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type ClientGroup, groupOf, rawSocket } from '../wire/net/client-group.ts';
 import type { ClientMemoryBudget, CountedConnection } from '../wire/net/client-memory-budget.ts';
+import { FULL_READ_BYTES, READ_AHEAD_BYTES } from '../wire/net/read-into.ts';
 import type { Endpoints } from './endpoints.ts';
 import { EXCHANGE_BYTES, type Exchange, type Fields, page, respond } from './exchange.ts';
 import type { Shutdown } from './shutdown.ts';
 
 /** Estimated memory of the name or value of a header, without its characters. */
 const HEADER_TEXT_BYTES = 40;
-/**
- * Node.js reads this much behind a request that waits: a part of its body, and what follows on the socket.
- */
-const READ_AHEAD_BYTES = 131_072;
 /** Pipelined requests that may wait for earlier responses. With more, the connection is closed. */
 const PIPELINED_MAX = 8;
 
@@ -60,7 +57,8 @@ class Http1Connection implements CountedConnection {
 
   get heldBytes(): number {
     if (this.#socket.destroyed) return 0;
-    const aheadBytes = this.#waiting.length > 0 ? READ_AHEAD_BYTES : 0;
+    const mayReadAhead = this.#waiting.length > 0 || this.requestBytes >= FULL_READ_BYTES;
+    const aheadBytes = mayReadAhead ? READ_AHEAD_BYTES : 0;
     return this.requestBytes + aheadBytes + this.answerBytes;
   }
 

@@ -5,12 +5,11 @@
  */
 import type { Socket } from 'node:net';
 import type { InputScheduler } from './input-scheduler.ts';
+import { FULL_READ_BYTES } from './read-into.ts';
 
 /** How many lines are processed at once. Time is spent on lines (headers, chunks), not on their length. */
 const PART_LINES = 512;
 const NEWLINE = 0x0a;
-/** The size of a full read, after which the socket probably has more. */
-const FULL_READ_BYTES = 65_536;
 
 /**
  * Call this after `node:http` has taken the socket. Waiting input stays in the socket's own buffer. If a request

@@ -10,8 +10,13 @@ import { Socket } from 'node:net';
 import { copyBytes } from '../../base/allocate.ts';
 import type { Bytes } from '../../base/bytes.ts';
 
+/** The size of a full read, after which the socket probably has more. */
+export const FULL_READ_BYTES = 65_536;
+/** Node.js reads this much beyond what its reader has taken. */
+export const READ_AHEAD_BYTES: number = 2 * FULL_READ_BYTES;
+
 /** Shared by all sockets: each read is copied before the next one begins. */
-const MEMORY: Bytes = new Uint8Array(65_536);
+const MEMORY: Bytes = new Uint8Array(FULL_READ_BYTES);
 
 interface Handle {
   useUserBuffer?(memory: Bytes): void;

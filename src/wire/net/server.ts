@@ -29,7 +29,8 @@ import { BusyPoll } from './busy-poll.ts';
 import { groupOf, queueKeyIn, rawSocket, transportOf } from './client-group.ts';
 import { ClientMemoryBudget } from './client-memory-budget.ts';
 import { ConnectionLimit } from './connection-limit.ts';
-import { detectProtocol } from './detect-protocol.ts';
+import { detectProtocol, type Protocol } from './detect-protocol.ts';
+import { waitForFirstRead } from './first-read.ts';
 import { scheduleHttp1Input } from './http1-input.ts';
 import { InputScheduler } from './input-scheduler.ts';
 import { OpenConnections } from './open-connections.ts';
@@ -303,15 +304,19 @@ export class Http2Server {
   #detect(socket: Socket): void {
     socket.on('error', () => {});
     detectProtocol(socket, (protocol) => {
-      this.#inOwnTurn(socket, () => {
-        const raw = rawSocket(socket);
-        const acceptedAtMs = this.#undetected.get(raw) ?? this.#clock.now();
-        this.#undetected.delete(raw);
-        if (protocol === 'h2') this.#serveHttp2(socket, acceptedAtMs);
-        else this.#serveHttp1(socket);
-        socket.resume();
-      });
+      waitForFirstRead(socket, this.#budget, () =>
+        this.#inOwnTurn(socket, () => this.#serve(socket, protocol)),
+      );
     });
+  }
+
+  #serve(socket: Socket, protocol: Protocol): void {
+    const raw = rawSocket(socket);
+    const acceptedAtMs = this.#undetected.get(raw) ?? this.#clock.now();
+    this.#undetected.delete(raw);
+    if (protocol === 'h2') this.#serveHttp2(socket, acceptedAtMs);
+    else this.#serveHttp1(socket);
+    socket.resume();
   }
 
   #serveHttp2(socket: Socket, acceptedAtMs: number): void {

@@ -12,12 +12,10 @@ import type { Clock } from '../../base/clock.ts';
 import type { Connection } from '../http2/connection.ts';
 import { INTERNAL_ERROR } from '../http2/errors.ts';
 import type { InputScheduler, ProcessPart } from './input-scheduler.ts';
-import { readInto } from './read-into.ts';
+import { FULL_READ_BYTES, readInto } from './read-into.ts';
 
 /** More unsent output than this stops reading while the socket is blocked. */
 const PAUSE_READING_BYTES = 1_048_576;
-/** The size of a full read, after which the socket probably has more. */
-const FULL_READ_BYTES = 65_536;
 const FULL_READS_MAX = 2;
 /** Output is sent after each piece of input. */
 const PIECE_BYTES = 4_096;
