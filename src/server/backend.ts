@@ -33,6 +33,7 @@ import { SealKeys } from './sealing/keys.ts';
 import { Reads, type ScheduledEngine } from './services/reads.ts';
 import { RemoteCalls } from './services/remote-calls.ts';
 import { UserLeases } from './services/user-leases.ts';
+import { WriteMemory } from './services/write-memory.ts';
 import { Shutdown } from './shutdown.ts';
 import type { TenantLimits } from './tenants/quotas.ts';
 import { Tenants } from './tenants/tenants.ts';
@@ -149,6 +150,7 @@ export class Backend {
   readonly audit: AuditRecorder;
   readonly wire: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
+  readonly writeMemory: WriteMemory;
   readonly reads: Reads;
   /** Ends the long-lived calls at the start of a shutdown. */
   readonly shutdown: Shutdown = new Shutdown();
@@ -173,6 +175,7 @@ export class Backend {
       (lease) => this.leaseOwners.known(lease),
     );
     this.clientMemory = new ClientMemoryBudget(options.clientMemoryBytesMax, options.clock);
+    this.writeMemory = new WriteMemory(this.clientMemory.connectionBytesMax);
     this.logins = new LoginThrottle(options.clock);
     this.passwords = new PasswordHasher(options.passwordCost);
     this.tenants = new Tenants(options.engine, options.clock, options.tenantLimits);
@@ -194,6 +197,7 @@ export class Backend {
       remoteCalls: this.remoteCalls,
       clock,
       budget: this.clientMemory,
+      writeMemory: this.writeMemory,
       tenants: this.tenants,
       authorizer: this.authorizer,
       view: (call) => this.#view(call),

@@ -2,8 +2,11 @@
 import { HoldfastError } from '../../model/errors.ts';
 import { ttlToWire } from '../../wire/messages/convert.ts';
 import type {
+  LeaseGrantRequest,
+  LeaseGrantResponseInit,
   LeaseKeepAliveRequest,
   LeaseKeepAliveResponseInit,
+  LeaseRevokeResponseInit,
   LeaseTimeToLiveRequest,
   LeaseTimeToLiveResponseInit,
 } from '../../wire/messages/gen/rpc.ts';
@@ -11,27 +14,21 @@ import { LeaseService } from '../../wire/messages/methods.ts';
 import type { StreamCall } from '../../wire/net/grpc-server.ts';
 import type { Backend, Call } from '../backend.ts';
 import { type Handler, stream, unary } from './service.ts';
+import { LEASE_WRITE_BYTES } from './write-memory.ts';
 
 /** On the wire, a TTL of 0 means that the lease does not exist. */
 const TTL_SECONDS_MIN = 1;
 
 export function leaseService(backend: Backend): Handler[] {
+  const counted = <T>(call: Call, write: () => Promise<T>): Promise<T> =>
+    backend.writeMemory.run(call.queueKey.group, LEASE_WRITE_BYTES, write);
   return [
-    unary(LeaseService.LeaseGrant, async (request, call) => {
-      backend.authorizer.authorizeGrant(call.identity);
-      const view = backend.authorizedView(call, []);
-      const ttlMs = Math.max(request.TTL, TTL_SECONDS_MIN) * 1_000;
-      const grant = await backend.userLeases.add(call.identity.user, () =>
-        view.grantLease({ id: request.ID, ttlMs }, { client: call.queueKey }),
-      );
-      return { header: backend.header(grant.header), ID: grant.id, TTL: ttlToWire(grant.ttlMs) };
-    }),
-    unary(LeaseService.LeaseRevoke, async (request, call) => {
-      await backend.leaseAccess.authorize(request.ID, 'write', call);
-      const view = backend.authorizedView(call, [], [request.ID]);
-      const header = await view.revokeLease(request.ID, { client: call.queueKey });
-      return { header: backend.header(header) };
-    }),
+    unary(LeaseService.LeaseGrant, (request, call) =>
+      counted(call, () => grant(backend, request, call)),
+    ),
+    unary(LeaseService.LeaseRevoke, (request, call) =>
+      counted(call, () => revoke(backend, request.ID, call)),
+    ),
     unary(LeaseService.LeaseTimeToLive, (request, call) => timeToLive(backend, request, call)),
     unary(LeaseService.LeaseLeases, async (_request, call) => {
       backend.requireOperator(call);
@@ -44,6 +41,27 @@ export function leaseService(backend: Backend): Handler[] {
       runOnFrames: (frames, call) => framedKeepAlives(backend, frames, call),
     }),
   ];
+}
+
+async function grant(
+  backend: Backend,
+  { ID, TTL }: LeaseGrantRequest,
+  call: Call,
+): Promise<LeaseGrantResponseInit> {
+  backend.authorizer.authorizeGrant(call.identity);
+  const view = backend.authorizedView(call, []);
+  const ttlMs = Math.max(TTL, TTL_SECONDS_MIN) * 1_000;
+  const lease = await backend.userLeases.add(call.identity.user, () =>
+    view.grantLease({ id: ID, ttlMs }, { client: call.queueKey }),
+  );
+  return { header: backend.header(lease.header), ID: lease.id, TTL: ttlToWire(lease.ttlMs) };
+}
+
+async function revoke(backend: Backend, ID: bigint, call: Call): Promise<LeaseRevokeResponseInit> {
+  await backend.leaseAccess.authorize(ID, 'write', call);
+  const view = backend.authorizedView(call, [], [ID]);
+  const header = await view.revokeLease(ID, { client: call.queueKey });
+  return { header: backend.header(header) };
 }
 
 async function timeToLive(

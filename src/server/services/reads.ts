@@ -27,13 +27,14 @@ import type { Tenants } from '../tenants/tenants.ts';
 import { LongReads } from './long-reads.ts';
 import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
 import type { RemoteCalls } from './remote-calls.ts';
-import { WriteMemory } from './write-memory.ts';
+import { memoryOfTxn, type WriteMemory } from './write-memory.ts';
 
 export interface ReadsOptions {
   readonly engine: Engine;
   readonly remoteCalls: RemoteCalls;
   readonly clock: Clock;
   readonly budget: ClientMemoryBudget;
+  readonly writeMemory: WriteMemory;
   readonly tenants: Tenants;
   readonly authorizer: Authorizer;
   /** Returns the engine as the caller sees it, with the turns and limits of its tenant. */
@@ -62,7 +63,6 @@ export class Reads {
   readonly #txns: LongReads;
   /** The parts of snapshots. */
   readonly #snapshots: LongReads;
-  readonly #writes: WriteMemory;
   readonly #statusReads = new SharedReads<Status>();
 
   constructor(options: ReadsOptions) {
@@ -83,7 +83,6 @@ export class Reads {
     this.#past = newQueue();
     this.#txns = newQueue();
     this.#snapshots = newQueue();
-    this.#writes = new WriteMemory(budget.connectionBytesMax);
   }
 
   /** Concurrent calls share one, because a remote engine needs several requests for it. */
@@ -126,7 +125,7 @@ export class Reads {
   txn(view: Engine, request: TxnRequest, call: Call, given?: TxnOptions): Promise<TxnResult> {
     // Without a client, it would share a queue with the expiry of leases and other work of the server.
     const options = given?.client ? given : { ...given, client: call.queueKey };
-    return this.#writes.run(options.client!.group, request, () => {
+    return this.#options.writeMemory.run(options.client!.group, memoryOfTxn(request), () => {
       // The owner of a shared directory limits the work and the size of its answers itself.
       if (!this.#options.engine.synchronous)
         checkRemoteWork(request, view.capabilities.operationsMax);

@@ -4,21 +4,21 @@ import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { eventually } from '../../testing/waiting.ts';
-import { KVService } from '../../wire/messages/methods.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { eventually, within } from '../../testing/waiting.ts';
+import { KVService, LeaseService } from '../../wire/messages/methods.ts';
 import { RESOURCE_EXHAUSTED } from '../../wire/messages/status.ts';
-import { WriteMemory } from './write-memory.ts';
+import { LEASE_WRITE_BYTES, WriteMemory } from './write-memory.ts';
 
 const MIB = 2 ** 20;
 const PUT = { key: utf8('k'), value: new Uint8Array(MIB) };
 
 test('a write that is refused at once does not count', async () => {
   const memory = new WriteMemory(2 * MIB);
-  const request = { success: [{ type: 'put', ...PUT } as const] };
   const refuse = (): never => {
     throw new Error('refused');
   };
-  for (let i = 0; i < 3; i++) expect(() => memory.run('ann', request, refuse)).toThrow('refused');
+  for (let i = 0; i < 3; i++) expect(() => memory.run('ann', MIB, refuse)).toThrow('refused');
 });
 
 test('writes count until the engine has carried them out, also if their client has left', async () => {
@@ -48,4 +48,33 @@ test('writes count until the engine has carried them out, also if their client h
   disk.resolve();
   await client.unary(KVService.Put, { key: utf8('short') });
   await client.unary(KVService.Put, PUT);
+});
+
+test.each([
+  ['grantLease', LeaseService.LeaseGrant],
+  ['revokeLease', LeaseService.LeaseRevoke],
+] as const)('so does %s', async (name, method) => {
+  await using engine = await openMemoryEngine();
+  const disk = deferred<never>();
+  let begun = 0;
+  const waitForDisk = (): Promise<never> => {
+    begun++;
+    return disk.promise;
+  };
+  await using fixture = await ServerFixture.open({
+    engine: { ...engine, [name]: waitForDisk },
+    clientMemoryBytesMax: MIB,
+  });
+  const room = (0.75 * MIB) / LEASE_WRITE_BYTES;
+  const request = { ID: 1n, TTL: 60 };
+  while (begun < room) {
+    const [former, expected] = [fixture.client(), begun + 16];
+    for (let i = 0; i < 16; i++) former.unary(method, request).catch(() => {});
+    await eventually(() => begun === expected, 'the writes to reach the engine');
+    former.destroy();
+  }
+
+  const refused = await within(refusedCall(fixture.client(), method, request), 'the refusal');
+  expect([refused?.code, begun]).toEqual([RESOURCE_EXHAUSTED, room]);
+  disk.reject(new HoldfastError('unavailable', 'the test is over'));
 });

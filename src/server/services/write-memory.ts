@@ -3,12 +3,18 @@
  * called back. When its client closes the connection, `ClientMemoryBudget` forgets it, but it still takes memory
  * until it is durable.
  */
-import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
+import type { TxnRequest } from '../../model/transaction.ts';
 import { countBytes, countOperations } from '../../model/txn-contents.ts';
 import { refusal } from '../access/refusal.ts';
 
 /** Estimated memory of an operation or comparison without its key and value. */
 const OPERATION_BYTES = 300;
+/** Estimated memory of a call that grants or revokes a lease. */
+export const LEASE_WRITE_BYTES = 4_096;
+
+export function memoryOfTxn(request: TxnRequest): number {
+  return countOperations(request) * OPERATION_BYTES + countBytes(request);
+}
 
 export class WriteMemory {
   readonly #bytesMax: number;
@@ -20,8 +26,7 @@ export class WriteMemory {
   }
 
   /** Runs a write, or refuses it if those of the group already take too much memory. */
-  run(group: string, request: TxnRequest, write: () => Promise<TxnResult>): Promise<TxnResult> {
-    const bytes = countOperations(request) * OPERATION_BYTES + countBytes(request);
+  run<T>(group: string, bytes: number, write: () => Promise<T>): Promise<T> {
     const held = (): number => (this.#held.get(group) ?? 0) + bytes;
     if (held() > this.#bytesMax) return Promise.reject(refusal('too many requests'));
     // First, because it may throw.
