@@ -225,6 +225,15 @@ describe('a period that is back-filled', () => {
     expect(started(next.state, at(2)).tick.atMs).toBe(at(2));
   });
 
+  test("loses no tick that is due meanwhile, with missed: 'all'", () => {
+    const rules = { ...RULES, missed: 'all' } as const;
+    const filled = started(backfill(hourly(), period(0, 0), nothing).state, at(0.5));
+    const end = finish(filled.state, rules, attempt(at(0), at(3.5)), { state: 'done' });
+    const next = start(end.state, rules, at(3.5), acceptAnyTick);
+    expect([...end.reports, ...next.reports]).toMatchObject([{ atMs: at(0), state: 'done' }]);
+    expect(next.state.open.map(({ atMs }) => atMs)).toEqual([at(1), at(2), at(3)]);
+  });
+
   test('includes ticks that were cancelled before their first attempt', () => {
     const reports = [0, 1].map(
       (attempts) => ({ atMs: at(-attempts), state: 'cancelled', attempts }) as const,

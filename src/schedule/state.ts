@@ -240,8 +240,10 @@ export function finish(
     (tick?.failures ?? 0) > 0 &&
     present.open.some((one) => one.attempts === 0 && !one.isRequested);
   const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
+  // `start` then opens all ticks that a back-fill has delayed.
+  const keepsAll = tick?.isBackfill && rules.missed === 'all' && !paused;
   const { state, reports } =
-    overlap === 'allow'
+    overlap === 'allow' || keepsAll
       ? { state: present, reports: [] }
       : decide(
           present,
