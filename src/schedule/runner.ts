@@ -122,6 +122,11 @@ export class ScheduleRunner implements Schedule {
     return this.#stopped.signal.aborted || this.#context.closing() !== undefined;
   }
 
+  /** It was stopped, and none of its jobs runs any more. */
+  get hasEnded(): boolean {
+    return this.isStopped && !this.#isStarting && this.#attempts.size === 0;
+  }
+
   stop(options?: WaitOptions): Promise<void> {
     return waitForStop(this.#context, this.name, this.#stop(), options);
   }
@@ -132,9 +137,9 @@ export class ScheduleRunner implements Schedule {
     // A job may stop its own schedule. Requested ticks may be waiting for that job, and so may other jobs that stop it.
     const isInJob = [...this.#attempts.values()].some(({ grant }) => isInWorkOf(grant));
     if (!isInJob && !this.#requests.areStarted(this.#state)) await this.#startRequested();
-    this.#cancelTimer();
     // Otherwise the expression could overwrite that of the schedule which replaces this one.
     this.#stopped.abort();
+    this.setTimer();
     await this.#defining;
     await this.#starting;
     if (!isInJob) await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
@@ -170,7 +175,14 @@ export class ScheduleRunner implements Schedule {
 
   #mayStart(tick: OpenTick): boolean {
     if (this.#state && !mayStart(this.#state, tick)) return false;
+    if (tick.isBackfill && this.#isOtherBackfillRunning(tick)) return false;
     return !this.#isStopping || this.#requests.includes(tick);
+  }
+
+  /** Back-filled ticks run one by one, also if ticks may overlap. */
+  #isOtherBackfillRunning({ atMs }: OpenTick): boolean {
+    const { open = [] } = this.#state ?? {};
+    return open.some((other) => other.isBackfill && other.atMs !== atMs && this.#isRunning(other));
   }
 
   async backfill(from: Date, until: Date, options: WaitOptions = {}): Promise<Date[]> {
@@ -259,7 +271,7 @@ export class ScheduleRunner implements Schedule {
   /** Sets the timer for what is to do next. */
   setTimer(): void {
     this.#cancelTimer();
-    if (this.#isStarting || this.isStopped) return;
+    if (this.#isStarting) return;
     const { clock } = this.#context.authority;
     const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
     // Changes of the state must not postpone a standby again and again.
@@ -278,11 +290,13 @@ export class ScheduleRunner implements Schedule {
     if (!this.#state) return Number.POSITIVE_INFINITY;
     const { nextMs = Number.POSITIVE_INFINITY, open } = this.#state;
     const { overlap, delayMs } = this.#settings;
-    const nextDueMs = this.#isStopping ? Number.POSITIVE_INFINITY : nextMs + delayMs;
     if (overlap !== 'allow' && (this.#running.size > 0 || this.#attempts.size > 0)) {
+      // Also after `stop`, because no other process can cancel the attempt.
       const canCancel = overlap === 'cancel' && !this.#state.paused && this.#cancellable.length > 0;
-      return canCancel ? nextDueMs : Number.POSITIVE_INFINITY;
+      return canCancel ? nextMs + delayMs : Number.POSITIVE_INFINITY;
     }
+    if (this.isStopped) return Number.POSITIVE_INFINITY;
+    const nextDueMs = this.#isStopping ? Number.POSITIVE_INFINITY : nextMs + delayMs;
     const waiting = open.filter((tick) => !this.#isRunning(tick) && this.#mayStart(tick));
     return Math.min(nextDueMs, ...waiting.map(({ notBeforeMs = 0 }) => notBeforeMs));
   }

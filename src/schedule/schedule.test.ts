@@ -486,6 +486,40 @@ describe('a tick that is due while the previous one runs', () => {
   });
 });
 
+test('a job is cancelled by the next tick also after stop, and another process goes on', async () => {
+  const schedule = a.schedule('s', CRON, { overlap: 'cancel' }, jobOf(1_000));
+  await until(2);
+  b.schedule('s', CRON, { overlap: 'cancel' }, jobOf(1_000));
+  void schedule.stop().then(() => write('stopped'));
+  await until(15);
+  expect(log).toEqual(['0 begins 0', '0 ends 10', 'stopped 10', '10 begins 11']);
+});
+
+test.each([false, true])(
+  'the job of a stopped schedule gets its signal when the schedule is removed (made again: %s)',
+  async (isMadeAgain) => {
+    const schedule = a.schedule('s', CRON, jobOf(1_000));
+    await until(2);
+    void schedule.stop();
+    if (isMadeAgain) a.schedule('s', CRON, jobOf(1));
+    await until(70);
+    await finish(b.schedules.remove('s'));
+    await until(75);
+    expect(log).toEqual(['0 begins 0', '0 ends 70']);
+  },
+);
+
+test('back-filled ticks run one by one, also if ticks may overlap', async () => {
+  const schedule = a.schedule('s', CRON, { overlap: 'allow' }, jobOf(7));
+  b.schedule('s', CRON, { overlap: 'allow' }, jobOf(7));
+  await until(1);
+  await finish(schedule.backfill(new Date(firstMs - 40_000), new Date(firstMs - 20_000)));
+  await until(30);
+  const backfilled = log.filter((line) => line.startsWith('-')).map((line) => line.split(' ')[1]);
+  expect(backfilled).toEqual(['begins', 'ends', 'begins', 'ends', 'begins', 'ends']);
+  expect(log).toEqual(expect.arrayContaining(['10 begins 10', '20 begins 20']));
+});
+
 test('with jitter, each schedule is late by a time of its own, always the same', async () => {
   const delays = new Map<string, Set<number>>([
     ['s', new Set()],

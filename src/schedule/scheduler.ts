@@ -80,6 +80,8 @@ const KEPT_MS = 30 * DAY_MS;
 export class Scheduler {
   readonly #context: ClientContext;
   readonly #schedules = new Map<string, ScheduleRunner>();
+  /** Stopped schedules whose name another one has taken. Their jobs may still have to be cancelled. */
+  readonly #replaced = new Set<ScheduleRunner>();
   /** The rest of the keys of all ticks that run, also for schedules that this process may get later. */
   readonly #runningKeys = new Set<string>();
   /** The schedules on the authority are known. */
@@ -103,7 +105,8 @@ export class Scheduler {
     if (closing()) throw new HoldfastError('closed', 'the client has been closed');
     checkName(name, authority.namespace);
     if (typeof job !== 'function') throw refusal('expected the job, a function, as last argument');
-    if (this.#schedules.get(name)?.isStopped === false) {
+    const former = this.#schedules.get(name);
+    if (former?.isStopped === false) {
       throw refusal(`this client already has a schedule "${name}": stop it first`);
     }
     const settings = readSettings(name, cron, options);
@@ -111,6 +114,7 @@ export class Scheduler {
     if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
     this.#checkMoments(name, settings);
     const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
+    if (former && !former.hasEnded) this.#replaced.add(former);
     this.#schedules.set(name, schedule);
     for (const key of this.#runningKeys) {
       const { name: running, atMs = 0 } = parseScheduleKey(key);
@@ -197,12 +201,14 @@ export class Scheduler {
   /** Awaits nothing else, because a tick would be missed. */
   async #setTimers(signal: AbortSignal): Promise<void> {
     await sleep(this.#context.authority.clock, ROUND_MS, signal);
-    for (const [name, schedule] of this.#schedules) {
-      if (schedule.isStopped) {
-        this.#schedules.delete(name);
-        continue;
-      }
+    for (const schedule of this.#replaced) {
+      if (schedule.hasEnded) this.#replaced.delete(schedule);
       schedule.setTimer();
+    }
+    for (const [name, schedule] of this.#schedules) {
+      if (schedule.hasEnded) this.#schedules.delete(name);
+      schedule.setTimer();
+      if (schedule.isStopped) continue;
       // It was deleted, or the authority was restored from a backup without it.
       if (!schedule.stored || schedule.wasClockSet) this.#define([schedule]);
     }
@@ -291,10 +297,11 @@ export class Scheduler {
     const { name, atMs } = parseScheduleKey(key);
     if (isDeleted) this.#runningKeys.delete(key);
     else if (atMs !== undefined) this.#runningKeys.add(key);
-    const schedule = this.#schedules.get(name);
-    if (!schedule) return;
-    if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
-    else schedule.update(isDeleted ? undefined : parseState(kv));
+    for (const schedule of [this.#schedules.get(name), ...this.#replaced]) {
+      if (schedule?.name !== name) continue;
+      if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
+      else schedule.update(isDeleted ? undefined : parseState(kv));
+    }
   }
 }
 

@@ -227,11 +227,12 @@ describe('a period that is back-filled', () => {
 
   test("loses no tick that is due meanwhile, with missed: 'all'", () => {
     const rules = { ...RULES, missed: 'all' } as const;
-    const filled = started(backfill(hourly(), period(0, 0), nothing).state, at(0.5));
-    const end = finish(filled.state, rules, attempt(at(0), at(3.5)), { state: 'done' });
+    const filled = started(backfill(hourly(), period(-99, 0), nothing).state, at(0.5));
+    const end = finish(filled.state, rules, attempt(at(-99), at(3.5)), { state: 'done' });
     const next = start(end.state, rules, at(3.5), acceptAnyTick);
-    expect([...end.reports, ...next.reports]).toMatchObject([{ atMs: at(0), state: 'done' }]);
-    expect(next.state.open.map(({ atMs }) => atMs)).toEqual([at(1), at(2), at(3)]);
+    expect([...end.reports, ...next.reports]).toMatchObject([{ atMs: at(-99), state: 'done' }]);
+    const due = next.state.open.filter(({ isBackfill }) => !isBackfill);
+    expect(due.map(({ atMs }) => atMs)).toEqual([at(1), at(2), at(3)]);
   });
 
   test('includes ticks that were cancelled before their first attempt', () => {
@@ -252,7 +253,7 @@ describe('a period that is back-filled', () => {
     expect(() => backfill(state, period(-101, -100), nothing)).toThrow(/100 ticks are waiting/);
     expect(() => openTickNow(state, at(1))).toThrow(/100 ticks are waiting/);
     expect(start(state, { ...RULES, missed: 'all' }, at(3), acceptAnyTick).started?.atMs).toBe(
-      at(3),
+      at(1),
     );
   });
 });

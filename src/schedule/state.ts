@@ -116,7 +116,7 @@ export const LATE_MS_MAX = 60_000;
 export const MISSED = 'missed' as const;
 /** A tick fails after this many lost attempts, because it may be what ends the processes. */
 const LOST_MAX = 5;
-/** While this many ticks are open, others are skipped, and no more can be added. */
+/** While this many ticks are open, no more can be added. Due ones are skipped, unless the open ones are back-filled. */
 export const OPEN_MAX = 100;
 const BACK_OFF_MS_MAX = 3_600_000;
 
@@ -347,8 +347,7 @@ function missedToRun(state: ScheduleState, rules: Rules, dueMs: number): number 
   if (state.paused || state.nextMs === undefined || state.nextMs > dueMs) return 0;
   const open = state.open.filter((tick) => !tick.isBackfill);
   if (open.length >= OPEN_MAX) return 0;
-  // A tick that is due runs, although others may fill the space.
-  if (missed === 'all') return Math.max(Math.min(missedMax, OPEN_MAX - state.open.length), 1);
+  if (missed === 'all') return Math.min(missedMax, OPEN_MAX - open.length);
   if (missed === 'once' || state.nextMs >= dueMs - LATE_MS_MAX) return 1;
   const newest = newestMoments(state, dueMs, 1)[0] ?? 0;
   return newest >= dueMs - LATE_MS_MAX ? 1 : 0;
