@@ -123,3 +123,18 @@ it('the name of a lock cannot be resumed', async () => {
   await using hf = await connect('memory:');
   await expect(hf.resume('a')).rejects.toThrow('pass what `detach` or `holdfast take` gave');
 });
+
+it.each([
+  ['election', ['e']],
+  ['readWriteLock', ['r']],
+  ['semaphore', ['s', 2]],
+  ['locks', [['a', 'b']]],
+  ['barrier', ['b']],
+  ['group', ['g']],
+] as const)('%s refuses options, which it would ignore', async (recipe, given) => {
+  await using hf = await connect('memory:');
+  const make = (...extra: unknown[]): unknown =>
+    Reflect.apply(hf[recipe], hf, [...given, ...extra]);
+  expect(make(undefined)).toBeDefined();
+  expect(() => make({ ttl: '3s' })).toThrow(`hf.${recipe}() takes no options`);
+});

@@ -18,7 +18,7 @@ import type { Engine } from './engine/contract.ts';
 import type { EtcdOptions } from './engine/etcd/config.ts';
 import type { PostgresUrlOptions } from './engine/postgres/open.ts';
 import { HoldfastError } from './model/errors.ts';
-import { checkOptions, type OptionNames } from './model/options.ts';
+import { checkOptions, type OptionNames, refuseOptions } from './model/options.ts';
 import type { Token } from './model/token.ts';
 import type { FileUrlOptions } from './multi-process/open.ts';
 import { openEngine, withoutCredentials } from './open-engine.ts';
@@ -246,12 +246,14 @@ export class Client implements AsyncDisposable {
     return new Lock(name, this.#context, options);
   }
 
-  election(name: string): Election {
+  election(name: string, ...none: []): Election {
+    refuseOptions('election', none);
     return new Election(name, this.#context);
   }
 
   /** Many readers or one writer. Does not exclude a `lock` of the same name. */
-  readWriteLock(name: string): ReadWriteLock {
+  readWriteLock(name: string, ...none: []): ReadWriteLock {
+    refuseOptions('readWriteLock', none);
     return new ReadWriteLock(name, this.#context);
   }
 
@@ -259,17 +261,20 @@ export class Client implements AsyncDisposable {
    * At most `permits` holders at once. Before you lower this number, end all processes that may hold a permit: guards cannot
    * refuse stale holders of a removed one.
    */
-  semaphore(name: string, permits: number): Semaphore {
+  semaphore(name: string, permits: number, ...none: []): Semaphore {
+    refuseOptions('semaphore', none);
     return new Semaphore(name, permits, this.#context);
   }
 
   /** Acquires several locks at once, all or nothing. */
-  locks(names: readonly string[]): MultiLock {
+  locks(names: readonly string[], ...none: []): MultiLock {
+    refuseOptions('locks', none);
     return new MultiLock(names, this.#context);
   }
 
   /** A barrier that one process closes and opens for all others. */
-  barrier(name: string): Barrier {
+  barrier(name: string, ...none: []): Barrier {
+    refuseOptions('barrier', none);
     return new Barrier(name, this.#context);
   }
 
@@ -283,7 +288,8 @@ export class Client implements AsyncDisposable {
   }
 
   /** The present members of a group, with events when members join, leave or fail. */
-  group(name: string): Group {
+  group(name: string, ...none: []): Group {
+    refuseOptions('group', none);
     return new Group(name, this.#context);
   }
 

@@ -56,3 +56,10 @@ function refusal(problem: string, names: Readonly<Record<string, OptionCheck>>):
   const known = Object.keys(names).join(', ');
   return new HoldfastError('invalid-argument', `${problem}; the options are: ${known}`);
 }
+
+/** Without type checks, an option such as `ttl` would be ignored. */
+export function refuseOptions(recipe: string, extra: readonly unknown[]): void {
+  if (extra.every((argument) => argument === undefined)) return;
+  const text = `hf.${recipe}() takes no options: pass them to its calls, or to connect()`;
+  throw new HoldfastError('invalid-argument', text);
+}

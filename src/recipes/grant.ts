@@ -338,7 +338,10 @@ export class Grant implements AsyncDisposable {
 
   #release(): Promise<void> {
     // The signal must abort before the claim is deleted.
-    this.#end('released', 'the grant was released; await all work that uses it before');
+    this.#end(
+      'released',
+      'the grant was released; await all work that uses it before, and leave the release to `run` if you use that',
+    );
     const { session } = this;
     if (!session.alive) {
       return session.lossReason === 'closed' ? session.close() : Promise.resolve();

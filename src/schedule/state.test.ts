@@ -126,6 +126,17 @@ describe('ticks that are due while the previous one runs', () => {
   });
 });
 
+test.each([
+  [0.5, []],
+  [1.5, [at(5)]],
+])("while missed: 'all' catches up with a job of %d hours, it skips %j", (hours, skipped) => {
+  const rules = { ...RULES, missed: 'all' } as const;
+  const { state, started } = start(hourly(), rules, at(4.75), acceptAnyTick);
+  const end = { ...attempt(started!.atMs, at(4.75 + hours)), startedMs: at(4.75) };
+  const { reports } = finish(state, rules, end, { state: 'done' });
+  expect(reports.filter((one) => one.state === 'skipped').map(({ atMs }) => atMs)).toEqual(skipped);
+});
+
 test('a slow job that always fails builds no backlog', () => {
   const rules = { ...RULES, overlap: 'one-more', retries: 2 } as const;
   let state = hourly();

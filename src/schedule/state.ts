@@ -240,8 +240,9 @@ export function finish(
     (tick?.failures ?? 0) > 0 &&
     present.open.some((one) => one.attempts === 0 && !one.isRequested);
   const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
-  // `start` then opens all ticks that a back-fill has delayed.
-  const keepsAll = tick?.isBackfill && rules.missed === 'all' && !paused;
+  // `start` then opens all ticks that were delayed by catching up.
+  const keepsAll =
+    rules.missed === 'all' && !paused && (tick?.isBackfill || fitsBeforeNext(present, attempt));
   const { state, reports } =
     overlap === 'allow' || keepsAll
       ? { state: present, reports: [] }
@@ -262,6 +263,12 @@ export function finish(
   const report = reportOf({ ...attempt, tick }, outcome);
   const doneMs = outcome.state === 'done' ? endedMs : state.doneMs;
   return { state: { ...state, open: others, doneMs }, reports: [...reports, report] };
+}
+
+/** Whether the attempt would have ended before the next tick, if it had started on time. */
+function fitsBeforeNext(expression: Expression, { tick, startedMs, endedMs }: Attempt): boolean {
+  const nextMs = nextMoment(expression, tick.atMs) ?? Number.POSITIVE_INFINITY;
+  return tick.atMs + endedMs - startedMs < nextMs;
 }
 
 function reportOf({ tick, ...about }: Attempt, outcome: Outcome): TickReport {
