@@ -23,6 +23,17 @@ describe('the routes of a proxy', () => {
     expect(new RouteTable(routes, 'r').find(request)?.resource).toBe('a');
   });
 
+  it('guard a path with a slash at its end if their pattern needs that slash', () => {
+    const below = new RouteTable([{ path: /^\/orders\//, resource: 'orders' }], 'other');
+    const find = (method: string, url: string, headers = {}): string | undefined =>
+      below.find({ method, url, headers } as IncomingMessage)?.resource;
+    expect(find('POST', '/orders/')).toBe('orders');
+    expect(find('GET', '/orders/?page=2')).toBe('orders');
+    expect(find('POST', '/orders')).toBe('other');
+    expect(() => find('POST', '/orders%2F')).toThrow(AMBIGUOUS);
+    expect(() => find('COPY', '/a', { destination: '/orders/' })).toThrow(/Destination/);
+  });
+
   it('are refused if they never match', () => {
     const never = [
       { methods: [] },

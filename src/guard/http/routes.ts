@@ -16,7 +16,7 @@ export interface HttpRoute {
   /** `GET` includes `HEAD`, which servers answer with the same handler. @default all methods */
   readonly methods?: readonly string[] | undefined;
   /**
-   * Matched against the decoded path without the query and without a slash at the end. Requests that it may decide about
+   * Matched against the decoded path without the query, first without a slash at its end and then with it. Requests that it may decide about
    * are refused if services could read their path in several ways. @default all paths
    */
   readonly path?: RegExp | undefined;
@@ -105,8 +105,11 @@ function isFor({ methods }: HttpRoute, method: string): boolean {
 }
 
 function match(routes: readonly HttpRoute[], path: string, sent: string): Target | undefined {
+  const hasLastSlash = /(\/|%2f)$/i.test(sent);
   for (const { path: pattern = /^/, resource, rule = 'reusable' } of routes) {
-    const found = pattern.exec(path);
+    // A pattern for all below `/orders/` also guards `/orders/` itself.
+    const mayKeepSlash = hasLastSlash && resource !== false;
+    const found = pattern.exec(path) ?? (mayKeepSlash ? pattern.exec(`${path}/`) : null);
     if (!found) continue;
     // For `/login/` or `/%40me`, the service may run another handler than for `/login` or `/@me`.
     if (resource === false && !pattern.test(sent)) continue;
@@ -134,7 +137,9 @@ function checkRoute(route: HttpRoute): HttpRoute {
     throw invalidRoute('path: expected a regular expression such as /^\\/orders\\//');
   }
   if (path && NEEDS_LAST_SLASH.test(path.source)) {
-    throw invalidRoute(`path: ${path} never matches, because paths have no slash at the end here`);
+    throw invalidRoute(
+      `path: ${path} would miss the same path without its last slash: leave that slash out`,
+    );
   }
   if (resource !== false && typeof resource !== 'function') checkResource(resource);
   return {
