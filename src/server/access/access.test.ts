@@ -316,6 +316,19 @@ describe('the access store', () => {
     await engine.close();
   });
 
+  test('a server that has not read a change of another one still decides by it', async () => {
+    const a = await AccessStore.open(engine, KEY);
+    await a.change(() => withReader());
+    const b = await AccessStore.open(engine, KEY);
+    await b.change(users.disable);
+    await a.change(users.enable);
+    await b.reload();
+    expect(b.state.enabled).toBe(true);
+    await b.change((state) => users.addUser(state, { name: 'new' }));
+    await a.change((state) => users.deleteUser(state, 'new'));
+    await engine.close();
+  });
+
   test('a change reaches the listeners and is read by the next store', async () => {
     const first = await AccessStore.open(engine, KEY);
     const revisions: number[] = [];
@@ -364,7 +377,10 @@ describe('the access store', () => {
     let isLate = false;
     const range: EmbeddedEngine['range'] = async (request) => {
       const answer = await engine.range(request);
-      if (isLate) await late.promise;
+      if (isLate) {
+        isLate = false;
+        await late.promise;
+      }
       return answer;
     };
     const store = await AccessStore.open({ ...engine, range }, KEY);

@@ -73,6 +73,8 @@ export class AccessStore {
     transition: (state: AccessState) => AccessState,
     makeAddition: MakeTxnAddition = NO_ADDITION,
   ): Promise<void> {
+    // If `transition` changes nothing or throws, no comparison notices that another server has changed the record.
+    await this.reload();
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
       // Both together, because changes of other servers can be read while this function waits.
       const [state, modRevision] = [this.#state, this.#modRevision];

@@ -78,6 +78,7 @@ export function authService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const user = await newUser(backend, request);
       // If the server stopped after the deletion of an earlier user of this name, that user may still have leases.
+      await backend.access.reload();
       const { users: present } = backend.access.state;
       if (!present.has(user.name)) await backend.leaseOwners.revokeAll(user.name);
       const act = actOf(AuthService.UserAdd, request)!;
