@@ -5,6 +5,7 @@ import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import { relayWatch } from '../../model/watch-relay.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import type { WatchResponseInit } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
@@ -25,12 +26,19 @@ class SlowClock extends ManualClock {
   }
 }
 
-/** Opens a stream with `WATCHES` watches of `k`, and then sends the request `last`. */
+interface StreamOptions {
+  readonly user?: string;
+  readonly last?: object;
+  readonly count?: number;
+  /** Ends the call. */
+  readonly over?: AbortController;
+}
+
+/** Opens a stream with `count` watches of `k`, and then sends the request `last`. */
 async function* openWatches(
   backend: Backend,
-  { user, last }: { readonly user?: string; readonly last?: object },
+  { user, last, count = WATCHES, over = new AbortController() }: StreamOptions,
 ): AsyncGenerator<WatchResponseInit> {
-  const over = new AbortController();
   const call = {
     identity: { user },
     signal: over.signal,
@@ -42,7 +50,7 @@ async function* openWatches(
   const decoded = (init: object): object => decode(request, encode(request, init)) as object;
   async function* requests(): AsyncGenerator<object> {
     const create = decoded({ createRequest: { key: utf8('k') } });
-    for (let i = 0; i < WATCHES; i++) yield create;
+    for (let i = 0; i < count; i++) yield create;
     if (last) yield decoded(last);
   }
   const [handler] = watchService(backend) as [StreamHandler];
@@ -157,4 +165,24 @@ test('a response about progress is never older than an event that its watches ha
     if (watchId === -1 || informed.add(watchId).size === WATCHES) break;
   }
   expect(newest).toBeGreaterThan(0);
+});
+
+test('the end of a call closes its watches in several turns', async () => {
+  await using engine = await openMemoryEngine({ clock: new ManualClock() });
+  const count = 2_500;
+  let ended = 0;
+  const watch: Engine['watch'] = (request, options) =>
+    relayWatch(engine.watch(request, options), {
+      convert: (batch) => [batch],
+      onEnd: () => ended++,
+    });
+  const over = new AbortController();
+  const answers = openWatches(await openBackend({ ...engine, watch }), { count, over });
+  for (let i = 0; i < count; i++) await answers.next();
+  const last = answers.next().catch(() => {});
+  over.abort();
+  await nextTurn();
+  expect(ended).toBeLessThan(count);
+  await last;
+  expect(ended).toBe(count);
 });

@@ -256,9 +256,10 @@ class WatchStream {
     const { signal, queueKey: client } = this.#call;
     return this.#backend.remoteCalls.run('start of a watch', this.#call, async () => {
       this.#authorize(view, range);
-      const watch = supportListener(view.watch(range, { signal, client }));
+      // Without the signal, which would end all watches of the stream in one turn of the event loop. `close` ends them.
+      const watch = supportListener(view.watch(range, { client }));
       try {
-        return { watch, header: await watch.created };
+        return { watch, header: await abortable(watch.created, signal) };
       } catch (error) {
         void watch.close();
         throw error;
@@ -309,6 +310,7 @@ class WatchStream {
   }
 
   deliver(running: RunningWatch, batch: WatchBatch): void {
+    if (this.#closed) return;
     const isProgressDue = this.#progressRevision !== undefined;
     running.sentRevision = batch.header.revision;
     if (batch.events.length > 0) {
