@@ -256,6 +256,17 @@ describe('the server driver', () => {
     },
   );
 
+  it('closes a silent connection for a new one of a full address, and no idle one', async () => {
+    const { server } = await echoServer(undo, { maxConnectionsPerAddress: 2 });
+    const idle = await client(undo, { port: server.port });
+    await echoes(idle, 1, 10);
+    const silent = await rawClient(server.port);
+    await until(() => server.connections === 2);
+    await echoes(await client(undo, { port: server.port }), 1, 10);
+    await until(silent.closed);
+    await echoes(idle, 1, 10);
+  });
+
   it('closes silent and idle connections to make room for new ones, but no busy connection', async () => {
     const { server } = await echoServer(undo, { maxConnections: 3 });
     const busy = await client(undo, { port: server.port });

@@ -28,6 +28,7 @@ class World {
       },
     });
     this.open.add(socket);
+    this.open.detected(socket);
     if (user !== undefined) this.open.loggedIn(socket, user);
     return socket;
   }

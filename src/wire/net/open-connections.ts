@@ -89,13 +89,19 @@ class Pool {
   readonly users = new Clients();
   /** Those without a login, by network. */
   readonly anonymous = new Clients();
+  /** Those that have not finished their handshake, the oldest first. */
+  readonly silent = new Set<Socket>();
 
   of({ isAnonymous }: ClientGroup): Clients {
     return isAnonymous ? this.anonymous : this.users;
   }
 
-  choose(idleSince: IdleSince, { network, needsLogin }: Newcomer): Socket | undefined {
-    const { users, anonymous } = this;
+  choose(
+    idleSince: IdleSince,
+    { network, isNetworkFull, needsLogin }: Newcomer,
+  ): Socket | undefined {
+    const { users, anonymous, silent } = this;
+    if (!needsLogin && (silent.size > 0 || isNetworkFull)) return silent.values().next().value;
     const newcomerHas = needsLogin ? anonymous.size : anonymous.sizeOf(network);
     const ofUser = (): Socket | undefined => users.longestIdle(idleSince, newcomerHas);
     if (!needsLogin) return anonymous.longestIdle(idleSince, newcomerHas) ?? ofUser();
@@ -118,6 +124,17 @@ export class OpenConnections {
 
   add(socket: Socket): void {
     this.#add(socket, networkOf(socket.remoteAddress ?? ''));
+    for (const pool of this.#poolsOf(socket)) pool.silent.add(socket);
+  }
+
+  /** Call this when the protocol of a connection is known. With TLS, its certificate has been checked by then. */
+  detected(socket: Socket): void {
+    for (const pool of this.#poolsOf(socket)) pool.silent.delete(socket);
+  }
+
+  #poolsOf(socket: Socket): readonly Pool[] {
+    const network = this.#open.get(socket);
+    return network === undefined ? [] : [this.#all, this.#networks.get(network)!];
   }
 
   #add(socket: Socket, network: string): void {
@@ -134,6 +151,7 @@ export class OpenConnections {
     if (network === undefined) return undefined;
     const group = groupOf(socket);
     const ofNetwork = this.#networks.get(network)!;
+    this.detected(socket);
     this.#open.delete(socket);
     for (const pool of [this.#all, ofNetwork]) pool.of(group).delete(group.name, socket);
     if (ofNetwork.users.size + ofNetwork.anonymous.size === 0) this.#networks.delete(network);
@@ -151,7 +169,7 @@ export class OpenConnections {
 
   /**
    * Returns the connection to close for a new one. While clients must log in, those without a login go first,
-   * except for `LOGIN_SHARE`.
+   * except for `LOGIN_SHARE`. Otherwise unfinished handshakes go first, and a full network loses only those.
    */
   choose(newcomer: Newcomer): Socket | undefined {
     const pool = newcomer.isNetworkFull ? this.#networks.get(newcomer.network) : this.#all;

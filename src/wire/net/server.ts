@@ -221,15 +221,10 @@ export class Http2Server {
     for (const socket of this.#http1) socket.destroy();
   }
 
-  /**
-   * Closes one connection to make room for a new one. Without logins, the oldest one whose protocol is not known
-   * goes first.
-   */
+  /** Closes one connection to make room for a new one. */
   #makeRoom(network: string, isNetworkFull: boolean): boolean {
     const needsLogin = this.#options.needsLogin?.() ?? false;
-    if (isNetworkFull && !needsLogin) return false;
-    const silent = needsLogin ? undefined : this.#undetected.keys().next().value;
-    const socket = silent ?? this.#open.choose({ network, isNetworkFull, needsLogin });
+    const socket = this.#open.choose({ network, isNetworkFull, needsLogin });
     if (!socket) return false;
     this.#forget(socket);
     const session = this.#sessions.get(socket);
@@ -314,6 +309,7 @@ export class Http2Server {
     const raw = rawSocket(socket);
     const acceptedAtMs = this.#undetected.get(raw) ?? this.#clock.now();
     this.#undetected.delete(raw);
+    this.#open.detected(raw);
     if (protocol === 'h2') this.#serveHttp2(socket, acceptedAtMs);
     else this.#serveHttp1(socket);
     socket.resume();
