@@ -236,6 +236,12 @@ function shorten(holder: string | undefined): string | undefined {
 }
 
 function checkResource(resource: string): void {
+  if (typeof resource !== 'string') {
+    throw new HoldfastError(
+      'invalid-argument',
+      `resource: expected a name, got ${typeof resource}`,
+    );
+  }
   checkLength(resource);
   if (!resource.startsWith(RESERVED)) return;
   const text = `${JSON.stringify(resource)}: names that begin with ${RESERVED} are reserved for the marks of locks`;

@@ -17,6 +17,29 @@ export interface Unfinished {
   abort(newer: Newer): void;
 }
 
+const END_LISTENERS = new WeakMap<Unfinished, Set<() => void>>();
+
+/**
+ * Returns a function that removes the listener. The promise of an operation that hangs would keep each request in memory
+ * that has given up waiting for it.
+ */
+export function whenEnded(operation: Unfinished, listener: () => void): () => void {
+  const known = END_LISTENERS.get(operation);
+  const listeners = known ?? new Set();
+  if (!known) {
+    END_LISTENERS.set(operation, listeners);
+    void operation.ended.promise.then(() => callListeners(operation));
+  }
+  listeners.add(listener);
+  return () => listeners.delete(listener);
+}
+
+function callListeners(operation: Unfinished): void {
+  const listeners = END_LISTENERS.get(operation)!;
+  END_LISTENERS.delete(operation);
+  for (const listener of listeners) listener();
+}
+
 export type Newer = Pick<Age, 'token' | 'order'>;
 
 /** The id of the directory of the marks, or their store. */

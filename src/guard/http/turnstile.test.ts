@@ -2,9 +2,10 @@ import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import type { Operation } from './operations.ts';
 import { WAITING_MAX } from './order-queue.ts';
 import { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
 
@@ -45,6 +46,19 @@ describe('the turnstile', () => {
     expect(order).toEqual(['older out', 'older out', 'newer in']);
     await expect(turnstile.enter(held(33n), 'r')).rejects.toMatchObject({ code: 'stale' });
     await turnstile.enter({ lock: 'another', token: 1n }, 'another');
+  });
+
+  it('leaves nothing on an operation that hangs for each request that has given up', async () => {
+    const { clock, turnstile } = setUp();
+    const older = await turnstile.enter(held(33n), 'r');
+    const operations = (globalThis as Record<symbol, unknown>)[Symbol.for('holdfast.operations-1')];
+    const { ended } = [...(operations as Set<Operation>)].find(
+      ({ signal }) => signal === older.signal,
+    )!;
+    const waits = vi.spyOn(ended, 'promise', 'get');
+    for (let i = 0; i < 5; i++) await giveUp(turnstile.enter(held(34n), 'r'), clock);
+    expect(waits).toHaveBeenCalledOnce();
+    older.leave();
   });
 
   it('waits for the operations of other guards with the same marks', async () => {

@@ -3,6 +3,7 @@
  * *starting*. So a newer token also waits until the older operations have ended: no effect of an older holder comes
  * after the first effect of a newer one.
  */
+import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { TokenRule } from '../fence.ts';
@@ -19,6 +20,7 @@ import {
   type Place,
   placeOf,
   type Unfinished,
+  whenEnded,
 } from './operations.ts';
 import { OrderQueue } from './order-queue.ts';
 import { beginForAll, olderElsewhere } from './other-processes.ts';
@@ -127,10 +129,11 @@ export class Turnstile {
     const elsewhere = directory === undefined ? [] : olderElsewhere(directory, grant);
     const older = new Set([...olderOperations(this.#place, grant), ...elsewhere]);
     if (older.size === 0) return;
-    const all = Promise.all(
-      [...older].map(async (each) => {
-        await each.ended.promise;
+    const { promise: all, resolve } = deferred<void>();
+    const removeListeners = [...older].map((each) =>
+      whenEnded(each, () => {
         older.delete(each);
+        if (older.size === 0) resolve();
       }),
     );
     try {
@@ -139,6 +142,7 @@ export class Turnstile {
       if (await this.#isOver(all, this.#abortMs)) return;
       throw stillRunning([...older][0]!);
     } finally {
+      for (const remove of removeListeners) remove();
       for (const each of elsewhere) each.close();
     }
   }
