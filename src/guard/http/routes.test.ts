@@ -34,6 +34,17 @@ describe('the routes of a proxy', () => {
     expect(() => find('COPY', '/a', { destination: '/orders/' })).toThrow(/Destination/);
   });
 
+  it('refuse a path that has another route without the slash at its end', () => {
+    const routes = new RouteTable([
+      { path: /^\/orders\/\d+\//, resource: 'items' },
+      { path: /^\/orders\/\d+$/, resource: 'order' },
+    ]);
+    const find = (url: string): string | undefined =>
+      routes.find({ method: 'PUT', url, headers: {} } as IncomingMessage)?.resource;
+    expect([find('/orders/42'), find('/orders/42/1')]).toEqual(['order', 'items']);
+    expect(() => find('/orders/42/')).toThrow(AMBIGUOUS);
+  });
+
   it('are refused if they never match', () => {
     const never = [
       { methods: [] },

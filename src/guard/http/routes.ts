@@ -33,6 +33,7 @@ interface Target {
   readonly rule: TokenRule;
 }
 
+const ALL_PATHS = /^/;
 const SAFE: HttpRoute = { methods: SAFE_METHODS, resource: false };
 
 export class RouteTable {
@@ -75,7 +76,7 @@ export class RouteTable {
     const paths = tables.some(([first]) => first?.path) ? pathReadings(url) : [''];
     const sent = pathAsSent(url);
     const [target, ...others] = tables.flatMap((routes) =>
-      paths.map((path) => match(routes, path, sent)),
+      paths.flatMap((path) => targetsOf(routes, path, sent)),
     );
     // A service that does not split at an encoded slash decodes it in the name.
     const nameIn = (one?: Target): string | undefined =>
@@ -85,7 +86,7 @@ export class RouteTable {
     if (others.every(isSame)) return target;
     throw new HoldfastError(
       'invalid-argument',
-      `the path ${JSON.stringify(paths[0])} can be read in several ways, which are different resources: send it in the letter case of its route, and without encoded slashes`,
+      `the path ${JSON.stringify(paths[0])} can be read in several ways, which are different resources: send it in the letter case of its route, without encoded slashes, and without a slash at its end`,
     );
   }
 }
@@ -104,19 +105,37 @@ function isFor({ methods }: HttpRoute, method: string): boolean {
   return method === 'HEAD' && methods.includes('GET');
 }
 
-function match(routes: readonly HttpRoute[], path: string, sent: string): Target | undefined {
-  const hasLastSlash = /(\/|%2f)$/i.test(sent);
-  for (const { path: pattern = /^/, resource, rule = 'reusable' } of routes) {
-    // A pattern for all below `/orders/` also guards `/orders/` itself.
-    const mayKeepSlash = hasLastSlash && resource !== false;
-    const found = pattern.exec(path) ?? (mayKeepSlash ? pattern.exec(`${path}/`) : null);
-    if (!found) continue;
-    // For `/login/` or `/%40me`, the service may run another handler than for `/login` or `/@me`.
-    if (resource === false && !pattern.test(sent)) continue;
-    if (resource === false) return undefined;
-    return { resource: typeof resource === 'string' ? resource : resource(found), rule };
-  }
-  return undefined;
+/** Returns two targets if the path has one route with its last slash, and another one without it. */
+function targetsOf(
+  routes: readonly HttpRoute[],
+  path: string,
+  sent: string,
+): (Target | undefined)[] {
+  // For `/login/` or `/%40me`, the service may run another handler than for `/login` or `/@me`.
+  const index = routes.findIndex(
+    ({ path: pattern = ALL_PATHS, resource }) =>
+      pattern.test(path) && (resource !== false || pattern.test(sent)),
+  );
+  const route = routes[index]!;
+  // A pattern for all below `/orders/` also guards `/orders/` itself.
+  const guardsWithSlash = (one: HttpRoute): boolean =>
+    one.resource !== false && one.path?.test(`${path}/`) === true;
+  const earlier = /(\/|%2f)$/i.test(sent)
+    ? routes.slice(0, index).find(guardsWithSlash)
+    : undefined;
+  if (!earlier) return [targetOf(route, path)];
+  const target = targetOf(earlier, `${path}/`);
+  const isForAllPaths = (route.path ?? ALL_PATHS).source === ALL_PATHS.source;
+  return isForAllPaths ? [target] : [target, targetOf(route, path)];
+}
+
+function targetOf(route: HttpRoute, path: string): Target | undefined {
+  const { path: pattern = ALL_PATHS, resource, rule = 'reusable' } = route;
+  if (resource === false) return undefined;
+  return {
+    resource: typeof resource === 'string' ? resource : resource(pattern.exec(path)!),
+    rule,
+  };
 }
 
 /** A pattern for a path with a slash at its end, except for `/` itself. */
@@ -146,7 +165,7 @@ function checkRoute(route: HttpRoute): HttpRoute {
     ...route,
     ...(methods && { methods: names }),
     // The function may read the path from its match.
-    ...(typeof resource === 'function' && { path: path ?? /^/ }),
+    ...(typeof resource === 'function' && { path: path ?? ALL_PATHS }),
   };
 }
 

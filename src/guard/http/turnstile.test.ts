@@ -55,7 +55,9 @@ describe('the turnstile', () => {
     const { ended } = [...(operations as Set<Operation>)].find(
       ({ signal }) => signal === older.signal,
     )!;
-    const waits = vi.spyOn(ended, 'promise', 'get');
+    const { promise } = ended;
+    const waits = vi.fn(() => promise);
+    Object.defineProperty(ended, 'promise', { get: waits });
     for (let i = 0; i < 5; i++) await giveUp(turnstile.enter(held(34n), 'r'), clock);
     expect(waits).toHaveBeenCalledOnce();
     older.leave();
