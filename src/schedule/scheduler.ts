@@ -259,7 +259,7 @@ export class Scheduler {
         continue;
       }
       this.#runningKeys.clear();
-      for (const schedule of this.#schedules.values()) schedule.reset();
+      for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
       for (const kv of update.kvs) this.#apply(kv, false, prefix.length);
       if (this.#isFollowing) continue;
       this.#isFollowing = true;

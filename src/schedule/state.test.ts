@@ -137,6 +137,13 @@ test.each([
   expect(reports.filter((one) => one.state === 'skipped').map(({ atMs }) => atMs)).toEqual(skipped);
 });
 
+test("a tick that is due during a retry is an overlap, also with missed: 'all'", () => {
+  const { state, tick } = started(hourly(), at(1));
+  const retry = { ...attempt(at(1), at(2.4)), tick: { ...tick, attempts: 2 }, startedMs: at(1.7) };
+  const { reports } = finish(state, { ...RULES, missed: 'all' }, retry, { state: 'done' });
+  expect(reports[0]).toMatchObject({ atMs: at(2), state: 'skipped' });
+});
+
 test('a slow job that always fails builds no backlog', () => {
   const rules = { ...RULES, overlap: 'one-more', retries: 2 } as const;
   let state = hourly();

@@ -242,7 +242,7 @@ export function finish(
   const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
   // `start` then opens all ticks that were delayed by catching up.
   const keepsAll =
-    rules.missed === 'all' && !paused && (tick?.isBackfill || fitsBeforeNext(present, attempt));
+    rules.missed === 'all' && !paused && (tick?.isBackfill || isOnlyLate(present, attempt));
   const { state, reports } =
     overlap === 'allow' || keepsAll
       ? { state: present, reports: [] }
@@ -265,8 +265,9 @@ export function finish(
   return { state: { ...state, open: others, doneMs }, reports: [...reports, report] };
 }
 
-/** Whether the attempt would have ended before the next tick, if it had started on time. */
-function fitsBeforeNext(expression: Expression, { tick, startedMs, endedMs }: Attempt): boolean {
+/** Whether a scheduled tick would have ended before the next one, if it had started on time. */
+function isOnlyLate(expression: Expression, { tick, startedMs, endedMs }: Attempt): boolean {
+  if (tick.attempts > 1 || tick.isRequested) return false;
   const nextMs = nextMoment(expression, tick.atMs) ?? Number.POSITIVE_INFINITY;
   return tick.atMs + endedMs - startedMs < nextMs;
 }
