@@ -214,8 +214,9 @@ describe('holdfast serve', () => {
     await expect(put(350_000)).rejects.toMatchObject({ code: 'resource-exhausted' });
     const sockets = [1, 2].map(() => connect(run.port, '127.0.0.1'));
     for (const socket of sockets) socket.on('error', () => {});
-    await once(sockets[1]!, 'close');
-    expect(sockets[0]!.closed).toBe(false);
+    // The older of two silent connections makes room for the newer.
+    await once(sockets[0]!, 'close');
+    expect(sockets[1]!.closed).toBe(false);
     for (const socket of sockets) socket.destroy();
     client.destroy();
   });

@@ -153,8 +153,7 @@ describe('connections', () => {
     await using small = await ServerFixture.open({ maxConnectionsPerAddress: 3 });
     const sockets = Array.from({ length: 5 }, () => connect(small.server.port, '127.0.0.1'));
     const ends = sockets.map(ended);
-    await Promise.race([ends[3], ends[4]]);
-    await Promise.all([ends[3], ends[4]]);
+    await Promise.all([ends[0], ends[1]]);
     expect(small.server.metrics.render()).toContain('holdfast_connections 3');
     for (const socket of sockets) socket.destroy();
     await Promise.all(ends);

@@ -299,6 +299,7 @@ export class Http2Server {
   #detect(socket: Socket): void {
     socket.on('error', () => {});
     detectProtocol(socket, (protocol) => {
+      this.#open.detected(rawSocket(socket));
       waitForFirstRead(socket, this.#budget, () =>
         this.#inOwnTurn(socket, () => this.#serve(socket, protocol)),
       );
@@ -309,7 +310,6 @@ export class Http2Server {
     const raw = rawSocket(socket);
     const acceptedAtMs = this.#undetected.get(raw) ?? this.#clock.now();
     this.#undetected.delete(raw);
-    this.#open.detected(raw);
     if (protocol === 'h2') this.#serveHttp2(socket, acceptedAtMs);
     else this.#serveHttp1(socket);
     socket.resume();
