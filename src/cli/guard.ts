@@ -1,4 +1,5 @@
 /** `holdfast guard`: guards services and devices that cannot be changed. */
+
 import { once } from 'node:events';
 import { createReadStream, createWriteStream, existsSync, openSync, read } from 'node:fs';
 import { connect, type Server } from 'node:net';
@@ -14,6 +15,7 @@ import { type GuardHooks, holdfastMetrics } from '../metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 import { type Command, requireNeeded, runVerb } from './command.ts';
+import { globPattern } from './glob.ts';
 import { listening, metricsServer } from './metrics-server.ts';
 import { sealKeysFrom } from './seal-keys.ts';
 
@@ -196,10 +198,9 @@ function parseRoute(text: string): HttpRoute {
       `--route takes 'METHODS /path/* NAME [single-use]', not ${text}`,
     );
   }
-  const pattern = path.split('*').map((part) => part.replace(/[.+?^${}()|[\]\\]/g, '\\$&'));
   return {
     methods: methods.toUpperCase().split(','),
-    path: new RegExp(`^${pattern.join('[^]*')}$`),
+    path: globPattern(path),
     resource,
     ...(rule === 'single-use' ? { rule } : {}),
   };

@@ -45,6 +45,14 @@ describe('the routes of a proxy', () => {
     expect(() => find('/orders/42/')).toThrow(AMBIGUOUS);
   });
 
+  it('name no resource by an empty part of the path', () => {
+    const request = (url: string) => ({ method: 'GET', url, headers: {} }) as IncomingMessage;
+    const byName = (path: RegExp) =>
+      new RouteTable([{ path, resource: (match) => `r/${match[1]}` }]);
+    expect(byName(/^\/(.+)$/).find(request('/'))).toBeUndefined();
+    expect(byName(/^\/orders\/(.*)$/).find(request('/orders/'))).toBeUndefined();
+  });
+
   it('are refused if they never match', () => {
     const never = [
       { methods: [] },

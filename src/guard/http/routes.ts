@@ -117,16 +117,20 @@ function targetsOf(
       pattern.test(path) && (resource !== false || pattern.test(sent)),
   );
   const route = routes[index]!;
-  // A pattern for all below `/orders/` also guards `/orders/` itself.
-  const guardsWithSlash = (one: HttpRoute): boolean =>
-    one.resource !== false && one.path?.test(`${path}/`) === true;
-  const earlier = /(\/|%2f)$/i.test(sent)
-    ? routes.slice(0, index).find(guardsWithSlash)
+  const hasLastSlash = path !== '/' && /(\/|%2f)$/i.test(sent);
+  const earlier = hasLastSlash
+    ? routes.slice(0, index).find((one) => guardsFolder(one, `${path}/`))
     : undefined;
   if (!earlier) return [targetOf(route, path)];
   const target = targetOf(earlier, `${path}/`);
   const isForAllPaths = (route.path ?? ALL_PATHS).source === ALL_PATHS.source;
   return isForAllPaths ? [target] : [target, targetOf(route, path)];
+}
+
+/** A pattern for all below `/orders/` also guards `/orders/` itself, unless the resource is named by what is missing there. */
+function guardsFolder({ path: pattern, resource }: HttpRoute, folder: string): boolean {
+  const found = resource !== false && pattern?.exec(folder);
+  return found ? typeof resource === 'string' || !found.includes('') : false;
 }
 
 function targetOf(route: HttpRoute, path: string): Target | undefined {

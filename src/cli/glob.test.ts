@@ -1,0 +1,22 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { globPattern } from './glob.ts';
+
+const textOf = (...characters: string[]): fc.Arbitrary<string> =>
+  fc.string({ unit: fc.constantFrom(...characters), maxLength: 8 });
+
+test('a glob matches the same texts as its plain translation', () => {
+  const agrees = (glob: string, text: string): boolean => {
+    const plain = new RegExp(`^${glob.replaceAll('.', '\\.').replaceAll('*', '.*')}$`);
+    return globPattern(glob).test(text) === plain.test(text);
+  };
+  const property = fc.property(textOf('*', '*', '1', '.'), textOf('1', '.', '/'), agrees);
+  fc.assert(property, { numRuns: 5_000 });
+});
+
+test('a long path that almost matches is refused without backtracking', () => {
+  const pattern = globPattern('/repos/*/*/pulls/*/merge');
+  const { user } = process.cpuUsage();
+  expect(pattern.test(`/repos${'/pulls/x'.repeat(1_000)}`)).toBe(false);
+  expect(process.cpuUsage().user - user).toBeLessThan(1_000_000);
+});
