@@ -138,3 +138,13 @@ it.each([
   expect(make(undefined)).toBeDefined();
   expect(() => make({ ttl: '3s' })).toThrow(`hf.${recipe}() takes no options`);
 });
+
+it('the methods of a leadership and the stop of a schedule work without their object', async () => {
+  await using hf = await connect('memory:');
+  const { proclaim, resign } = await hf.election('e').campaign();
+  await proclaim('new');
+  expect((await hf.election('e').leader())?.text).toBe('new');
+  await resign();
+  const { stop } = hf.schedule('s', '0 0 1 1 *', () => {});
+  await stop();
+});

@@ -243,11 +243,11 @@ function isSameLeader(a: Leader | undefined, b: Leader | undefined): boolean {
 /** The grant of a leader, which can also proclaim a value. */
 export class Leadership extends Grant {
   /** Changes the value that observers see. */
-  async proclaim(value: string | Bytes, options: WaitOptions = {}): Promise<void> {
+  readonly proclaim = async (value: string | Bytes, options: WaitOptions = {}): Promise<void> => {
     this.ensureHeld();
     if (await rewrite(this, toBytes(value), options)) return;
     throw new HoldfastError('not-leader', `"${this.name}": no longer the leader`);
-  }
+  };
 
   /** Ends the leadership. The next candidate in the line leads. Idempotent. */
   readonly resign = (): Promise<void> => this.release();

@@ -127,9 +127,8 @@ export class ScheduleRunner implements Schedule {
     return this.isStopped && !this.#isStarting && this.#attempts.size === 0;
   }
 
-  stop(options?: WaitOptions): Promise<void> {
-    return waitForStop(this.#context, this.name, this.#stop(), options);
-  }
+  readonly stop = (options?: WaitOptions): Promise<void> =>
+    waitForStop(this.#context, this.name, this.#stop(), options);
 
   async #stop(): Promise<void> {
     this.#isStopping = true;
