@@ -5,6 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
 import { eventually, turn, within } from '../testing/waiting.ts';
 import { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
+import { REQUEST_MS } from '../wire/net/grpc-server-call.ts';
 import { type Exchange, page, respond } from './exchange.ts';
 import { http1Server, LINGER_MS } from './http1.ts';
 import { Shutdown } from './shutdown.ts';
@@ -70,6 +71,25 @@ test('pipelined requests are handled one after another', async () => {
   expect(answers.match(/answer \d/g)).toEqual(Array.from({ length: 9 }, (_, i) => `answer ${i}`));
   pipeline(1);
   await eventually(() => open.length === 1, 'another request');
+});
+
+test('a pipelined request waits for a limited time, because its client may have left', async () => {
+  pipeline(3);
+  await eventually(() => budget.heldBytes > 0, 'the waiting requests');
+  respond(open.pop()!, page(200, 'text/plain', 'first'));
+  await eventually(() => open.length === 1, 'the second request');
+  clock.advance(REQUEST_MS);
+  await eventually(() => open[0]!.signal.aborted, 'the end of the connection');
+  expect(begun).toEqual(['/0', '/1']);
+});
+
+test('a pipelined request that has begun has no such limit', async () => {
+  pipeline(2);
+  await eventually(() => budget.heldBytes > 0, 'the waiting request');
+  respond(open.pop()!, page(200, 'text/plain', 'first'));
+  await eventually(() => open.length === 1, 'the second request');
+  clock.advance(REQUEST_MS);
+  expect(open[0]!.socket.destroyed).toBe(false);
 });
 
 test('a client that pipelines more than a few requests loses its connection', async () => {

@@ -7,6 +7,7 @@ import type { Clock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type ClientGroup, groupOf, rawSocket } from '../wire/net/client-group.ts';
 import type { ClientMemoryBudget, CountedConnection } from '../wire/net/client-memory-budget.ts';
+import { REQUEST_MS } from '../wire/net/grpc-server-call.ts';
 import { FULL_READ_BYTES, READ_AHEAD_BYTES } from '../wire/net/read-into.ts';
 import type { Endpoints } from './endpoints.ts';
 import { EXCHANGE_BYTES, type Exchange, type Fields, page, respond } from './exchange.ts';
@@ -28,12 +29,15 @@ class Http1Connection implements CountedConnection {
   method: string | undefined;
   #isAnswering = false;
   /** Pipelined requests. Node.js emits them all at once, but they are handled one after another. */
-  readonly #waiting: (() => void)[] = [];
+  readonly #waiting: { begin(): void; cancel(): void }[] = [];
 
   constructor(socket: Socket, budget: ClientMemoryBudget) {
     this.#socket = socket;
     this.#budget = budget;
-    socket.once('close', () => budget.forget(this));
+    socket.once('close', () => {
+      budget.forget(this);
+      for (const { cancel } of this.#waiting) cancel();
+    });
   }
 
   /**
@@ -67,13 +71,15 @@ class Http1Connection implements CountedConnection {
   }
 
   /** Calls `begin` when all earlier requests have been answered. */
-  inOrder(begin: () => void): void {
+  inOrder(begin: () => void, clock: Clock): void {
     if (!this.#socket.writable) return;
     if (!this.#isAnswering) {
       this.#isAnswering = true;
       begin();
     } else if (this.#waiting.length < PIPELINED_MAX) {
-      this.#waiting.push(begin);
+      // Node.js pauses the socket for a waiting body, and then does not notice if the client leaves.
+      const cancel = clock.wakeAt(clock.now() + REQUEST_MS, () => this.evict(), true);
+      this.#waiting.push({ begin, cancel });
       this.#budget.update(this);
     } else this.evict();
   }
@@ -81,8 +87,9 @@ class Http1Connection implements CountedConnection {
   answered(): void {
     // After a response that ends the connection, Node.js never closes the next one, so nothing would cancel its request.
     if (!this.#socket.writable) return;
-    const begin = this.#waiting.shift();
-    if (begin) begin();
+    const next = this.#waiting.shift();
+    next?.cancel();
+    if (next) next.begin();
     else this.#isAnswering = false;
   }
 
@@ -147,7 +154,7 @@ export function http1Server(options: Http1Options): Server {
       // Shutdown closed the idle connections earlier; this one may have become idle only now.
       if (shutdown.begun) setImmediate(() => server.closeIdleConnections());
     });
-    connection.inOrder(() => serve(request, response, connection));
+    connection.inOrder(() => serve(request, response, connection), clock);
   };
   // By itself Node.js refuses requests without `Host` and those with an unknown `Expect`. They would wait for earlier
   // responses without a limit.
