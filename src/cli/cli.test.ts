@@ -5,6 +5,7 @@ import {
   type ChildProcessByStdio,
   execFileSync,
   spawn,
+  spawnSync,
 } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
@@ -29,6 +30,17 @@ import { GrpcClient } from '../wire/net/grpc-client.ts';
 vi.setConfig({ testTimeout: 180_000 });
 
 const hasIPv6 = networkInterfaces().lo?.some(({ family }) => family === 'IPv6') ?? false;
+/** A terminal whose reads do not wait, as pyserial leaves it. It repeats a request between control characters. */
+const SERIAL_DEVICE = `
+import os, pty, subprocess, time
+device, port = pty.openpty()
+subprocess.run(['stty', '-icanon', 'min', '0', 'time', '0'], stdin=port)
+print(os.ttyname(port))
+request = b''
+while not request.endswith(b'.'): request += os.read(device, 100)
+os.write(device, bytes([4, 3]) + request + bytes([13]))
+time.sleep(180)
+`;
 let directory = '';
 let children: ChildProcess[] = [];
 
@@ -291,6 +303,47 @@ describe('holdfast guard', () => {
     guard.child.kill('SIGTERM');
     expect((await guard.done).code).toBe(0);
   });
+
+  test.skipIf(process.platform === 'win32')('it ends if its port is in use', async () => {
+    await using busy = createTcpServer().listen(0, '127.0.0.1');
+    await once(busy, 'listening');
+    const address = `127.0.0.1:${(busy.address() as AddressInfo).port}`;
+    const fifo = join(directory, 'device');
+    execFileSync('mkfifo', [fifo]);
+    for (const guarded of [
+      ['device', '--device', fifo],
+      ['http', '--upstream', 'http://127.0.0.1:1', '--metrics', '127.0.0.1:0'],
+    ]) {
+      const marks = join(directory, `marks-${guarded[0]}`);
+      const { done } = start('guard', ...guarded, '--marks', marks, '--listen', address);
+      const out = expect.stringContaining(`cannot listen on ${address}`);
+      expect(await done).toMatchObject({ code: 69, out });
+    }
+  });
+
+  test.skipIf(spawnSync('python3', ['-c', 'import pty']).status !== 0)(
+    'before a serial port: bytes pass unchanged, and it ends when the port is unplugged',
+    async () => {
+      const terminal = follow(
+        spawn('python3', ['-uc', SERIAL_DEVICE], { stdio: ['ignore', 'pipe', 'pipe'] }),
+      );
+      const [place] = await terminal.said(/\/dev\/\S+(?=\n)/);
+      const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
+      const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+      const client = connect(Number(port), '127.0.0.1').on('error', () => {});
+      let answers = '';
+      client.on('data', (bytes) => {
+        answers += bytes;
+      });
+      client.write('holdfast 5\na\nb.');
+      await eventually(() => answers.endsWith('\x04\x03a\nb.\r'), 'the answer of the device');
+      terminal.child.kill('SIGKILL');
+      expect(await guard.done).toMatchObject({
+        code: 69,
+        out: expect.stringContaining('was closed'),
+      });
+    },
+  );
 
   test('before a device: it ends when the device closes', async () => {
     const device = createTcpServer((socket) => socket.end());

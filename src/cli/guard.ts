@@ -1,10 +1,10 @@
 /** `holdfast guard`: guards services and devices that cannot be changed. */
 
 import { once } from 'node:events';
-import { createReadStream, createWriteStream, existsSync, openSync, read } from 'node:fs';
-import { connect, type Server } from 'node:net';
-import { Duplex } from 'node:stream';
+import { existsSync } from 'node:fs';
+import type { Server } from 'node:net';
 import { parseArgs } from 'node:util';
+import { deferred } from '../base/deferred.ts';
 import { toPath } from '../base/directories.ts';
 import { systemClock } from '../base/system.ts';
 import type { SealRule } from '../guard/grants/guard-options.ts';
@@ -13,8 +13,8 @@ import { FileMarks } from '../guard/marks/mark-store.ts';
 import { StreamGuard } from '../guard/stream.ts';
 import { type GuardHooks, holdfastMetrics } from '../metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { hostAndPort } from './address.ts';
 import { type Command, requireNeeded, runVerb } from './command.ts';
+import { openDevice } from './device.ts';
 import { globPattern } from './glob.ts';
 import { listening, metricsServer } from './metrics-server.ts';
 import { sealKeysFrom } from './seal-keys.ts';
@@ -122,18 +122,21 @@ async function guardUntilSignal(
   console.log(`marks in ${marks.directory}${isNew ? ', which is new: it has no marks yet' : ''}`);
   const { server, lost, close } = await start(marks, common);
   const page = values.metrics === undefined ? undefined : metricsServer(metrics);
-  if (page) console.log(`metrics on ${await listening(page, values.metrics)}`);
-  console.log(`guarding on ${await listening(server, values.listen)}`);
-  const ends = SIGNALS.map((signal) => once(process, signal));
-  const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);
-  // From here on, a second signal ends the process at once.
-  for (const signal of SIGNALS) process.removeAllListeners(signal);
-  await close();
-  page?.close();
-  page?.closeAllConnections();
-  await marks.close();
-  if (HoldfastError.is(reason)) throw reason;
-  return reason;
+  try {
+    if (page) console.log(`metrics on ${await listening(page, values.metrics)}`);
+    console.log(`guarding on ${await listening(server, values.listen)}`);
+    const ends = SIGNALS.map((signal) => once(process, signal));
+    const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);
+    if (HoldfastError.is(reason)) throw reason;
+    return reason;
+  } finally {
+    // From here on, a second signal ends the process at once.
+    for (const signal of SIGNALS) process.removeAllListeners(signal);
+    await close();
+    page?.close();
+    page?.closeAllConnections();
+    await marks.close();
+  }
 }
 
 interface Running {
@@ -231,7 +234,9 @@ async function deviceGuard(
       `--delimiter is a byte from 0 to 255, not ${values.delimiter}`,
     );
   }
-  const device = await openDevice(values.device);
+  // A second guard that finds its port in use must take no answers of the device.
+  const isListening = deferred<void>();
+  const device = await openDevice(values.device, isListening.promise);
   const guard = new StreamGuard(device, marks, {
     ...common,
     resource: values.resource ?? 'device',
@@ -242,28 +247,6 @@ async function deviceGuard(
     const text = `the device at ${values.device} was closed; start the guard again`;
     device.once('close', () => resolve([new HoldfastError('unavailable', text)]));
   });
-  return { server: guard.server, lost, close: () => guard.close() };
-}
-
-async function openDevice(place: string): Promise<Duplex> {
-  const [, scheme, rest = ''] = /^(tcp|unix):(.+)$/.exec(place) ?? [];
-  if (scheme === undefined) return openFile(place);
-  const socket = scheme === 'tcp' ? connect(hostAndPort('device tcp:', rest)) : connect(rest);
-  await once(socket, 'connect').catch((error: Error) => {
-    throw new HoldfastError('unavailable', `cannot reach the device at ${place}: ${error.message}`);
-  });
-  return socket;
-}
-
-/** Opens a character device. One descriptor is used to read and write. */
-function openFile(path: string): Duplex {
-  let fd: number;
-  try {
-    fd = openSync(path, 'r+');
-  } catch (error) {
-    throw new HoldfastError('unavailable', `cannot open the device: ${(error as Error).message}`);
-  }
-  // Each stream closes its descriptor, which is the same one here.
-  const readable = createReadStream('', { fd, fs: { read, close: (_fd, done) => done?.() } });
-  return Duplex.from({ readable, writable: createWriteStream('', { fd }) });
+  guard.server.once('listening', isListening.resolve);
+  return { server: guard.server, lost, close: () => guard.close().then(() => device.destroy()) };
 }

@@ -3,13 +3,18 @@ import { once } from 'node:events';
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Server } from 'node:net';
 import type { HoldfastMetrics } from '../metrics.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 
-/** Starts the server, and returns its address. */
+/** Starts the server, and returns its address. Errors: `unavailable`. */
 export async function listening(server: Server, where = '127.0.0.1:0'): Promise<string> {
   const { host = '127.0.0.1', port } = hostAndPort('listen', where);
   server.listen(port, host);
-  await once(server, 'listening');
+  await once(server, 'listening').catch((cause: Error) => {
+    throw new HoldfastError('unavailable', `cannot listen on ${where}: ${cause.message}`, {
+      cause,
+    });
+  });
   const shown = host.includes(':') ? `[${host}]` : host;
   return `${shown}:${(server.address() as { port: number }).port}`;
 }
