@@ -345,6 +345,30 @@ describe('holdfast guard', () => {
     },
   );
 
+  test.skipIf(!existsSync('/dev/full'))(
+    'before a device: a write that fails is not confirmed',
+    async () => {
+      const guard = start(
+        'guard',
+        'device',
+        '--device',
+        '/dev/full',
+        '--marks',
+        join(directory, 'm'),
+      );
+      const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+      const client = connect(Number(port), '127.0.0.1').on('error', () => {});
+      let answers = '';
+      client.on('data', (bytes) => {
+        answers += Buffer.from(bytes).toString().replaceAll('\0', '');
+      });
+      client.end('holdfast 5\nx');
+      await new Promise((resolve) => client.once('close', resolve));
+      expect(answers).not.toContain('done');
+      expect(await guard.done).toMatchObject({ code: 69, out: expect.stringContaining('ENOSPC') });
+    },
+  );
+
   test('before a device: it ends when the device closes', async () => {
     const device = createTcpServer((socket) => socket.end());
     await new Promise<void>((resolve) => device.listen(0, '127.0.0.1', resolve));
@@ -366,8 +390,7 @@ describe('holdfast guard', () => {
       client.write('holdfast 5\n');
       await once(client, 'data');
       guard.child.kill('SIGTERM');
-      await guard.done;
-      expect(guard.child.signalCode).toBe('SIGTERM');
+      expect((await guard.done).code).toBe(0);
     },
   );
 });

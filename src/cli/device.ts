@@ -1,10 +1,13 @@
 /** Opens the device of `holdfast guard device`. */
-import { spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, constants, createReadStream, createWriteStream, openSync, read } from 'node:fs';
+import { close, closeSync, constants, openSync, read, write } from 'node:fs';
 import { connect } from 'node:net';
 import { Duplex } from 'node:stream';
 import { isatty } from 'node:tty';
+import { promisify } from 'node:util';
+import { sleep } from '../base/clock.ts';
+import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 
@@ -12,7 +15,14 @@ import { hostAndPort } from './address.ts';
 const TERMINAL_MODE =
   '-icanon -echo -isig -iexten -opost -icrnl -inlcr -igncr -istrip min 1 time 0';
 
-/** A file is not read before `mayRead`, because such a read cannot be cancelled. Errors: `unavailable`. */
+const STTY_MS_MAX = 10_000;
+/** A controlling terminal could end this process with a signal, and a blocked read would keep it from ending. */
+const OPEN_FLAGS = constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK;
+/** Node.js cannot wait until any kind of device is ready. */
+const POLL_MS = 5;
+const [readFrom, writeTo] = [promisify(read), promisify(write)];
+
+/** A file is not read before `mayRead`. Errors: `unavailable`. */
 export async function openDevice(place: string, mayRead: Promise<void>): Promise<Duplex> {
   const [, scheme, rest = ''] = /^(tcp|unix):(.+)$/.exec(place) ?? [];
   if (scheme === undefined) return openFile(place, mayRead);
@@ -23,37 +33,84 @@ export async function openDevice(place: string, mayRead: Promise<void>): Promise
   return socket;
 }
 
-/** Opens a character device. One descriptor is used to read and write. */
 function openFile(path: string, mayRead: Promise<void>): Duplex {
-  let fd: number;
   try {
-    // A controlling terminal could end this process with a signal.
-    fd = openSync(path, constants.O_RDWR | constants.O_NOCTTY);
+    const fd = openSync(path, OPEN_FLAGS);
+    const isTerminal = isatty(fd) && process.platform !== 'win32';
+    if (isTerminal) setTerminalMode(path);
+    return new CharacterDevice(fd, isTerminal, mayRead);
   } catch (error) {
     throw new HoldfastError('unavailable', `cannot open the device: ${(error as Error).message}`);
   }
-  const isTerminal = isatty(fd) && process.platform !== 'win32';
-  if (isTerminal) setTerminalMode(fd);
-  const fs = {
-    read: (...args: unknown[]) => void mayRead.then(() => Reflect.apply(read, undefined, args)),
-    // Each stream closes its descriptor, which is the same one here.
-    close: (_fd: number, done?: () => void) => done?.(),
-  };
-  const readable = createReadStream('', { fd, fs });
-  const device = Duplex.from({ readable, writable: createWriteStream('', { fd }) });
-  // A terminal has hung up. Another device may only take writes.
-  if (isTerminal) readable.once('end', () => device.destroy());
-  return device;
 }
 
-function setTerminalMode(fd: number): void {
-  const { status, stderr, error } = spawnSync('stty', TERMINAL_MODE.split(' '), {
-    stdio: [fd, 'ignore', 'pipe'],
-  });
-  if (status === 0) return;
-  closeSync(fd);
-  throw new HoldfastError(
-    'unavailable',
-    `cannot set the mode of the device with stty: ${error?.message ?? stderr}`,
-  );
+/** Uses a descriptor of its own, because Node.js makes the input of a child process blocking. */
+function setTerminalMode(path: string): void {
+  const fd = openSync(path, OPEN_FLAGS);
+  try {
+    execFileSync('stty', TERMINAL_MODE.split(' '), {
+      stdio: [fd, 'ignore', 'pipe'],
+      timeout: STTY_MS_MAX,
+    });
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** A write ends only when the driver has taken all of its bytes, because the guard then confirms them. */
+class CharacterDevice extends Duplex {
+  readonly #fd: number;
+  readonly #isTerminal: boolean;
+  readonly #mayRead: Promise<void>;
+  /** The descriptor is closed after these, because its number could be used again at once. */
+  #reading: Promise<unknown> | undefined;
+  #writing: Promise<unknown> | undefined;
+
+  constructor(fd: number, isTerminal: boolean, mayRead: Promise<void>) {
+    super();
+    this.#fd = fd;
+    this.#isTerminal = isTerminal;
+    this.#mayRead = mayRead;
+  }
+
+  override _read(size: number): void {
+    void this.#mayRead.then(() => {
+      this.#reading = this.#readOnce(size).catch((error) => this.destroy(error));
+    });
+  }
+
+  async #readOnce(size: number): Promise<void> {
+    const buffer = Buffer.allocUnsafe(size);
+    const { bytesRead } = await this.#whenReady(() => readFrom(this.#fd, buffer, 0, size, null));
+    if (bytesRead > 0) this.push(buffer.subarray(0, bytesRead));
+    // A terminal has hung up. Another device may only take writes.
+    else if (this.#isTerminal) this.destroy();
+    else this.push(null);
+  }
+
+  override _write(chunk: Buffer, _encoding: string, done: (error?: Error) => void): void {
+    this.#writing = this.#writeAll(chunk).then(() => done(), done);
+  }
+
+  async #writeAll(chunk: Buffer): Promise<void> {
+    for (let at = 0; at < chunk.length; ) {
+      at += (await this.#whenReady(() => writeTo(this.#fd, chunk, at))).bytesWritten;
+    }
+  }
+
+  async #whenReady<T>(call: () => Promise<T>): Promise<T> {
+    while (!this.destroyed) {
+      try {
+        return await call();
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error;
+      }
+      await sleep(systemClock, POLL_MS);
+    }
+    throw new HoldfastError('closed', 'the device was closed');
+  }
+
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    void Promise.all([this.#reading, this.#writing]).then(() => close(this.#fd, () => done(error)));
+  }
 }

@@ -97,11 +97,7 @@ async function http(args: readonly string[]): Promise<number> {
 
 async function device(args: readonly string[]): Promise<number> {
   const { values } = parseArgs({ args: [...args], options: DEVICE_OPTIONS });
-  const signal = await guardUntilSignal(values, (marks, common) =>
-    deviceGuard(values, marks, common),
-  );
-  // A read of a character device may block a thread, and Node.js would wait for it.
-  process.kill(process.pid, signal);
+  await guardUntilSignal(values, (marks, common) => deviceGuard(values, marks, common));
   return 0;
 }
 
@@ -110,11 +106,11 @@ async function git(args: readonly string[]): Promise<number> {
   return await guardBranches(args);
 }
 
-/** Returns the signal that has ended the guard. Errors: those of `lost`. */
+/** Errors: `unavailable` if it cannot listen, and those of `lost`. */
 async function guardUntilSignal(
   values: Values,
   start: (marks: FileMarks, common: Common) => Running | Promise<Running>,
-): Promise<NodeJS.Signals> {
+): Promise<void> {
   const metrics = holdfastMetrics();
   const common = { ...(await sealRule(values)), ...metrics.guard };
   const isNew = !existsSync(toPath(values.marks));
@@ -128,7 +124,6 @@ async function guardUntilSignal(
     const ends = SIGNALS.map((signal) => once(process, signal));
     const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);
     if (HoldfastError.is(reason)) throw reason;
-    return reason;
   } finally {
     // From here on, a second signal ends the process at once.
     for (const signal of SIGNALS) process.removeAllListeners(signal);
@@ -244,8 +239,11 @@ async function deviceGuard(
     ...(delimiter === undefined ? {} : { delimiter }),
   });
   const lost = new Promise<[HoldfastError]>((resolve) => {
-    const text = `the device at ${values.device} was closed; start the guard again`;
-    device.once('close', () => resolve([new HoldfastError('unavailable', text)]));
+    device.once('close', () => {
+      const cause = device.errored ? ` (${device.errored.message})` : '';
+      const text = `the device at ${values.device} was closed${cause}; start the guard again`;
+      resolve([new HoldfastError('unavailable', text)]);
+    });
   });
   guard.server.once('listening', isListening.resolve);
   return { server: guard.server, lost, close: () => guard.close().then(() => device.destroy()) };
