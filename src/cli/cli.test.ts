@@ -379,11 +379,10 @@ describe('holdfast guard', () => {
     device.close();
   });
 
-  test.skipIf(process.platform === 'win32')(
+  test.skipIf(process.platform !== 'linux')(
     'before a device: a signal ends it, also while it reads and a client is connected',
     async () => {
-      const place = join(directory, 'device');
-      execFileSync('mkfifo', [place]);
+      const place = '/dev/ptmx';
       const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
       const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
       const client = connect(Number(port), '127.0.0.1').on('error', () => {});

@@ -1,12 +1,12 @@
 /** Opens the device of `holdfast guard device`. */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { close, closeSync, constants, openSync, read, write } from 'node:fs';
-import { connect } from 'node:net';
+import { close, closeSync, constants, fstatSync, openSync, read, write } from 'node:fs';
+import { connect, type Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { isatty } from 'node:tty';
 import { promisify } from 'node:util';
-import { sleep } from '../base/clock.ts';
+import { sleep, waitAtMost } from '../base/clock.ts';
 import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
@@ -16,29 +16,61 @@ const TERMINAL_MODE =
   '-icanon -echo -isig -iexten -opost -icrnl -inlcr -igncr -istrip min 1 time 0';
 
 const STTY_MS_MAX = 10_000;
+const CLOSE_MS_MAX = 10_000;
 /** A controlling terminal could end this process with a signal, and a blocked read would keep it from ending. */
 const OPEN_FLAGS = constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK;
 /** Node.js cannot wait until any kind of device is ready. */
 const POLL_MS = 5;
 const [readFrom, writeTo] = [promisify(read), promisify(write)];
 
-/** A file is not read before `mayRead`. Errors: `unavailable`. */
-export async function openDevice(place: string, mayRead: Promise<void>): Promise<Duplex> {
+export interface Device {
+  readonly stream: Duplex;
+  /** Loses no confirmed byte and cuts no frame. Errors: `unavailable` if the device is too slow for that. */
+  close(): Promise<void>;
+}
+
+export interface DeviceOptions {
+  /** A file is not read before this. */
+  readonly mayRead: Promise<void>;
+  readonly delimiter: number | undefined;
+}
+
+/** Errors: `unavailable`. */
+export async function openDevice(place: string, options: DeviceOptions): Promise<Device> {
   const [, scheme, rest = ''] = /^(tcp|unix):(.+)$/.exec(place) ?? [];
-  if (scheme === undefined) return openFile(place, mayRead);
+  if (scheme === undefined) return openFile(place, options);
   const socket = scheme === 'tcp' ? connect(hostAndPort('device tcp:', rest)) : connect(rest);
   await once(socket, 'connect').catch((error: Error) => {
     throw new HoldfastError('unavailable', `cannot reach the device at ${place}: ${error.message}`);
   });
-  return socket;
+  return { stream: socket, close: () => closeSocket(socket) };
 }
 
-function openFile(path: string, mayRead: Promise<void>): Duplex {
+/** Confirmed bytes may still wait in the kernel. They would be lost, or arrive after those of the next guard. */
+async function closeSocket(socket: Socket): Promise<void> {
+  if (socket.destroyed) return;
+  const closed = new Promise((resolve) => socket.once('close', resolve));
+  socket.end().resume();
+  await waitAtMost(systemClock, CLOSE_MS_MAX, closed);
+  if (socket.destroyed && !socket.errored) return;
+  // A Unix socket has no reset.
+  if (socket.remotePort === undefined || socket.destroyed) socket.destroy();
+  else socket.resetAndDestroy();
+  throw new HoldfastError(
+    'unavailable',
+    'the device did not close its connection, and may have missed the last bytes',
+  );
+}
+
+function openFile(path: string, options: DeviceOptions): Device {
   try {
     const fd = openSync(path, OPEN_FLAGS);
     const isTerminal = isatty(fd) && process.platform !== 'win32';
     if (isTerminal) setTerminalMode(path);
-    return new CharacterDevice(fd, isTerminal, mayRead);
+    // From a FIFO, the guard would read its own writes.
+    const mayRead = fstatSync(fd).isFIFO() ? new Promise<void>(() => {}) : options.mayRead;
+    const stream = new CharacterDevice(fd, isTerminal, mayRead);
+    return { stream, close: () => stream.closeAfterFrame(options.delimiter) };
   } catch (error) {
     throw new HoldfastError('unavailable', `cannot open the device: ${(error as Error).message}`);
   }
@@ -65,12 +97,28 @@ class CharacterDevice extends Duplex {
   /** The descriptor is closed after these, because its number could be used again at once. */
   #reading: Promise<unknown> | undefined;
   #writing: Promise<unknown> | undefined;
+  /** The delimiter, once the device is being closed. */
+  #lastByte: number | undefined;
 
   constructor(fd: number, isTerminal: boolean, mayRead: Promise<void>) {
     super();
     this.#fd = fd;
     this.#isTerminal = isTerminal;
     this.#mayRead = mayRead;
+  }
+
+  async closeAfterFrame(delimiter: number | undefined): Promise<void> {
+    this.#lastByte = delimiter;
+    const isWriting = (): boolean =>
+      delimiter !== undefined && !this.destroyed && this.writableLength > 0;
+    if (isWriting()) await waitAtMost(systemClock, CLOSE_MS_MAX, this.#writing!);
+    const isCut = isWriting();
+    this.destroy();
+    if (isCut)
+      throw new HoldfastError(
+        'unavailable',
+        'the device is blocked, and may have an incomplete frame',
+      );
   }
 
   override _read(size: number): void {
@@ -94,8 +142,16 @@ class CharacterDevice extends Duplex {
 
   async #writeAll(chunk: Buffer): Promise<void> {
     for (let at = 0; at < chunk.length; ) {
-      at += (await this.#whenReady(() => writeTo(this.#fd, chunk, at))).bytesWritten;
+      at += (await this.#whenReady(() => writeTo(this.#fd, chunk, at, this.#endOf(chunk, at) - at)))
+        .bytesWritten;
     }
+  }
+
+  /** Up to where the chunk may be written. */
+  #endOf(chunk: Buffer, at: number): number {
+    if (this.#lastByte === undefined) return chunk.length;
+    if (at === 0 || chunk[at - 1] === this.#lastByte) throw closedError();
+    return chunk.indexOf(this.#lastByte, at) + 1 || chunk.length;
   }
 
   async #whenReady<T>(call: () => Promise<T>): Promise<T> {
@@ -107,10 +163,14 @@ class CharacterDevice extends Duplex {
       }
       await sleep(systemClock, POLL_MS);
     }
-    throw new HoldfastError('closed', 'the device was closed');
+    throw closedError();
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     void Promise.all([this.#reading, this.#writing]).then(() => close(this.#fd, () => done(error)));
   }
+}
+
+function closedError(): HoldfastError {
+  return new HoldfastError('closed', 'the device was closed');
 }

@@ -127,10 +127,11 @@ async function guardUntilSignal(
   } finally {
     // From here on, a second signal ends the process at once.
     for (const signal of SIGNALS) process.removeAllListeners(signal);
-    await close();
-    page?.close();
-    page?.closeAllConnections();
-    await marks.close();
+    await close().finally(() => {
+      page?.close();
+      page?.closeAllConnections();
+      return marks.close();
+    });
   }
 }
 
@@ -231,7 +232,10 @@ async function deviceGuard(
   }
   // A second guard that finds its port in use must take no answers of the device.
   const isListening = deferred<void>();
-  const device = await openDevice(values.device, isListening.promise);
+  const { stream: device, close } = await openDevice(values.device, {
+    mayRead: isListening.promise,
+    delimiter,
+  });
   const guard = new StreamGuard(device, marks, {
     ...common,
     resource: values.resource ?? 'device',
@@ -246,5 +250,5 @@ async function deviceGuard(
     });
   });
   guard.server.once('listening', isListening.resolve);
-  return { server: guard.server, lost, close: () => guard.close().then(() => device.destroy()) };
+  return { server: guard.server, lost, close: () => guard.close().then(close) };
 }
