@@ -1,12 +1,6 @@
 /** Runs the commands as processes, with arguments, exit codes and signals. */
 
-import {
-  type ChildProcess,
-  type ChildProcessByStdio,
-  execFileSync,
-  spawn,
-  spawnSync,
-} from 'node:child_process';
+import { type ChildProcess, type ChildProcessByStdio, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -308,10 +302,8 @@ describe('holdfast guard', () => {
     await using busy = createTcpServer().listen(0, '127.0.0.1');
     await once(busy, 'listening');
     const address = `127.0.0.1:${(busy.address() as AddressInfo).port}`;
-    const fifo = join(directory, 'device');
-    execFileSync('mkfifo', [fifo]);
     for (const guarded of [
-      ['device', '--device', fifo],
+      ['device', '--device', '/dev/null'],
       ['http', '--upstream', 'http://127.0.0.1:1', '--metrics', '127.0.0.1:0'],
     ]) {
       const marks = join(directory, `marks-${guarded[0]}`);

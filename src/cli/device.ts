@@ -1,12 +1,18 @@
 /** Opens the device of `holdfast guard device`. */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { close, closeSync, constants, fstatSync, openSync, read, write } from 'node:fs';
+import { close, closeSync, constants, openSync, read, statSync, write } from 'node:fs';
 import { connect, type Socket } from 'node:net';
+import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 import { isatty } from 'node:tty';
 import { promisify } from 'node:util';
+import { utf8 } from '../base/bytes.ts';
+import { crc32c } from '../base/checksum.ts';
 import { sleep, waitAtMost } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
+import { makeDirectory } from '../base/directories.ts';
+import { ProcessLock } from '../base/process-lock.ts';
 import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
@@ -17,6 +23,8 @@ const TERMINAL_MODE =
 
 const STTY_MS_MAX = 10_000;
 const CLOSE_MS_MAX = 10_000;
+/** Enough for an earlier guard to stop. */
+const LOCK_MS_MAX = 2 * CLOSE_MS_MAX;
 /** A controlling terminal could end this process with a signal, and a blocked read would keep it from ending. */
 const OPEN_FLAGS = constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK;
 /** Node.js cannot wait until any kind of device is ready. */
@@ -30,15 +38,51 @@ export interface Device {
 }
 
 export interface DeviceOptions {
-  /** A file is not read before this. */
-  readonly mayRead: Promise<void>;
+  /** The directory of the marks. */
+  readonly directory: string;
   readonly delimiter: number | undefined;
 }
 
-/** Errors: `unavailable`. */
-export async function openDevice(place: string, options: DeviceOptions): Promise<Device> {
+/** Waits until an earlier guard has closed the device, because its last bytes must come first. Errors: `unavailable`. */
+export async function openDevice(
+  place: string,
+  { directory, delimiter }: DeviceOptions,
+): Promise<Device> {
+  const release = await lockDevice(place, directory);
+  try {
+    const { stream, close } = await open(place, delimiter);
+    return { stream, close: () => close().finally(release) };
+  } catch (error) {
+    await release();
+    throw error;
+  }
+}
+
+/** Returns a function that releases the lock. */
+async function lockDevice(place: string, marks: string): Promise<() => Promise<void>> {
+  const directory = join(marks, `device-${crc32c(utf8(place)).toString(16)}`);
+  makeDirectory(directory);
+  const lock = new ProcessLock(directory);
+  const [acquired, released] = [deferred<void>(), deferred<void>()];
+  const hold = (): Promise<void> => {
+    acquired.resolve();
+    return released.promise;
+  };
+  await Promise.race([acquired.promise, lock.run(hold, AbortSignal.timeout(LOCK_MS_MAX))]).catch(
+    (cause) => {
+      const text = `cannot lock the device at ${place}: stop the other guard that uses it`;
+      throw new HoldfastError('unavailable', text, { cause });
+    },
+  );
+  return () => {
+    released.resolve();
+    return lock.close();
+  };
+}
+
+async function open(place: string, delimiter: number | undefined): Promise<Device> {
   const [, scheme, rest = ''] = /^(tcp|unix):(.+)$/.exec(place) ?? [];
-  if (scheme === undefined) return openFile(place, options);
+  if (scheme === undefined) return openFile(place, delimiter);
   const socket = scheme === 'tcp' ? connect(hostAndPort('device tcp:', rest)) : connect(rest);
   await once(socket, 'connect').catch((error: Error) => {
     throw new HoldfastError('unavailable', `cannot reach the device at ${place}: ${error.message}`);
@@ -62,15 +106,15 @@ async function closeSocket(socket: Socket): Promise<void> {
   );
 }
 
-function openFile(path: string, options: DeviceOptions): Device {
+function openFile(path: string, delimiter: number | undefined): Device {
   try {
+    // From a FIFO the guard would read its own writes, and a file it would overwrite.
+    if (!statSync(path).isCharacterDevice()) throw new Error(`${path} is not a character device`);
     const fd = openSync(path, OPEN_FLAGS);
     const isTerminal = isatty(fd) && process.platform !== 'win32';
     if (isTerminal) setTerminalMode(path);
-    // From a FIFO, the guard would read its own writes.
-    const mayRead = fstatSync(fd).isFIFO() ? new Promise<void>(() => {}) : options.mayRead;
-    const stream = new CharacterDevice(fd, isTerminal, mayRead);
-    return { stream, close: () => stream.closeAfterFrame(options.delimiter) };
+    const stream = new CharacterDevice(fd, isTerminal);
+    return { stream, close: () => stream.closeAfterFrame(delimiter) };
   } catch (error) {
     throw new HoldfastError('unavailable', `cannot open the device: ${(error as Error).message}`);
   }
@@ -90,21 +134,19 @@ function setTerminalMode(path: string): void {
 }
 
 /** A write ends only when the driver has taken all of its bytes, because the guard then confirms them. */
-class CharacterDevice extends Duplex {
+export class CharacterDevice extends Duplex {
   readonly #fd: number;
   readonly #isTerminal: boolean;
-  readonly #mayRead: Promise<void>;
   /** The descriptor is closed after these, because its number could be used again at once. */
   #reading: Promise<unknown> | undefined;
   #writing: Promise<unknown> | undefined;
   /** The delimiter, once the device is being closed. */
   #lastByte: number | undefined;
 
-  constructor(fd: number, isTerminal: boolean, mayRead: Promise<void>) {
+  constructor(fd: number, isTerminal: boolean) {
     super();
     this.#fd = fd;
     this.#isTerminal = isTerminal;
-    this.#mayRead = mayRead;
   }
 
   async closeAfterFrame(delimiter: number | undefined): Promise<void> {
@@ -122,8 +164,10 @@ class CharacterDevice extends Duplex {
   }
 
   override _read(size: number): void {
-    void this.#mayRead.then(() => {
-      this.#reading = this.#readOnce(size).catch((error) => this.destroy(error));
+    this.#reading = this.#readOnce(size).catch((error: NodeJS.ErrnoException) => {
+      // The driver cannot read.
+      if (error.code === 'EINVAL' && !this.#isTerminal) this.push(null);
+      else this.destroy(error);
     });
   }
 

@@ -4,7 +4,6 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import type { Server } from 'node:net';
 import { parseArgs } from 'node:util';
-import { deferred } from '../base/deferred.ts';
 import { toPath } from '../base/directories.ts';
 import { systemClock } from '../base/system.ts';
 import type { SealRule } from '../guard/grants/guard-options.ts';
@@ -223,17 +222,15 @@ async function deviceGuard(
   const delimiter = values.delimiter === undefined ? undefined : Number(values.delimiter);
   if (
     delimiter !== undefined &&
-    !(Number.isInteger(delimiter) && delimiter >= 0 && delimiter < 256)
+    !(/^(\d+|0x[\da-f]+)$/i.test(values.delimiter!) && delimiter < 256)
   ) {
     throw new HoldfastError(
       'invalid-argument',
       `--delimiter is a byte from 0 to 255, not ${values.delimiter}`,
     );
   }
-  // A second guard that finds its port in use must take no answers of the device.
-  const isListening = deferred<void>();
   const { stream: device, close } = await openDevice(values.device, {
-    mayRead: isListening.promise,
+    directory: marks.directory,
     delimiter,
   });
   const guard = new StreamGuard(device, marks, {
@@ -249,6 +246,5 @@ async function deviceGuard(
       resolve([new HoldfastError('unavailable', text)]);
     });
   });
-  guard.server.once('listening', isListening.resolve);
   return { server: guard.server, lost, close: () => guard.close().then(close) };
 }
