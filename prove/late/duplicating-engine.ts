@@ -4,10 +4,17 @@
  */
 import type { ManualClock } from '../../src/base/clock.ts';
 import type { Random } from '../../src/base/random.ts';
-import type { Engine, TxnOptions } from '../../src/engine/contract.ts';
+import type { CallOptions, Engine, TxnOptions } from '../../src/engine/contract.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../../src/model/lease.ts';
-import type { Header, LeaseId, TxnRequest, TxnResult } from '../../src/model/transaction.ts';
+import type {
+  Header,
+  LeaseId,
+  RangeRequest,
+  RangeResult,
+  TxnRequest,
+  TxnResult,
+} from '../../src/model/transaction.ts';
 import { EngineWrapper } from '../../src/testing/engine-wrapper.ts';
 
 const DELAY_MS_MAX = 20;
@@ -28,6 +35,10 @@ export class DuplicatingEngine extends EngineWrapper {
     this.#random = random;
   }
 
+  override range(request: RangeRequest, options?: CallOptions): Promise<RangeResult> {
+    return this.#count(() => super.range(request, options));
+  }
+
   override txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
     return this.#send(() => super.txn(request, options));
   }
@@ -46,15 +57,17 @@ export class DuplicatingEngine extends EngineWrapper {
     this.#clock.wakeAt(this.#clock.now() + ms, run);
   }
 
+  async #count<T>(request: () => Promise<T>): Promise<T> {
+    this.pending++;
+    try {
+      return await request();
+    } finally {
+      this.pending--;
+    }
+  }
+
   #send<T>(request: () => Promise<T>): Promise<T> {
-    const arrive = async (): Promise<T> => {
-      this.pending++;
-      try {
-        return await request();
-      } finally {
-        this.pending--;
-      }
-    };
+    const arrive = (): Promise<T> => this.#count(request);
     const again = (): void => {
       this.#later(this.#random.next() * LATE_MS_MAX, () => void arrive().catch(() => {}));
     };

@@ -3,7 +3,7 @@
  * twice. After all duplicates have arrived, nothing that was released or given up may remain in the
  * store.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { text, utf8 } from '../../src/base/bytes.ts';
 import { ManualClock, sleep } from '../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
@@ -22,7 +22,12 @@ export interface LateResult {
   readonly refused: number;
 }
 
-export type OpenEngine = (clock: ManualClock, random: Random) => Promise<Engine>;
+export interface Store {
+  /** Returns an engine without keys. */
+  open(clock: ManualClock, random: Random): Promise<Engine>;
+  /** A server sends its events in real time, so the simulated time must not run away from it. */
+  readonly isServer?: boolean;
+}
 
 const CLIENTS = 3;
 const CALLS = 10;
@@ -30,6 +35,8 @@ const PERMITS = 2;
 const SEATS = 20;
 /** The other sessions outlive the run, so that nothing is cleaned up by an expiry. */
 const TTL_MS = 3_600_000;
+/** The most simulated time that passes in one real millisecond beside a server. */
+const SERVER_STEP_MS = 1_000;
 
 /** Keys that may remain in the store. */
 const KEPT = /^\.holdfast\/((attempt|counter|once|barrier|stock)\/|authority$)|^cell$/;
@@ -46,7 +53,7 @@ interface Limits {
 
 export async function runLate(
   seed: number,
-  open: OpenEngine,
+  { open, isServer }: Store,
   wrap?: WrapEngine,
 ): Promise<LateResult> {
   const clock = new ManualClock();
@@ -72,10 +79,10 @@ export async function runLate(
     for (;;) {
       do await nextTurn();
       while (engines.some((duplicating) => duplicating.pending > 0));
-      await nextTurn();
+      await (isServer ? pause(1) : nextTurn());
       const next = clock.nextAlarmAt();
       if (done() || next === undefined || next > untilMs) return;
-      clock.advanceTo(next);
+      clock.advanceTo(isServer ? Math.min(next, clock.now() + SERVER_STEP_MS) : next);
     }
   };
   const over = { tasks: 0 };
@@ -147,8 +154,8 @@ class Run {
   }
 
   #call(client: Client, random: Random, id: string): Promise<unknown> {
-    if (this.#isElection)
-      return this.#hold('leader', 1, this.#campaign(client, random, {}), random);
+    const election = client.election('election');
+    if (this.#isElection) return this.#hold('leader', 1, election.campaign(), random);
     const limits = this.#limits(random);
     const hold = (name: string, max: number, asking: Promise<Held | undefined>) =>
       this.#hold(name, max, asking, random);
@@ -165,8 +172,8 @@ class Run {
       () => hold('write', 1, client.readWriteLock('rw').acquire('write', limits)),
       () => hold('permit', PERMITS, client.semaphore('s', PERMITS).acquire(limits)),
       () => hold('permit', PERMITS, client.semaphore('s', PERMITS).tryAcquire()),
-      () => hold('leader', 1, this.#campaign(client, random, limits)),
-      () => hold('leader', 1, this.#campaign(client, random, {})),
+      () => hold('leader', 1, election.campaign(limits)),
+      () => hold('leader', 1, election.campaign()),
       () => hold('member', CLIENTS, client.group('group').join(limits)),
       () => this.#once(client, id, limits),
       () => this.#count(client, limits),
@@ -188,10 +195,6 @@ class Run {
     const controller = new AbortController();
     this.#clock.wakeAt(this.#clock.now() + ms, () => controller.abort());
     return { signal: controller.signal };
-  }
-
-  #campaign(client: Client, _random: Random, limits: Limits): Promise<Held> {
-    return client.election('election').campaign(limits);
   }
 
   async #hold(
@@ -279,6 +282,7 @@ class Run {
       }
     }
   }
+
   /** All seats are sold or free, except for those of clients that have closed. */
   #checkStock(kvs: readonly KeyValue[]): void {
     let seats = this.#seatsSold;
