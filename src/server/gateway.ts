@@ -50,6 +50,7 @@ export interface GatewayOptions {
 }
 
 const OLD_PREFIX = '/v3beta/';
+const TIMEOUT_HEADER = 'grpc-timeout';
 const JSON_TYPE = 'application/json';
 /** Lower than for gRPC, because decoding a JSON value takes several times as long. */
 const VALUES_PER_OPERATION = 64;
@@ -83,22 +84,20 @@ export class Gateway {
       exchange.end('Method Not Allowed\n');
       return;
     }
-    const over = linkAbort(exchange.signal);
-    const cancelDeadline = startDeadline(exchange, over.controller, this.#options.clock);
+    const deadline = startDeadline(exchange, this.#options.clock);
     try {
-      const call = this.#call(method, exchange, over.signal);
+      const call = this.#call(method, exchange, deadline ?? exchange);
       const handler = this.#options.handlers.get(method.path)!;
       if (handler.kind === 'unary') await this.#unary(handler, exchange, call);
       else await this.#stream(handler, exchange, call);
     } catch (error) {
       this.#fail(exchange, error);
     } finally {
-      cancelDeadline();
-      over.unlink();
+      deadline?.cancel();
     }
   }
 
-  #call(method: Method, exchange: Exchange, signal: AbortSignal): Call {
+  #call(method: Method, exchange: Exchange, end: Pick<Call, 'signal'>): Call {
     const token = exchange.header('grpc-metadata-token') ?? exchange.header('authorization');
     const { address, socket, tls } = exchange;
     const identity = this.#options.callers.identify({ method, token, tls, socket });
@@ -111,7 +110,10 @@ export class Gateway {
     }
     return {
       identity,
-      signal,
+      // A signal costs as much as a short call, and most calls end without it.
+      get signal() {
+        return end.signal;
+      },
       address,
       connection: connectionOn(socket),
       isGateway: true,
@@ -160,12 +162,12 @@ export class Gateway {
    */
   async #request(method: Method, exchange: Exchange, call: Call): Promise<object | undefined> {
     const body = await this.#body(exchange, call);
-    await this.#turnWithRoom(exchange, call.signal);
+    await this.#turnWithRoom(exchange, call);
     return exchange.isOver ? undefined : this.#decode(method, body, call);
   }
 
   /** A few bytes of input can complete thousands of requests, so each begins in its own turn of the event loop. */
-  async #turnWithRoom(exchange: Exchange, signal: AbortSignal): Promise<void> {
+  async #turnWithRoom(exchange: Exchange, call: Call): Promise<void> {
     for (let hasRoom = false; !hasRoom; ) {
       await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
       const room = deferred<void>();
@@ -175,8 +177,10 @@ export class Gateway {
         room.resolve();
       });
       hasRoom = hasBegun;
-      await abortable(room.promise, signal);
+      if (!hasRoom) await abortable(room.promise, call.signal);
     }
+    // The deadline may have passed during the wait for the turn.
+    if (exchange.header(TIMEOUT_HEADER) !== undefined) call.signal.throwIfAborted();
   }
 
   async #body(exchange: Exchange, call: Call): Promise<string> {
@@ -319,14 +323,24 @@ export function queueKeyOf({ socket }: Exchange): QueueKey {
   return queueKeyIn(groupOf(socket), socket);
 }
 
-/**
- * Applies the header `Grpc-Timeout`, as gRPC does. Returns a function that cancels the deadline.
- */
-function startDeadline(exchange: Exchange, over: AbortController, clock: Clock): () => void {
-  const value = exchange.header('grpc-timeout');
+interface Deadline {
+  /** Also aborts when the client leaves. */
+  readonly signal: AbortSignal;
+  cancel(): void;
+}
+
+/** Applies the header `Grpc-Timeout`, as gRPC does. Returns undefined without it. */
+function startDeadline(exchange: Exchange, clock: Clock): Deadline | undefined {
+  const value = exchange.header(TIMEOUT_HEADER);
   const timeoutMs = value === undefined ? undefined : parseTimeout(value);
-  if (timeoutMs === undefined) return () => {};
-  return clock.wakeAt(clock.now() + timeoutMs, () =>
-    over.abort(new HoldfastError('deadline-exceeded', 'context deadline exceeded')),
+  if (timeoutMs === undefined) return undefined;
+  const { signal, controller, unlink } = linkAbort(exchange.signal);
+  const cancelAlarm = clock.wakeAt(clock.now() + timeoutMs, () =>
+    controller.abort(new HoldfastError('deadline-exceeded', 'context deadline exceeded')),
   );
+  const cancel = (): void => {
+    cancelAlarm();
+    unlink();
+  };
+  return { signal, cancel };
 }
