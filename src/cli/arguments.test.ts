@@ -1,5 +1,8 @@
 /** Arguments that would have no effect are refused, because the command would do something else than was meant. */
-import { expect, test } from 'vitest';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
 import { command as audit } from './audit.ts';
 import { command as backup } from './backup.ts';
 import { command as guard } from './guard.ts';
@@ -27,6 +30,16 @@ test.each([
 ])('%s refuses more names than it uses', async (name, command, args) => {
   await expect(command.run(args)).rejects.toThrow(`holdfast ${name} `);
 });
+
+test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
+  'the route %s is refused, because it would match no request',
+  async (path) => {
+    const marks = mkdtempSync(join(tmpdir(), 'holdfast-marks-'));
+    onTestFinished(() => rmSync(marks, { recursive: true }));
+    const args = ['http', '--upstream', 'http://127.0.0.1:1', '--marks', marks];
+    await expect(guard.run([...args, '--route', `PUT ${path} orders`])).rejects.toThrow('match no');
+  },
+);
 
 test('a log is verified from a file or from a server', async () => {
   const args = ['verify', '--file', 'audit.ndjson', '--server', 'etcd://127.0.0.1:1'];

@@ -3,11 +3,13 @@
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import type { Server } from 'node:net';
+import { unescape as decode } from 'node:querystring';
 import { parseArgs } from 'node:util';
 import { toPath } from '../base/directories.ts';
 import { systemClock } from '../base/system.ts';
 import type { SealRule } from '../guard/grants/guard-options.ts';
 import { createGuardProxy, HttpGuard, type HttpRoute } from '../guard/http/index.ts';
+import { isPlain } from '../guard/http/target.ts';
 import { FileMarks } from '../guard/marks/mark-store.ts';
 import { StreamGuard } from '../guard/stream.ts';
 import { type GuardHooks, holdfastMetrics } from '../metrics.ts';
@@ -35,6 +37,7 @@ const USAGE = `holdfast guard: refuse stale tokens in front of a service, a devi
       --resource NAME            (device)
       --delimiter N              the byte that ends a frame, 10 for lines
       --on-newer drain|abort     send or drop the remaining bytes of an older connection (drain)
+      --drain SECONDS            the longest time for sending them; choose more for a slow device (5)
 
   holdfast guard git main release
        branches of the git repository in this directory change only under their lock; has no other options
@@ -72,6 +75,7 @@ const DEVICE_OPTIONS = {
   device: { type: 'string' },
   delimiter: { type: 'string' },
   'on-newer': { type: 'string' },
+  drain: { type: 'string', default: '5' },
 } as const;
 
 const SIGNALS = ['SIGTERM', 'SIGINT'];
@@ -117,21 +121,26 @@ async function guardUntilSignal(
   console.log(`marks in ${marks.directory}${isNew ? ', which is new: it has no marks yet' : ''}`);
   const { server, lost, close } = await start(marks, common);
   const page = values.metrics === undefined ? undefined : metricsServer(metrics);
+  let failure: unknown;
   try {
     if (page) console.log(`metrics on ${await listening(page, values.metrics)}`);
     console.log(`guarding on ${await listening(server, values.listen)}`);
     const ends = SIGNALS.map((signal) => once(process, signal));
     const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);
-    if (HoldfastError.is(reason)) throw reason;
-  } finally {
-    // From here on, a second signal ends the process at once.
-    for (const signal of SIGNALS) process.removeAllListeners(signal);
-    await close().finally(() => {
-      page?.close();
-      page?.closeAllConnections();
-      return marks.close();
-    });
+    if (HoldfastError.is(reason)) failure = reason;
+  } catch (error) {
+    failure = error;
   }
+  // From here on, a second signal ends the process at once.
+  for (const signal of SIGNALS) process.removeAllListeners(signal);
+  await close().catch((error: unknown) => {
+    // The first failure says why the guard ends.
+    failure ??= error;
+  });
+  page?.close();
+  page?.closeAllConnections();
+  await marks.close();
+  if (failure) throw failure;
 }
 
 interface Running {
@@ -196,9 +205,15 @@ function parseRoute(text: string): HttpRoute {
       `--route takes 'METHODS /path/* NAME [single-use]', not ${text}`,
     );
   }
+  // Routes are compared with the decoded path.
+  const glob = decode(path);
+  if (!isPlain(glob.replaceAll('*', 'x')) || glob.includes('/:')) {
+    const text = `--route ${path} would match no request: write * for a part that varies, and leave out the query`;
+    throw new HoldfastError('invalid-argument', text);
+  }
   return {
     methods: methods.toUpperCase().split(','),
-    path: globPattern(path),
+    path: globPattern(glob),
     resource,
     ...(rule === 'single-use' ? { rule } : {}),
   };
@@ -229,6 +244,7 @@ async function deviceGuard(
       `--delimiter is a byte from 0 to 255, not ${values.delimiter}`,
     );
   }
+  const drainMs = milliseconds('drain', values.drain);
   const { stream: device, close } = await openDevice(values.device, {
     directory: marks.directory,
     delimiter,
@@ -237,6 +253,7 @@ async function deviceGuard(
     ...common,
     resource: values.resource ?? 'device',
     onNewer,
+    drainMs,
     ...(delimiter === undefined ? {} : { delimiter }),
   });
   const lost = new Promise<[HoldfastError]>((resolve) => {

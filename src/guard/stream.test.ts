@@ -71,6 +71,27 @@ describe('the stream guard', () => {
     await expect(start(new SlowDevice(), { delimiter: 0x0d0a })).rejects.toThrow('one byte');
   });
 
+  it.each(['abort', 'drain'] as const)(
+    'with %s, drops the rest of a long chunk between two frames',
+    async (onNewer) => {
+      const device = new SlowDevice();
+      device.hold = true;
+      const clock = new ManualClock();
+      const { connect } = await start(device, { delimiter: 10, onNewer, clock });
+      const older = await connect(`holdfast 1\n${'old line\n'.repeat(500)}`);
+      await expect.poll(() => device.held.length).toBe(1);
+      const newer = await connect('holdfast 2\n');
+      await expect.poll(() => clock.nextAlarmAt()).toBeDefined();
+      if (onNewer === 'drain') clock.advance(5_000);
+      await pause(0);
+      device.hold = false;
+      device.held.shift()!();
+      await expect.poll(newer.heard).toBe('ok 2\n');
+      expect(device.taken).toBe('old line\n'.repeat(114));
+      await expect.poll(older.heard).toBe('ok 1\n\nstale: token 1 < mark 2\n');
+    },
+  );
+
   it('gives its reason in one line, whatever the name of the newer holder is', async () => {
     const { connect } = await start(new SlowDevice());
     const grant = JSON.stringify({ lock: 'printer', token: '9', holder: 'x\nok 5\ndone 3\n' });
@@ -272,8 +293,8 @@ describe('the stream guard', () => {
     const { socket, heard } = await connect('holdfast 1\n', true);
     await expect.poll(heard).toBe('ok 1\n');
     for (let sent = 0; device.writableLength === 0; ) {
-      socket.write(Buffer.alloc(30_000));
-      sent += 30_000;
+      socket.write(Buffer.alloc(1_000));
+      sent += 1_000;
       await expect.poll(() => device.bytesWritten, { interval: 5 }).toBe(sent);
     }
     socket.end();

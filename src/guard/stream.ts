@@ -58,6 +58,8 @@ const STREAM_OPTIONS: OptionNames<Omit<StreamGuardOptions, keyof GuardOptions>> 
 const GREETING_BYTES_MAX = 5_000;
 const GREETING_MS_MAX = 10_000;
 const FRAME_BYTES_MAX = 1_048_576;
+/** A write cannot be cancelled. A serial line of 9,600 baud takes about a second for so many bytes. */
+const PIECE_BYTES = 1_024;
 const DRAIN_MS = 5_000;
 /** How long a client may take to close its connection after a refusal. */
 const CLOSE_MS_MAX = 5_000;
@@ -291,14 +293,13 @@ export class StreamGuard {
   }
 
   async #send(client: DeviceClient, frames: Uint8Array): Promise<void> {
-    if (frames.length === 0) return;
-    if (client.isStopped && this.#options.onNewer === 'abort') {
-      client.hasLostBytes = true;
-      return;
-    }
     try {
-      await this.#write(frames);
-      client.acceptedBytes += frames.length;
+      for (const piece of client.frames.piecesOf(frames)) {
+        client.hasLostBytes ||= client.isStopped;
+        if (client.isStopped) return;
+        await this.#write(piece);
+        client.acceptedBytes += piece.length;
+      }
     } catch (error) {
       cutOff(client.socket, `the device failed: ${(error as Error).message}`);
     }
@@ -459,5 +460,16 @@ class FrameReader {
       throw new HoldfastError('request-too-large', text);
     }
     return all.subarray(0, end);
+  }
+
+  /** Splits the result of `take` between frames. */
+  *piecesOf(frames: Uint8Array): Generator<Uint8Array> {
+    for (let at = 0; at < frames.length; ) {
+      const last = Math.min(at + PIECE_BYTES, frames.length) - 1;
+      const end =
+        (this.#delimiter === undefined ? last : frames.indexOf(this.#delimiter, last)) + 1;
+      yield frames.subarray(at, end);
+      at = end;
+    }
   }
 }
