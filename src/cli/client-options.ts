@@ -36,6 +36,10 @@ export interface ClientValues {
 /** Reports long waits and problems on standard error. */
 export function openClient(values: ClientValues, options: ClientOptions = {}): Promise<Client> {
   const url = urlOf(values);
+  if (/^memory:/i.test(url)) {
+    const text = `${url} is not shared with any other process: give a directory or a server`;
+    return Promise.reject(new HoldfastError('invalid-argument', text));
+  }
   const wait = values.wait ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
   return connect(url, {
     ttl: values.ttl ?? TTL,

@@ -19,7 +19,8 @@ export const EXIT = {
 export const EXIT_MEANINGS: Readonly<Record<keyof typeof EXIT, string>> = {
   free: 'there is nothing to show, release or delete: the lock is free, or the key is missing',
   usage: 'the arguments are wrong',
-  unavailable: 'the locks cannot be reached or read, or `doctor` has found a fault',
+  unavailable:
+    'the locks cannot be reached or read, the output cannot be written, or `doctor` has found a fault',
   jobFailed: 'the tick of `cron run` has failed',
   notAcquired: 'the lock is taken, and `--try` does not wait; or its cooldown is not over',
   denied: 'this user may not do this, or did not log in',

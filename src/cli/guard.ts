@@ -205,6 +205,10 @@ function parseRoute(text: string): HttpRoute {
       `--route takes 'METHODS /path/* NAME [single-use]', not ${text}`,
     );
   }
+  if (/[*${}]/.test(resource)) {
+    const text = `--route takes one fixed lock, not ${resource}: for a lock per path, use createGuardProxy in a program`;
+    throw new HoldfastError('invalid-argument', text);
+  }
   // Routes are compared with the decoded path.
   const glob = decode(path);
   if (!isPlain(glob.replaceAll('*', 'x')) || glob.includes('/:')) {

@@ -1,6 +1,7 @@
 /** Runs the commands for keys as processes. */
 import { spawn } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { once } from 'node:events';
+import { closeSync, existsSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
@@ -39,6 +40,24 @@ async function holdfast(args: readonly string[], input = ''): Promise<Ran> {
 }
 
 const said = async (...args: string[]): Promise<string> => String((await holdfast(args)).out);
+
+test.skipIf(!existsSync('/dev/full')).each([
+  ['era', []],
+  ['take', ['full']],
+])('%s fails, and keeps no lock, if its output cannot be written', async (command, args) => {
+  const full = openSync('/dev/full', 'w');
+  const child = spawn(process.execPath, [MAIN, command, ...args, '--url', directory], {
+    stdio: ['ignore', full, 'pipe'],
+  });
+  closeSync(full);
+  const [[code], message] = await Promise.all([once(child, 'close'), text(child.stderr!)]);
+  expect([code, message]).toEqual([69, expect.stringContaining('cannot write the output')]);
+  expect((await owner.lock('full').inspect()).holder).toBeUndefined();
+});
+
+test('a store in memory is refused, because no other process could use it', async () => {
+  expect(await holdfast(['put', 'a', 'b', '--url', 'memory:'])).toMatchObject({ code: 64 });
+});
 
 test('a value is printed as it was written, also from standard input', async () => {
   expect(await holdfast(['put', 'config/theme', 'dark'])).toMatchObject({ code: 0, said: '' });

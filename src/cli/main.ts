@@ -96,11 +96,22 @@ function refusePasswords(args: readonly string[]): void {
   throw new HoldfastError('invalid-argument', text);
 }
 
+/** `console.log` ignores errors, so a command would succeed although its result is lost, as on a full disk. */
+function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
+  // The reader, such as `head`, has had enough.
+  if (code === 'EPIPE') return;
+  console.error(`holdfast: cannot write the output: ${message}`);
+  process.once('exit', () => {
+    process.exitCode ||= EXIT.unavailable;
+  });
+}
+
 // Also while they wait for a lock, because the command of its holder may write to the same pipe.
 if (['run', 'lead', 'cron', 'take', 'supervise'].includes(process.argv[2] ?? ''))
   keepOutputBlocking();
 // A command goes on when the reader of its messages has ended.
 process.stderr.on('error', () => {});
+process.stdout.on('error', () => {}).once('error', reportLostOutput);
 process.exitCode = await main(process.argv.slice(2)).catch((error: unknown) => {
   if (HoldfastError.is(error)) {
     console.error(`holdfast: ${error.message}`);

@@ -42,14 +42,22 @@ program. Guards accept it as the grant.`,
     try {
       const grant = await acquire(hf, name, values, stopping.signal);
       if (!grant) return EXIT.notAcquired;
-      console.log(await grant.detach({ ttl }));
-      return 0;
+      const text = await grant.detach({ ttl });
+      if (await print(text)) return 0;
+      // Without the text, the lock could not be used or released.
+      await (await hf.resume(text)).release();
+      return EXIT.unavailable;
     } catch (error) {
       if (!stopping.signal.aborted) throw error;
       return exitBySignal(await ending);
     }
   },
 };
+
+/** Resolves to false if the line could not be written. */
+function print(line: string): Promise<boolean> {
+  return new Promise((resolve) => process.stdout.write(`${line}\n`, (error) => resolve(!error)));
+}
 
 function userName(): string {
   try {

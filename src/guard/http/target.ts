@@ -19,8 +19,11 @@ const NEEDLESS_ESCAPE = /%(3\d|[46][1-9a-f]|[57][\da])/i;
  */
 const PLAIN = /^(\/(?! )[\p{L}\p{M}0-9_.:@~ -]+(?<![ .]))*\/?$/u;
 
-/** Errors: `invalid-argument` for an address with a path. It would be ignored, because requests keep their own. */
+/** Errors: `invalid-argument`, also for an address with a path. It would be ignored, because requests keep their own. */
 export function serviceAddress(text: string): URL {
+  if (!/^https?:\/\//i.test(text) || !URL.canParse(text)) {
+    throw new HoldfastError('invalid-argument', `${text} is no address such as http://HOST:PORT`);
+  }
   const url = new URL(text);
   if (url.pathname === '/' && url.search === '') return url;
   throw new HoldfastError(
