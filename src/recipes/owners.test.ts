@@ -100,6 +100,17 @@ it('a nested acquire of the same lock fails instead of waiting for itself', asyn
   expect(await hf.lock('x').run(() => hf.lock('x').tryAcquire())).toBeUndefined();
 });
 
+it('a wait goes on when `onWait` rejects', async () => {
+  const held = await connect('a').lock('x').acquire();
+  const onWait = async (): Promise<void> => {
+    await held.release();
+    throw new Error('the listener failed');
+  };
+  expect((await connect('b').lock('x').acquire({ onWait })).held).toBe(true);
+  // The test runner fails for an unhandled rejection.
+  await pause(10);
+});
+
 it('a call that holds a permit may wait for another one behind other waiters', async () => {
   const semaphore = connect('a').semaphore('x', 2);
   const other = await semaphore.acquire();

@@ -100,7 +100,10 @@ function tryWithWaitError(): HoldfastError {
 export function sessionRetry(options: AcquireOptions): SessionRetry {
   const { ttl, onWait } = options;
   if (!onWait) return options;
-  return { ttl, onLost: (lost) => onWait({ holder: undefined, ahead: 0, lost }) };
+  const report = async (lost: HoldfastError): Promise<void> =>
+    onWait({ holder: undefined, ahead: 0, lost });
+  // A listener that fails does not end the wait.
+  return { ttl, onLost: (lost) => void report(lost).catch(() => {}) };
 }
 
 export interface ClaimTarget {
@@ -281,7 +284,7 @@ export class LockClaim {
   async #report(line: Line, createRevision: Revision): Promise<void> {
     if (!this.#onWait) return;
     const report = await readClaimsAhead(line, createRevision);
-    this.#onWait(report);
+    await this.#onWait(report);
   }
 
   get #isCandidate(): boolean {
