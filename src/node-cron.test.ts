@@ -1,8 +1,13 @@
+import { setTimeout as pause } from 'node:timers/promises';
 import cron from 'node-cron';
 import { afterEach, expect, test } from 'vitest';
+import { ManualClock } from './base/clock.ts';
+import { deferred } from './base/deferred.ts';
 import { type Client, connect } from './client.ts';
 import { openMemoryEngine } from './engine/memory/engine.ts';
+import type { LeaseGrant, LeaseGrantRequest } from './model/lease.ts';
 import { nodeCron } from './node-cron.ts';
+import { EngineWrapper } from './testing/engine-wrapper.ts';
 import { eventually } from './testing/waiting.ts';
 
 const clients: Client[] = [];
@@ -37,6 +42,25 @@ test('each tick of a task runs once for all processes, under a rising token', as
   expect(new Set(ran.map(({ at }) => at)).size).toBe(ran.length);
   expect(ran[1]!.token).toBeGreaterThan(ran[0]!.token);
   expect(skipped.every((text) => text.endsWith('not-elected'))).toBe(true);
+});
+
+test('a tick runs although the authority does not answer the first try', async () => {
+  const clock = new ManualClock();
+  const answering = deferred<void>();
+  class Blocked extends EngineWrapper {
+    override async grantLease(request: LeaseGrantRequest): Promise<LeaseGrant> {
+      await answering.promise;
+      return await super.grantLease(request);
+    }
+  }
+  const client = await connect(new Blocked(await openMemoryEngine()), { clock, log: () => {} });
+  clients.push(client);
+  const asking = nodeCron(client).shouldRun('bills:2027-01-01T00:00:00.000Z', 0);
+  await pause(10);
+  clock.advance(2_500);
+  await pause(10);
+  answering.resolve();
+  expect(await asking).toBe(true);
 });
 
 test('a process whose clock is behind does not run an earlier tick again', async () => {

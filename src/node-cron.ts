@@ -21,6 +21,8 @@ export interface NodeCronCoordinator {
 
 /** Clocks may differ by this much. */
 const AHEAD_MS_MAX = 60_000;
+/** Each takes up to 2 s. Together they outlast the takeover of a directory whose owner is blocked. */
+const TRIES_MAX = 5;
 const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
 
 /** A run in this process, from the request to start it until its end. */
@@ -64,7 +66,7 @@ export function nodeCron(client: Client): NodeCronCoordinator {
 
 /** Returns undefined if the task runs in another process, or has run at this moment or later. */
 async function start(client: Client, task: string, moment: string): Promise<Grant | undefined> {
-  const grant = await client.lock(task).tryAcquire();
+  const grant = await tryLock(client, task);
   if (!grant) return undefined;
   let isFirst = false;
   try {
@@ -85,6 +87,17 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
     if (!isFirst) await grant.release();
   }
   return isFirst ? grant : undefined;
+}
+
+/** `node-cron` skips the tick after an error, so a short outage would lose it in all processes. */
+async function tryLock(client: Client, task: string): Promise<Grant | undefined> {
+  for (let tries = 1; ; tries++) {
+    try {
+      return await client.lock(task).tryAcquire();
+    } catch (error) {
+      if (tries === TRIES_MAX || !HoldfastError.is(error, 'unavailable')) throw error;
+    }
+  }
 }
 
 /** Throws if the last run is far in the future, so that `node-cron` logs why it skips the task. */
