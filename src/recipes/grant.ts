@@ -59,6 +59,7 @@ export interface GrantInit {
    * Ensures that no copy of the request that made the claim can make it again. Absent if the grant cannot be detached.
    */
   readonly closeAttempt?: (() => Promise<unknown>) | undefined;
+  readonly beforeRevoke?: Holding['beforeRevoke'];
 }
 
 export interface DetachOptions extends WaitOptions {
@@ -109,8 +110,8 @@ export class Grant implements AsyncDisposable {
     this.key = init.key;
     this.session = init.session;
     const lose: Holding['lose'] = (reason, message) => this.#end(reason, message);
-    const { createRevision } = init;
-    this.#holdings = [{ key: init.key, createRevision, lose, index: undefined }];
+    const { createRevision, beforeRevoke } = init;
+    this.#holdings = [{ key: init.key, createRevision, lose, beforeRevoke, index: undefined }];
     for (const key of init.otherKeys ?? NONE) {
       this.#holdings.push({ key, createRevision, lose, index: undefined });
     }

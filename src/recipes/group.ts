@@ -86,7 +86,7 @@ export class Group {
       await markAsLeaving(membership);
       return await engine.txn({ success: [remove] });
     };
-    const membership = new Membership({
+    const membership: Membership = new Membership({
       kind: 'group',
       name: this.name,
       lockPrefixes: [],
@@ -95,6 +95,7 @@ export class Group {
       key,
       createRevision: result.revision,
       deleteClaim: () => session.sendCleanup(end),
+      beforeRevoke: () => markAsLeaving(membership),
     });
     return membership;
   }

@@ -34,6 +34,8 @@ test('more ticks than the authority can start in two seconds all run without a f
   slow.txn = (...given) => queue.run(() => sleep(clock, 10).then(() => engine.txn(...given)));
 
   await advanceUntil(clock, () => ran.size === 300, 60_000);
+  // `close` writes, and the clock no longer advances.
+  slow.txn = engine.txn.bind(engine);
 
   expect({ ran: ran.size, warnings }).toEqual({ ran: 300, warnings: [] });
 });
@@ -51,6 +53,7 @@ test('the time limit of a call includes the storing of its schedule', async () =
 
   hf.schedules.run('s', { wait: '2s' }).catch(() => (tookMs = clock.now() - startMs));
   await advanceUntil(clock, () => tookMs !== undefined, 10_000);
+  slow.txn = engine.txn.bind(engine);
 
   expect(tookMs).toBeLessThanOrEqual(2_100);
 });

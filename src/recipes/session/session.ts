@@ -18,14 +18,15 @@ import {
   isTransient,
   noAnswerError,
 } from '../authority/authority.ts';
-import { type Duration, milliseconds } from '../call/duration.ts';
-import { type Interruption, TRY_TIMEOUT_MS } from '../call/interruption.ts';
+import { milliseconds } from '../call/duration.ts';
+import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';
 import { type Attempt, Attempts } from './attempt.ts';
 import { ClaimMonitor, type ForcedRelease, isReleased } from './claim-monitor.ts';
 import { DelayLeases } from './delay-leases.ts';
-import { type HealthCheck, isHealthy } from './health.ts';
+import { isHealthy } from './health.ts';
+import { type SessionOptions, TTL_MS_DEFAULT, validateDrift } from './options.ts';
 import { lostInFlight, Requests } from './requests.ts';
 import { type OpenedLease, openLease, revokeLeases } from './session-lease.ts';
 import type { DeadlineGuard } from './watchdog.ts';
@@ -38,34 +39,19 @@ export interface Renewal {
   readonly late: boolean;
 }
 
-export interface SessionOptions {
-  /** The time for which the authority keeps the claims of a holder that sends no renewals. Default 10 s. */
-  readonly ttl?: Duration | undefined;
-  /**
-   * The largest difference in speed between the clocks of holder and authority, as a fraction. The deadline
-   * is earlier by this fraction of the TTL. Default 0.05.
-   */
-  readonly drift?: number | undefined;
-  readonly health?: HealthCheck | undefined;
-  /** The session before it was lost as unhealthy. This one counts as unhealthy until its first renewal. */
-  readonly wasUnhealthy?: boolean | undefined;
-  readonly identity: Identity;
-  /** Starts a watchdog, which the session stops at its end. */
-  readonly startWatchdog?: (() => Promise<DeadlineGuard>) | undefined;
-  readonly log: Log;
-}
-
 /** A key held on the session. It is lost with the session, or when the key is deleted. */
 export interface Holding extends Indexed {
   readonly key: Bytes;
   readonly createRevision: Revision;
   lose(reason: LossReason, message: string): void;
+  /** A last write when the session is closed, before its lease is revoked. */
+  readonly beforeRevoke?: (() => Promise<void>) | undefined;
 }
 
-export const TTL_MS_DEFAULT: number = 10_000;
-const DRIFT_DEFAULT = 0.05;
 /** The number of renewals in flight. More would not help while the authority does not answer. */
 const RENEWALS_MAX = 4;
+/** Leaves half of the time of `close` to the revocation, which matters more. */
+const LAST_WRITES_MS_MAX = 500;
 /** The times between renewals, and between the retries of one, as parts of the TTL. */
 const USUAL = { renew: 1 / 3, retry: 1 / 10 };
 const FREQUENT = { renew: 1 / 10, retry: 1 / 20 };
@@ -300,8 +286,11 @@ export class Session implements AsyncDisposable {
   async #close(): Promise<void> {
     // The lock-delays of a lost session must pass.
     const delayLeases = this.alive ? this.#delayLeases.all() : [];
+    const lastWrites = [...this.#holdings].flatMap(({ beforeRevoke }) => beforeRevoke?.() ?? []);
     this.#lose('closed', 'the session was closed');
-    await revokeLeases(this.authority, [Promise.resolve(this.id), ...delayLeases]);
+    const { clock } = this.authority;
+    const written = withTimeout(clock, Promise.allSettled(lastWrites), LAST_WRITES_MS_MAX);
+    await revokeLeases(this.authority, [written.then(() => this.id), ...delayLeases]);
   }
 
   /** Nearly every request of a recipe passes through here, so this creates as few promises as possible. */
@@ -489,10 +478,4 @@ export class Session implements AsyncDisposable {
       }
     }
   }
-}
-
-function validateDrift(options: SessionOptions): number {
-  const drift = options.drift ?? DRIFT_DEFAULT;
-  if (drift >= 0 && drift < 0.5) return drift;
-  throw new HoldfastError('invalid-argument', 'drift: expected a fraction from 0 to below 0.5');
 }

@@ -128,6 +128,18 @@ const GROUPS = [
       await watching;
     },
   },
+  {
+    name: 'a member that closes its client has left, and not failed',
+    run: async (world: World) => {
+      const member = world.client('a');
+      await member.group('g').join();
+      const events = world.client('watcher').group('g').events();
+      expectEqual((await events.next()).value?.type, 'joined');
+      await member.close();
+      expectEqual((await events.next()).value?.type, 'left');
+      await events.return();
+    },
+  },
 ];
 
 const DATA = [
