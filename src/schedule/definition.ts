@@ -8,6 +8,11 @@ import { define, LATE_MS_MAX, type Rules, type ScheduleState } from './state.ts'
 import { type Change, changeState, readDecided } from './store.ts';
 import { tickId } from './tick.ts';
 
+/** Several processes may have the same `holder`. */
+export function processName({ identity }: ClientContext): string {
+  return `${identity.holder} ${identity.host}:${identity.pid}`;
+}
+
 /** When a process stored its expression, on both clocks. */
 export interface Definition {
   readonly wallMs: number;
@@ -56,8 +61,8 @@ export async function storeExpression(
         : stored;
     const decidedMs = present ? 0 : await readDecided(at);
     definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? decidedMs };
-    const by = context.identity.holder;
-    const state = define(present, expression, { nowMs, decidedMs, by });
+    const [by, definedBy] = [context.identity.holder, processName(context)];
+    const state = define(present, expression, { nowMs, decidedMs, by, definedBy });
     const { delayMs } = expression;
     return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs } };
   };

@@ -831,7 +831,8 @@ test('an older expression does not return while the process that started last li
   expect(await finish(b.schedules.list())).toMatchObject([{ cron: '0 5 * * *' }]);
 });
 
-test('the expression of a process that has ended gives way to that of the others', async () => {
+test('the expression of a process that has ended gives way, also to one with the same `holder`', async () => {
+  Object.assign(b.identity, { holder: a.identity.holder, pid: a.identity.pid + 1 });
   a.schedule('s', CRON, () => {});
   await until(1);
   b.schedule('s', '0 0 1 1 *', () => {});

@@ -17,6 +17,7 @@ import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
+import { processName } from './definition.ts';
 import { checkExpression } from './expression.ts';
 import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
@@ -192,7 +193,8 @@ export class Scheduler {
 
   /** Resolves when the session was lost. */
   async #showLife(signal: AbortSignal): Promise<void> {
-    const member = await new Group(SCHEDULERS, this.#context).join({ signal });
+    const value = processName(this.#context);
+    const member = await new Group(SCHEDULERS, this.#context).join({ value, signal });
     this.#member = member;
     this.#define([]);
     await new Promise<void>((resolve) => member.onEnd(resolve));
@@ -231,10 +233,10 @@ export class Scheduler {
     const others = [...this.#schedules.values()].filter(({ otherDefiner }) => otherDefiner);
     if (others.length === 0) return;
     const members = await new Group(SCHEDULERS, this.#context).members();
-    const alive = new Set(members.map(({ holder }) => holder));
+    const alive = new Set(members.map(({ value }) => value));
     for (const schedule of others) {
       const { otherDefiner } = schedule;
-      if (!alive.has(otherDefiner)) await schedule.define(otherDefiner);
+      if (otherDefiner && !alive.has(otherDefiner)) await schedule.define(otherDefiner);
     }
   }
 

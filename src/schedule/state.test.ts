@@ -30,7 +30,7 @@ const at = (hours: number): number => BEGIN_MS + hours * HOUR_MS;
 const acceptAnyTick = (): boolean => true;
 
 function hourly(): ScheduleState {
-  return define(undefined, HOURLY, { nowMs: BEGIN_MS, decidedMs: 0, by: 'a' });
+  return define(undefined, HOURLY, { nowMs: BEGIN_MS, decidedMs: 0, by: 'a', definedBy: 'a' });
 }
 
 test('handovers do not count toward the limit of lost processes', () => {
@@ -75,6 +75,16 @@ function attempt(atMs: number, endedMs: number): Parameters<typeof finish>[2] {
   const tick = { atMs, attempts: 1, failures: 0 };
   return { tick, startedMs: atMs, endedMs, by: 'a', token: '7' };
 }
+
+test.each(['one-more', 'cancel'] as const)('a takeover leaves no backlog with %s', (overlap) => {
+  const rules = { ...RULES, overlap };
+  const lost = start(hourly(), rules, at(1), acceptAnyTick);
+  const again = start(lost.state, rules, at(2.5), acceptAnyTick);
+  const ended = { ...attempt(at(1), at(3.5)), tick: again.started! };
+  const { state, reports } = finish(again.state, rules, ended, { state: 'done' });
+  expect(state.open.map(({ atMs }) => atMs)).toEqual([at(3)]);
+  expect(reports).toContainEqual({ atMs: at(2), state: 'skipped', why: 'a newer tick was due' });
+});
 
 describe('missed ticks', () => {
   test.each([
@@ -198,13 +208,13 @@ describe('a scheduled time is processed at most once', () => {
   });
 
   test('when a process with a clock that is behind changes the expression', () => {
-    const about = { nowMs: at(2), decidedMs: 0, by: 'b' };
+    const about = { nowMs: at(2), decidedMs: 0, by: 'b', definedBy: 'b' };
     const changed = define(decided, { ...HOURLY, cron: '0,30 * * * *' }, about);
     expect(changed.nextMs).toBe(at(3.5));
   });
 
   test('when the schedule was removed and is made again', () => {
-    const about = { nowMs: at(2), decidedMs: decided.decidedMs, by: 'b' };
+    const about = { nowMs: at(2), decidedMs: decided.decidedMs, by: 'b', definedBy: 'b' };
     expect(define(undefined, HOURLY, about).nextMs).toBe(at(4));
   });
 });
@@ -277,7 +287,7 @@ describe('a period that is back-filled', () => {
 });
 
 test('changing the expression keeps a due tick', () => {
-  const about = { nowMs: at(1.5), decidedMs: 0, by: 'b' };
+  const about = { nowMs: at(1.5), decidedMs: 0, by: 'b', definedBy: 'b' };
   const changed = define(hourly(), { ...HOURLY, cron: '0 0 * * *' }, about);
   expect(start(changed, RULES, at(1.5), acceptAnyTick).started?.atMs).toBe(at(1));
 });

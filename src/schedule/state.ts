@@ -49,7 +49,7 @@ export interface ScheduleState extends Expression {
   readonly delayMs?: number | undefined;
   /** It does not run until a process defines it again. The record stays for as long as the history. */
   readonly isRemoved?: boolean | undefined;
-  /** The process that defined the schedule last. */
+  /** The process that defined the schedule last; see `processName`. */
   readonly definedBy: string;
   /** When a tick last succeeded. */
   readonly doneMs?: number | undefined;
@@ -161,18 +161,18 @@ export function openTickNow(
 export function define(
   present: ScheduleState | undefined,
   { cron, timeZone }: Expression,
-  about: { readonly nowMs: number; readonly decidedMs: number; readonly by: string },
+  about: { readonly nowMs: number } & Pick<ScheduleState, 'decidedMs' | 'by' | 'definedBy'>,
 ): ScheduleState {
-  const { nowMs, by } = about;
+  const { nowMs, by, definedBy } = about;
   if (present?.cron === cron && present.timeZone === timeZone && !present.isRemoved) {
-    return present.definedBy === by ? present : { ...present, definedBy: by };
+    return present.definedBy === definedBy ? present : { ...present, definedBy };
   }
   const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
   // With the time of the definition, other processes notice that the clock was ahead.
   const decidedMs = Math.max(about.decidedMs, present?.decidedMs ?? 0, isDue ? 0 : nowMs);
   const nextMs = isDue ? present.nextMs : nextMoment({ cron, timeZone }, decidedMs);
   const forgottenMs = about.decidedMs || undefined;
-  const defined = { cron, timeZone, nextMs, decidedMs, by, definedBy: by, seenMs: nowMs };
+  const defined = { cron, timeZone, nextMs, decidedMs, by, definedBy, seenMs: nowMs };
   return { version: 0, open: [], forgottenMs, ...present, ...defined, isRemoved: undefined };
 }
 
@@ -193,7 +193,8 @@ export function start(
 ): Step & { readonly started: OpenTick | undefined } {
   const dueMs = nowMs - rules.delayMs;
   const why = present.paused ? 'paused' : MISSED;
-  const { state, reports } = decide(present, dueMs, missedToRun(present, rules, dueMs), why);
+  const decided = decide(present, dueMs, missedToRun(present, rules, dueMs), why);
+  const { state, reports } = keepNewestWaiting(decided, rules);
   const isReady = (tick: OpenTick): boolean =>
     (tick.notBeforeMs ?? 0) <= nowMs && mayStart(state, tick) && isMine(tick);
   const ready = inOrder(state.open).find(isReady);
@@ -243,7 +244,7 @@ export function finish(
   // `start` then opens all ticks that were delayed by catching up.
   const keepsAll =
     rules.missed === 'all' && !paused && (tick?.isBackfill || isOnlyLate(present, attempt));
-  const { state, reports } =
+  const decided =
     overlap === 'allow' || keepsAll
       ? { state: present, reports: [] }
       : decide(
@@ -252,6 +253,7 @@ export function finish(
           count,
           paused ? 'paused' : 'the previous tick still ran',
         );
+  const { state, reports } = keepNewestWaiting(decided, rules);
   // The schedule was removed while the attempt ran.
   if (!tick) return { state, reports: [...reports, reportOf(attempt, outcome)] };
   const others = state.open.filter((one) => one !== tick);
@@ -263,6 +265,25 @@ export function finish(
   const report = reportOf({ ...attempt, tick }, outcome);
   const doneMs = outcome.state === 'done' ? endedMs : state.doneMs;
   return { state: { ...state, open: others, doneMs }, reports: [...reports, report] };
+}
+
+/** With `one-more` and `cancel`, only the newest scheduled tick waits. Otherwise each takeover would add one for good. */
+function keepNewestWaiting(step: Step, { overlap, missed }: Rules): Step {
+  if (missed === 'all' || overlap === 'skip' || overlap === 'allow') return step;
+  const { open } = step.state;
+  // The moments of an expression are whole seconds, and those of `run` are not.
+  const older = open
+    .filter(({ atMs, attempts, isBackfill }) => attempts === 0 && !isBackfill && atMs % 1_000 === 0)
+    .slice(0, -1);
+  if (older.length === 0) return step;
+  const why = 'a newer tick was due';
+  return {
+    state: { ...step.state, open: open.filter((tick) => !older.includes(tick)) },
+    reports: [
+      ...step.reports,
+      ...older.map(({ atMs }) => ({ atMs, state: 'skipped', why }) as const),
+    ],
+  };
 }
 
 /** Whether a scheduled tick would have ended before the next one, if it had started on time. */
