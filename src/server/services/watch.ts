@@ -429,9 +429,10 @@ class WatchStream {
 
   /** Ends the watches that a change of users or roles no longer permits. */
   *recheck(): Generator<void, void> {
-    for (const running of this.#running.values()) {
+    // A copy, because a client that keeps creating watches would never let the check end. Those are authorized already.
+    for (const running of [...this.#running.values()]) {
       yield;
-      if (this.#mayRead(running)) continue;
+      if (this.#running.get(running.id) !== running || this.#mayRead(running)) continue;
       this.#stop(running);
       this.#send({
         header: this.#backend.header({ revision: 0, era: 0 }),

@@ -21,11 +21,12 @@ import { someOperation } from '../../model/txn-contents.ts';
 
 /** In byte order. */
 const PERMANENT_KEYS = [AUTHORITY_KEY, ERA_KEY] as const;
+const NAME_BYTES_MAX = 64;
 const NONE: readonly never[] = [];
 
 /**
  * Returns the same request if it changes no permanent key. Throws if it puts the era, or a name that
- * would end with a lease.
+ * is too long or would end with a lease.
  */
 export function keepPermanentKeys<T extends TxnRequest>(request: T): T {
   return someOperation(request, changesPermanentKey) ? keepIn(request) : request;
@@ -37,9 +38,10 @@ export function keepPermanentKeys<T extends TxnRequest>(request: T): T {
  */
 function changesPermanentKey(operation: PlainOperation): boolean {
   if (operation.type === 'put') {
-    const { key, lease = 0n } = operation;
-    // With a lease, the name would end with it.
-    return equalBytes(key, ERA_KEY) || (lease !== 0n && equalBytes(key, AUTHORITY_KEY));
+    const { key, value, lease = 0n } = operation;
+    // With a lease, the name would end with it. A long name would be sent to every client.
+    const isBadName = lease !== 0n || (value?.length ?? 0) > NAME_BYTES_MAX;
+    return equalBytes(key, ERA_KEY) || (isBadName && equalBytes(key, AUTHORITY_KEY));
   }
   if (operation.type === 'range') return false;
   return includesKey(operation, AUTHORITY_KEY) || includesKey(operation, ERA_KEY);
@@ -56,7 +58,7 @@ function keepInOne(operation: Operation): Operation {
   if (operation.type === 'put' && changesPermanentKey(operation)) {
     throw new HoldfastError(
       'invalid-argument',
-      'the server keeps its era and its name under these keys: raise the era with raiseEra, and set a name without a lease',
+      'the server keeps its era and its name under these keys: raise the era with raiseEra, and set a name without a lease, of at most 64 bytes',
     );
   }
   return operation;

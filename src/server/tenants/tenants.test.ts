@@ -163,6 +163,7 @@ describe('keys', () => {
       await expect(put(view, era, '0')).rejects.toThrow('raise the era with raiseEra');
       const { id } = await view.grantLease({ ttlMs: 10_000 });
       await expect(put(view, name, 'n', id)).rejects.toThrow('set a name without a lease');
+      await expect(put(view, name, 'n'.repeat(65))).rejects.toThrow('at most 64 bytes');
       expect(await keys(view)).toEqual([name, era]);
     },
   );
