@@ -1,4 +1,5 @@
 /** The options of an etcd engine, and its URL. */
+import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
@@ -105,15 +106,15 @@ export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig
     const path = url.slice('etcd+unix:'.length);
     return { ...options, endpoints: [{ host: 'localhost', port: 0, path }] };
   }
-  const match = /^(etcds?):\/\/(?:([^@/]*)@)?([^/?#]+)\/?$/.exec(url);
+  const match = /^(etcds?):\/\/(?:([^/]*)@)?([^/?#@]+)\/?$/.exec(url);
   if (!match) {
     throw new HoldfastError(
       'invalid-argument',
-      `${JSON.stringify(url)} is not an etcd URL; write etcd://host:2379 or etcd://a:2379,b:2379,c:2379`,
+      `${JSON.stringify(url.replace(/\/\/.*@/s, '//…@'))} is not an etcd URL; write etcd://host:2379 or etcd://a:2379,b:2379,c:2379, and %2F for a slash in a password`,
     );
   }
   const [, scheme, credentials, hosts = ''] = match;
-  const [user, password] = (credentials ?? '').split(':', 2).map(decodeURIComponent);
+  const [user, password] = (credentials ?? '').split(/:(.*)/s, 2).map((part) => decode(part));
   return {
     ...options,
     ...(user ? { user, password: password ?? process.env.HOLDFAST_PASSWORD ?? '' } : {}),

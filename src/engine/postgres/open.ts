@@ -104,8 +104,9 @@ export async function open(
   options: PostgresUrlOptions = {},
   onRetry?: OnRetry,
 ): Promise<Engine> {
-  const { Pool } = await loadPg();
+  const { Client, Pool } = await loadPg();
   const { direct, connections = 6, callTimeoutMs = 10_000 } = options;
+  for (const each of [url, direct]) if (typeof each === 'string') checkUrl(Client, each);
   const sockets = new Set<Socket>();
   const stream = (): Socket => {
     const socket = new Socket();
@@ -132,6 +133,17 @@ export async function open(
   } catch (error) {
     await driver.close().catch(() => {});
     throw error;
+  }
+}
+
+/** A pool reads its URL only when it connects, so a mistake in it would look like an outage. */
+function checkUrl(Client: PgModule['Client'], connectionString: string): void {
+  try {
+    new Client({ connectionString });
+  } catch (error) {
+    // Without the cause, which may contain the password.
+    const text = `cannot use the PostgreSQL URL (${(error as Error).message}): check the files that it names, and percent-encode / # ? and % in a password`;
+    throw new HoldfastError('invalid-argument', text);
   }
 }
 
@@ -271,6 +283,7 @@ function identity(random: Random): bigint {
 }
 
 export interface PgModule {
+  readonly Client: new (config: Readonly<Record<string, unknown>>) => unknown;
   readonly Pool: new (config: Readonly<Record<string, unknown>>) => PgPool;
 }
 
