@@ -86,6 +86,12 @@ test.each(['one-more', 'cancel'] as const)('a takeover leaves no backlog with %s
   expect(reports).toContainEqual({ atMs: at(2), state: 'skipped', why: 'a newer tick was due' });
 });
 
+test('after several takeovers, only the newest missed tick waits', () => {
+  let state = hourly();
+  for (const hours of [1, 2.5, 3.5]) ({ state } = start(state, RULES, at(hours), acceptAnyTick));
+  expect(state.open.map(({ atMs }) => atMs)).toEqual([at(1), at(3)]);
+});
+
 describe('missed ticks', () => {
   test.each([
     ['skip', 0, { atMs: at(1), untilMs: at(5) }],

@@ -267,9 +267,9 @@ export function finish(
   return { state: { ...state, open: others, doneMs }, reports: [...reports, report] };
 }
 
-/** With `one-more` and `cancel`, only the newest scheduled tick waits. Otherwise each takeover would add one for good. */
+/** Only the newest scheduled tick waits, unless all have to run. Otherwise each takeover would add one. */
 function keepNewestWaiting(step: Step, { overlap, missed }: Rules): Step {
-  if (missed === 'all' || overlap === 'skip' || overlap === 'allow') return step;
+  if (missed === 'all' || overlap === 'allow') return step;
   const { open } = step.state;
   // The moments of an expression are whole seconds, and those of `run` are not.
   const older = open
