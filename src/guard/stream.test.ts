@@ -92,6 +92,19 @@ describe('the stream guard', () => {
     },
   );
 
+  it('begins no write after it was closed', async () => {
+    const device = new SlowDevice();
+    device.hold = true;
+    const { guard, connect } = await start(device, { drainMs: 20 });
+    await connect(`holdfast 1\n${'x'.repeat(3_000)}`);
+    await expect.poll(() => device.held.length).toBe(1);
+    await guard.close();
+    device.hold = false;
+    device.held.shift()!();
+    await pause(10);
+    expect(device.taken).toHaveLength(1_024);
+  });
+
   it('gives its reason in one line, whatever the name of the newer holder is', async () => {
     const { connect } = await start(new SlowDevice());
     const grant = JSON.stringify({ lock: 'printer', token: '9', holder: 'x\nok 5\ndone 3\n' });

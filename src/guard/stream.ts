@@ -143,12 +143,17 @@ export class StreamGuard {
     return this.#client?.grant.token;
   }
 
-  /** What was taken from a client is sent before, within `drainMs`. The device stays open. */
+  /** What was taken from a client is sent before, within `drainMs`. No write begins afterwards. The device stays open. */
   async close(): Promise<void> {
     const closed = new Promise((resolve) => this.#server.close(resolve));
     for (const socket of this.#sockets) cutOff(socket, 'the guard was closed');
     await this.#change.catch(() => {});
-    if (this.#client) await this.#isAccepted(this.#client.writes);
+    const client = this.#client;
+    if (client) {
+      await this.#isAccepted(client.writes);
+      // Further pieces could follow the bytes of a newer holder at the next guard.
+      client.isStopped = true;
+    }
     await closed;
   }
 
