@@ -390,7 +390,8 @@ async function probeScript(send: Send, markKey: (resource: string) => string): P
     if (await attempt(9n, 'reusable')) throw unsuitable('it compares tokens as text');
     if (!(await attempt(above, 'reusable'))) throw unsuitable('it forgot the mark');
   } finally {
-    await send(['DEL', key]);
+    // Its error would hide that of the test, as on a replica.
+    await send(['DEL', key]).catch(() => {});
   }
 }
 

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { text } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
+import { ManualClock, sleep } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { Client } from '../client.ts';
 import type { CallOptions, Engine } from '../engine/contract.ts';
@@ -98,6 +98,22 @@ it('a nested acquire of the same lock fails instead of waiting for itself', asyn
     expect(String(error), name).not.toContain('reentrant');
   }
   expect(await hf.lock('x').run(() => hf.lock('x').tryAcquire())).toBeUndefined();
+});
+
+it('a slow answer to a renewal does not count as lag of the event loop', async () => {
+  const clock = new ManualClock();
+  const slow = new EngineWrapper(engine);
+  slow.keepAlive = (id) => sleep(clock, 1_500).then(() => engine.keepAlive(id));
+  await using hf = new Client(slow, { clock, health: { loopLag: '200ms' } });
+  const session = await hf.session();
+  session.renewOften();
+  for (let ms = 0; ms < 5_000; ms += 100) {
+    await pause(0);
+    clock.advance(100);
+    expect(session.isUnhealthy).toBe(false);
+  }
+  clock.advance(2_000);
+  expect(session.isUnhealthy).toBe(true);
 });
 
 it('a wait goes on when `onWait` rejects', async () => {

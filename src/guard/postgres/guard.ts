@@ -179,7 +179,9 @@ export class PostgresGuard {
   async mark(target: Transaction, lock: string, slot?: number): Promise<Token> {
     const [row] = await queryOf(target)('select holdfast_guard.mark_of($1::text)::text as mark', [
       this.#verifier.markOfLock(lock, slot),
-    ]);
+    ]).catch((error: unknown) => {
+      throw databaseError(error);
+    });
     return BigInt(String(row?.mark ?? '0'));
   }
 

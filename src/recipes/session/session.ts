@@ -198,8 +198,7 @@ export class Session implements AsyncDisposable {
     if (this.#intervals === FREQUENT) return;
     this.#intervals = FREQUENT;
     const renewedAtMs = this.#renewalDueMs - this.ttlMs * USUAL.renew;
-    const atMs = renewedAtMs + this.#renewEveryMs();
-    this.#scheduleRenewal(Math.max(atMs, this.authority.clock.now()));
+    this.#scheduleRenewal(renewedAtMs + this.#renewEveryMs());
   }
 
   /** Begins an attempt; see `attempt.ts`. `shared`: many of them may begin in one event-loop turn. */
@@ -351,7 +350,8 @@ export class Session implements AsyncDisposable {
   #scheduleRenewal(atMs: number): void {
     this.#cancelRenewal();
     if (this.#lost) return;
-    this.#renewalDueMs = atMs;
+    // After a slow answer the time may have passed, which is no lag of the event loop.
+    this.#renewalDueMs = Math.max(atMs, this.authority.clock.now());
     this.#cancelRenewal = this.authority.clock.wakeAt(atMs, () => void this.#onRenewalDue(), true);
   }
 
