@@ -211,7 +211,7 @@ function parseRoute(text: string): HttpRoute {
   }
   // Routes are compared with the decoded path.
   const glob = decode(path);
-  if (!isPlain(glob.replaceAll('*', 'x')) || glob.includes('/:')) {
+  if (!isPlain(glob.replaceAll('*', 'x')) || path.includes('/:')) {
     const text = `--route ${path} would match no request: write * for a part that varies, and leave out the query`;
     throw new HoldfastError('invalid-argument', text);
   }

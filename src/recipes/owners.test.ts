@@ -112,7 +112,8 @@ it('a slow answer to a renewal does not count as lag of the event loop', async (
     clock.advance(100);
     expect(session.isUnhealthy).toBe(false);
   }
-  clock.advance(2_000);
+  clock.skip(2_000);
+  clock.advance(0);
   expect(session.isUnhealthy).toBe(true);
 });
 

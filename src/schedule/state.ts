@@ -6,7 +6,7 @@
  * moments that were decided, but never started. The history shows which these are, so it is not possible for moments
  * that the history has forgotten. A tick has these states:
  *
- *   due ──▶ skipped                  paused, missed, or the previous tick still ran
+ *   due ──▶ skipped                  paused, missed, or the previous tick still ran; also an open tick that a newer one replaces
  *    └────▶ open ──▶ started ──▶ done | failed | cancelled
  *             ▲         │
  *             └─────────┘            the attempt failed and may be repeated, or its process was lost

@@ -22,7 +22,7 @@ const PLAIN = /^(\/(?! )[\p{L}\p{M}0-9_.:@~ -]+(?<![ .]))*\/?$/u;
 /** Errors: `invalid-argument`, also for an address with a path. It would be ignored, because requests keep their own. */
 export function serviceAddress(text: string): URL {
   if (!/^https?:\/\//i.test(text) || !URL.canParse(text)) {
-    throw new HoldfastError('invalid-argument', `${text} is no address such as http://HOST:PORT`);
+    throw new HoldfastError('invalid-argument', 'expected an address such as http://HOST:PORT');
   }
   const url = new URL(text);
   if (url.pathname === '/' && url.search === '') return url;

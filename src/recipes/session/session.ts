@@ -50,8 +50,8 @@ export interface Holding extends Indexed {
 
 /** The number of renewals in flight. More would not help while the authority does not answer. */
 const RENEWALS_MAX = 4;
-/** Leaves half of the time of `close` to the revocation, which matters more. */
-const LAST_WRITES_MS_MAX = 500;
+/** Enough for them to arrive first, also on a slow network. The revocation matters more, and needs the rest of the time. */
+const LAST_WRITES_MS_MAX = 100;
 /** The times between renewals, and between the retries of one, as parts of the TTL. */
 const USUAL = { renew: 1 / 3, retry: 1 / 10 };
 const FREQUENT = { renew: 1 / 10, retry: 1 / 20 };
