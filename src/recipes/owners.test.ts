@@ -112,7 +112,13 @@ it('a slow answer to a renewal does not count as lag of the event loop', async (
     clock.advance(100);
     expect(session.isUnhealthy).toBe(false);
   }
-  clock.skip(2_000);
+});
+
+it('a renewal that is due later than `loopLag` makes the session unhealthy', async () => {
+  const clock = new ManualClock();
+  await using hf = new Client(engine, { clock, health: { loopLag: '200ms' } });
+  const session = await hf.session();
+  clock.skip(4_000);
   clock.advance(0);
   expect(session.isUnhealthy).toBe(true);
 });

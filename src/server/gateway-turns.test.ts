@@ -1,9 +1,12 @@
 /** A few bytes can complete many requests to the JSON gateway, and decoding all at once would stop the server. */
+import { once } from 'node:events';
+import { connect as connectHttp2 } from 'node:http2';
 import { connect } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { rawFrame } from '../../test/http2/frame-codec.ts';
 import { concatBytes, EMPTY, utf8 } from '../base/bytes.ts';
+import { systemClock } from '../base/system.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { PREFACE } from '../wire/http2/frame.ts';
 import { serve } from './serve.ts';
@@ -44,3 +47,30 @@ test.each([
     expect(most).toBeLessThan(10);
   },
 );
+
+test('deadlines that end together expire in different turns', async () => {
+  await using engine = await openMemoryEngine();
+  const server = await serve({ engine, listen: { port: 0 } });
+  onTestFinished(() => server.close());
+  const session = connectHttp2(`http://127.0.0.1:${server.port}`);
+  onTestFinished(() => session.destroy());
+  let [inThisTurn, most] = [0, 0];
+  const { abort } = AbortController.prototype;
+  const spy = vi.spyOn(AbortController.prototype, 'abort');
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementation(function (this: AbortController, reason) {
+    if (reason?.code === 'deadline-exceeded') {
+      if (inThisTurn++ === 0) setImmediate(() => (inThisTurn = 0));
+      most = Math.max(most, inThisTurn);
+    }
+    abort.call(this, reason);
+  });
+  const headers = { ':method': 'POST', ':path': '/v3/watch', 'grpc-timeout': '500m' };
+  const streams = Array.from({ length: STREAMS }, () => session.request(headers));
+  const responses = Promise.all(streams.map((stream) => once(stream, 'response')));
+  await pause(200);
+  // Blocks the event loop until all deadlines have passed.
+  for (const untilMs = systemClock.now() + 600; systemClock.now() < untilMs; );
+  for (const [response] of await responses) expect(response[':status']).toBe(504);
+  expect(most).toBeLessThan(STREAMS / 4);
+});

@@ -6,10 +6,11 @@
  */
 import { STATUS_CODES } from 'node:http';
 import { abortable, linkAbort } from '../base/abort.ts';
-import type { Clock } from '../base/clock.ts';
+import { type Clock, inBackground } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import type { QueueKey } from '../base/round-robin.ts';
 import { HoldfastError } from '../model/errors.ts';
+import type { Expiring } from '../wire/grpc/deadlines.ts';
 import { parseTimeout } from '../wire/grpc/timeout.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { GatheredBytes } from '../wire/messages/gathered-bytes.ts';
@@ -28,6 +29,7 @@ import { JsonObjects, jsonText } from '../wire/messages/json-text.ts';
 import { isLong, memoryOfLists } from '../wire/messages/parts.ts';
 import { groupOf, queueKeyIn } from '../wire/net/client-group.ts';
 import type { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
+import { DeadlineTimer } from '../wire/net/deadline-timer.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../wire/net/grpc-server-call.ts';
 import { STREAM_FIELDS_MAX } from '../wire/net/grpc-server-stream.ts';
 import { TimeSlicer } from '../wire/net/time-slicer.ts';
@@ -60,16 +62,21 @@ const ANONYMOUS_VALUES_MAX = 128;
 const PIECE_LENGTH = 32_768;
 /** Estimated memory of an open stream, in addition to its exchange. */
 const STREAM_BYTES = 6_144;
+/** Fewer than for gRPC, because ending a call takes about 0.1 ms here. */
+const EXPIRED_PER_TURN = 16;
 /** One message of a stream stands between these. */
 const [RESULT_START, RESULT_END] = ['{"result":', '}\n'];
 
 export class Gateway {
   readonly #options: GatewayOptions;
   readonly #timeSlicer: TimeSlicer;
+  readonly #deadlines: DeadlineTimer;
 
   constructor(options: GatewayOptions) {
     this.#options = options;
     this.#timeSlicer = new TimeSlicer(options.clock);
+    // The timer may outlast its calls, and must not keep the process running.
+    this.#deadlines = new DeadlineTimer(inBackground(options.clock), EXPIRED_PER_TURN);
   }
 
   /** Returns the method of a path, if the gateway serves it. */
@@ -84,7 +91,7 @@ export class Gateway {
       exchange.end('Method Not Allowed\n');
       return;
     }
-    const deadline = startDeadline(exchange, this.#options.clock);
+    const deadline = startDeadline(exchange, this.#deadlines, this.#options.clock);
     try {
       const call = this.#call(method, exchange, deadline ?? exchange);
       const handler = this.#options.handlers.get(method.path)!;
@@ -330,16 +337,22 @@ interface Deadline {
 }
 
 /** Applies the header `Grpc-Timeout`, as gRPC does. Returns undefined without it. */
-function startDeadline(exchange: Exchange, clock: Clock): Deadline | undefined {
+function startDeadline(
+  exchange: Exchange,
+  timer: DeadlineTimer,
+  clock: Clock,
+): Deadline | undefined {
   const value = exchange.header(TIMEOUT_HEADER);
   const timeoutMs = value === undefined ? undefined : parseTimeout(value);
   if (timeoutMs === undefined) return undefined;
   const { signal, controller, unlink } = linkAbort(exchange.signal);
-  const cancelAlarm = clock.wakeAt(clock.now() + timeoutMs, () =>
-    controller.abort(new HoldfastError('deadline-exceeded', 'context deadline exceeded')),
-  );
+  const onDeadline = (): void =>
+    controller.abort(new HoldfastError('deadline-exceeded', 'context deadline exceeded'));
+  const entry: Expiring = { index: undefined, deadlineSlot: undefined, onDeadline };
+  const nowMs = clock.now();
+  timer.add(entry, nowMs + timeoutMs, nowMs);
   const cancel = (): void => {
-    cancelAlarm();
+    timer.remove(entry);
     unlink();
   };
   return { signal, cancel };

@@ -28,10 +28,11 @@ const ATTEMPTS_MAX = 4;
 export async function seal(backend: Backend, request: ClaimRequest, call: Call): Promise<Sealing> {
   backend.authorizer.requireUser(call.identity);
   const view = backend.view(call);
-  const authority = await backend.authorityName(call);
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const wallMs = backend.options.clock.wall();
     const { token, resource, lease, header } = await heldClaim(backend, request, call);
+    // After `heldClaim`, so that a caller without permission uses nothing of its tenant's limits.
+    const authority = await backend.authorityName(call);
     const validMs = await remainingLifeMs(backend, lease, call);
     const signer = await backend.sealKeys.signer();
     if (header.era !== signer.era) continue;

@@ -7,14 +7,16 @@ const EXPIRED_PER_TURN = 256;
 
 export class DeadlineTimer {
   readonly #clock: Clock;
+  readonly #expiredPerTurn: number;
   readonly #deadlines = new Deadlines();
   /** In the past while deadlines expire, so that no new one starts a second timer. */
   #armedAtMs = Number.POSITIVE_INFINITY;
   #isStopped = false;
   #cancel: () => void = () => {};
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, expiredPerTurn: number = EXPIRED_PER_TURN) {
     this.#clock = clock;
+    this.#expiredPerTurn = expiredPerTurn;
   }
 
   add(entry: Expiring, atMs: number, now: number): void {
@@ -43,7 +45,7 @@ export class DeadlineTimer {
   }
 
   #expire(steps: Iterator<void>): void {
-    for (let i = 0; i < EXPIRED_PER_TURN; i++) {
+    for (let i = 0; i < this.#expiredPerTurn; i++) {
       if (!steps.next().done) continue;
       this.#armedAtMs = Number.POSITIVE_INFINITY;
       this.#arm();
