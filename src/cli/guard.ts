@@ -163,7 +163,7 @@ async function sealRule(values: Values): Promise<Sealed> {
 
 function milliseconds(name: string, value: string): number {
   const ms = Number(value) * 1_000;
-  if (ms >= 0) return ms;
+  if (ms >= 0 && value.trim() !== '') return ms;
   const text = `--${name} takes a number of seconds, not ${value}`;
   throw new HoldfastError('invalid-argument', text);
 }
@@ -198,8 +198,9 @@ function httpGuard(values: HttpValues, marks: FileMarks, common: Common): Runnin
 
 /** `PUT,POST /seats/* seats single-use` */
 function parseRoute(text: string): HttpRoute {
-  const [methods = '', path = '', resource = '', rule] = text.trim().split(/\s+/);
-  if (!path.startsWith('/') || resource === '' || (rule !== undefined && rule !== 'single-use')) {
+  const [methods = '', path = '', resource = '', ...rest] = text.trim().split(/\s+/);
+  const rule = rest.join(' ');
+  if (!path.startsWith('/') || resource === '' || (rule !== '' && rule !== 'single-use')) {
     throw new HoldfastError(
       'invalid-argument',
       `--route takes 'METHODS /path/* NAME [single-use]', not ${text}`,

@@ -6,6 +6,9 @@ import { HoldfastError } from './errors.ts';
 import type { SealedToken } from './seal.ts';
 import { parseToken, type Token } from './token.ts';
 
+/** Guards store the name with each mark. */
+export const AUTHORITY_NAME_LENGTH_MAX = 64;
+
 /**
  * A grant may pass from process to process. The orders of its second holder begin with a multiple of this, those of the third
  * one with a higher multiple, and so on. So guards refuse operations of earlier holders. A holder's own numbers are added.
@@ -103,6 +106,7 @@ export function readGrant(
     // The authority takes several ill-formed names for one.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
     [holder, authorityName, kind, seal].every(isText) &&
+    (authorityName?.length ?? 0) <= AUTHORITY_NAME_LENGTH_MAX &&
     (mode === undefined || mode === 'read' || mode === 'write') &&
     (ensureHeld === undefined || typeof ensureHeld === 'function') &&
     (kind === 'semaphore' ? isCount(slot, 0) : slot === undefined) &&

@@ -6,6 +6,7 @@
  */
 import { equalBytes } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../../model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../model/range.ts';
 import type {
@@ -21,7 +22,6 @@ import { someOperation } from '../../model/txn-contents.ts';
 
 /** In byte order. */
 const PERMANENT_KEYS = [AUTHORITY_KEY, ERA_KEY] as const;
-const NAME_BYTES_MAX = 64;
 const NONE: readonly never[] = [];
 
 /**
@@ -40,7 +40,7 @@ function changesPermanentKey(operation: PlainOperation): boolean {
   if (operation.type === 'put') {
     const { key, value, lease = 0n } = operation;
     // With a lease, the name would end with it. A long name would be sent to every client.
-    const isBadName = lease !== 0n || (value?.length ?? 0) > NAME_BYTES_MAX;
+    const isBadName = lease !== 0n || (value?.length ?? 0) > AUTHORITY_NAME_LENGTH_MAX;
     return equalBytes(key, ERA_KEY) || (isBadName && equalBytes(key, AUTHORITY_KEY));
   }
   if (operation.type === 'range') return false;
