@@ -114,11 +114,15 @@ async function runHere(line: string): Promise<number> {
   const [name = 'help', ...words] = wordsIn(own);
   const stdin = Readable.from([`${input}\n`]) as unknown as typeof process.stdin;
   vi.spyOn(process, 'stdin', 'get').mockReturnValue(stdin);
-  const log = vi.spyOn(console, 'log').mockImplementation(() => {});
+  vi.spyOn(console, 'log').mockImplementation(() => {});
+  const write = vi.spyOn(process.stdout, 'write').mockImplementation((_text, done: unknown) => {
+    if (typeof done === 'function') done();
+    return true;
+  });
   try {
     return await (await commands[name]!()).command.run(words, commands);
   } finally {
-    if (variable) variables.set(variable, String(log.mock.calls[0]?.[0]));
+    if (variable) variables.set(variable, String(write.mock.calls[0]?.[0]).trimEnd());
     vi.restoreAllMocks();
   }
 }
