@@ -2,11 +2,12 @@
  * Compiles the benchmarks and their imports into `.cache/bench`, with the folder structure of the
  * repository.
  */
-import { copyFileSync, readdirSync, rmSync } from 'node:fs';
+import { copyFileSync, cpSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { tool } from './tool.mjs';
 
 const DIRECTORY = join('.cache', 'bench');
+const PROTO = join('src', 'wire', 'messages', 'proto');
 
 /** Resolves with the path of the compiled runner. */
 export async function compile() {
@@ -18,5 +19,6 @@ export async function compile() {
     if (/\.(mjs|json)$/.test(name))
       copyFileSync(join('scripts', name), join(DIRECTORY, 'scripts', name));
   }
+  cpSync(PROTO, join(DIRECTORY, PROTO), { recursive: true });
   return join(DIRECTORY, 'scripts', 'runner.js');
 }
