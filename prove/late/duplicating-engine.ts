@@ -4,7 +4,7 @@
  */
 import type { ManualClock } from '../../src/base/clock.ts';
 import type { Random } from '../../src/base/random.ts';
-import type { CallOptions, Engine, TxnOptions } from '../../src/engine/contract.ts';
+import type { CallOptions, Capabilities, Engine, TxnOptions } from '../../src/engine/contract.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../../src/model/lease.ts';
 import type {
@@ -28,11 +28,18 @@ export class DuplicatingEngine extends EngineWrapper {
   readonly #random: Random;
   /** Requests that the engine has received and not answered yet. */
   pending = 0;
+  readonly #capabilities: Capabilities;
 
   constructor(inner: Engine, clock: ManualClock, random: Random) {
     super(inner);
     this.#clock = clock;
     this.#random = random;
+    // Half of the clients use the names of their claims again, as on etcd.
+    this.#capabilities = { ...inner.capabilities, scansDeletedKeys: random.chance(0.5) };
+  }
+
+  override get capabilities(): Capabilities {
+    return this.#capabilities;
   }
 
   override range(request: RangeRequest, options?: CallOptions): Promise<RangeResult> {

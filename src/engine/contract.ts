@@ -103,6 +103,8 @@ export interface Capabilities {
   readonly requestBytesMax: number;
   /** More operations in one transaction are refused with `too-many-operations`. */
   readonly operationsMax: number;
+  /** Until the next compaction, each deleted key makes the reads and comparisons of a range around it slower. */
+  readonly scansDeletedKeys?: boolean | undefined;
 }
 
 export interface Engine extends AsyncDisposable {

@@ -161,6 +161,7 @@ export class EtcdEngine implements Engine {
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
       // The comparison of the era may need one more level of nesting (`era-guard.ts`).
       operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.keepsEra ? 0 : 1),
+      scansDeletedKeys: !history.keepsEra,
     };
     if (!history.keepsEra) {
       const { onWarning = (text) => process.emitWarning(text) } = config;

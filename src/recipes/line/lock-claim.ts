@@ -131,6 +131,10 @@ export class LockClaim {
   readonly #sinceMs: number;
   readonly #onWait: OnWait | undefined;
   #predecessor: KeyValue | undefined;
+  /** How often the deletion of the claim was asked for. */
+  #ends = 0;
+  /** Its keys may belong to a newer claim. */
+  #isNameFree = false;
 
   /** `lines`: at least one. `mayWait`: whether the claim waits if the lock is taken. */
   constructor(target: ClaimTarget, lines: readonly Line[], mayWait = true, onWait?: OnWait) {
@@ -155,6 +159,7 @@ export class LockClaim {
       let place = await (this.#mayWait ? this.#parts[0]!.line.joinLimit.join(join, call) : join());
       if (!place) {
         this.#attempt.free();
+        this.#freeName();
         return undefined;
       }
       if (this.#attempt.timesSent > 1) place = await this.#refuseCopies(place, call);
@@ -321,9 +326,18 @@ export class LockClaim {
 
   /** Deletes the claim and closes the attempt, even if the first request has not arrived yet. */
   #end(): Promise<TxnResult> {
+    if (this.#isNameFree) return this.#attempt.end([]);
+    this.#ends++;
     const deletes = this.#parts.map(({ key }): Operation => ({ type: 'delete', key }));
     if (this.#second) deletes.push({ type: 'delete', key: this.#second.key });
-    return this.#attempt.end(deletes);
+    return this.#attempt.end(deletes, () => this.#freeName());
+  }
+
+  /** Keeps the name if another deletion may still arrive, or if a part of the claim may be made again. */
+  #freeName(): void {
+    if (this.#ends > 1 || this.#parts.length > 1 || this.#second) return;
+    this.#isNameFree = true;
+    this.#attempt.freeName();
   }
 
   /** Closes the attempt on the authority. Returns the error for the caller. */

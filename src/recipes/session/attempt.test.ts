@@ -1,10 +1,10 @@
 /** Claims that share an attempt key, with requests and responses in any order. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { binaryString, utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import { type Client, connect } from '../../client.ts';
-import type { TxnOptions } from '../../engine/contract.ts';
+import type { Capabilities, TxnOptions } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
@@ -172,4 +172,58 @@ it.each(Object.entries(REFUSED))('%s that is refused leaves no attempt key', asy
   }
   const { kvs } = await connection.range(prefixRange(utf8('.holdfast/attempt/')));
   expect(kvs).toHaveLength(1);
+});
+
+describe('on an engine that scans deleted keys', () => {
+  async function startReusing() {
+    const engine = await openMemoryEngine();
+    const sent: TxnRequest[] = [];
+    class Scanning extends ControlledEngine {
+      override get capabilities(): Capabilities {
+        return { ...engine.capabilities, scansDeletedKeys: true };
+      }
+      override txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
+        sent.push(request);
+        return super.txn(request, options);
+      }
+    }
+    const connection = new Scanning(engine);
+    const client = await connect(connection);
+    onTestFinished(() => engine.close());
+    onTestFinished(() => client.close());
+    return { engine, sent, client, lock: client.lock('a') };
+  }
+
+  it('a lock uses its key again, and no copy of an earlier request changes the new claim', async () => {
+    const { engine, sent, client, lock } = await startReusing();
+    const first = await lock.acquire();
+    await first.release();
+    await client.counter('c').add(1);
+    const earlier = [...sent];
+    const second = await lock.acquire();
+    expect(second.key).toEqual(first.key);
+    for (const request of earlier) await engine.txn(request);
+    await first.release();
+    expect((await lock.inspect()).holder?.token).toBe(second.token);
+  });
+
+  it('a try that finds the lock taken leaves its name to the next claim', async () => {
+    const { lock } = await startReusing();
+    const keys = new Set<string>();
+    for (let i = 0; i < 10; i++) {
+      await using grant = await lock.acquire();
+      keys.add(binaryString(grant.key));
+      expect(await lock.tryAcquire()).toBeUndefined();
+    }
+    expect(keys.size).toBeLessThanOrEqual(2);
+  });
+
+  it('a release works although an operator has deleted the attempt keys', async () => {
+    const { engine, lock } = await startReusing();
+    await (await lock.acquire()).release();
+    const grant = await lock.acquire();
+    await engine.txn({ success: [{ type: 'delete', ...prefixRange(utf8('.holdfast/attempt/')) }] });
+    await grant.release();
+    expect((await lock.inspect()).holder).toBeUndefined();
+  });
 });

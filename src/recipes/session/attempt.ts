@@ -10,7 +10,10 @@
  *   release   delete orders/42/7a3f-12; if attempt key 0 has version 7, raise it to 8
  *
  * So the same request ends an attempt that was given up and one that is over, whether or not its first write
- * has arrived. The names of attempts are never reused, so a late release cannot delete a newer claim.
+ * has arrived. Each attempt has a new name, so a late release cannot delete a newer claim.
+ *
+ * On etcd, every key that a lock ever had makes it slower until the next compaction. There, names are used
+ * again. A batch of releases then has an attempt key of its own, so that its copies change nothing.
  *
  * Claims that begin in the same turn of the event loop share an attempt key, and the releases of one turn
  * are sent in one batch. So 64 locks that are taken and released at once cost one additional write, and not
@@ -55,6 +58,7 @@ type KeysToClose = Map<AttemptKey, Compare>;
 /** The final operations of all attempts that end in one turn. */
 interface EndBatch {
   attempts: number;
+  readonly onFinal: (() => void)[];
   readonly operations: Operation[];
   readonly toClose: KeysToClose;
   readonly sent: Promise<TxnResult>;
@@ -83,15 +87,20 @@ export class Attempts {
   readonly #refusedEnds = new Map<object, () => Promise<TxnResult>>();
   /** The error of the last failed end. */
   #lastError: unknown;
+  /** Names that no claim has, and that no request in flight can delete. */
+  readonly #freeNames: string[] = [];
+  readonly #reusesNames: boolean;
   #keyCount = 0;
-  #attemptCount = 0;
+  #nameCount = 0;
   #sharedKey: AttemptKey | undefined;
   #batch: EndBatch | undefined;
 
   constructor(session: Session) {
     this.session = session;
-    const { operationsMax } = session.authority.engine.capabilities;
-    this.#operationsMax = Math.min(BATCH_OPERATIONS_MAX, operationsMax);
+    const { operationsMax, scansDeletedKeys = false } = session.authority.engine.capabilities;
+    this.#reusesNames = scansDeletedKeys;
+    // The batch's own attempt key takes one.
+    this.#operationsMax = Math.min(BATCH_OPERATIONS_MAX, operationsMax - Number(scansDeletedKeys));
   }
 
   /** `shared`: uses the attempt key of all claims that begin in this turn. */
@@ -100,7 +109,19 @@ export class Attempts {
       void this.retryFailedEnds();
       throw this.#lastError;
     }
-    return new Attempt(this, shared ? this.#keyOfTurn() : this.takeKey(), this.#attemptCount++);
+    return new Attempt(this, shared ? this.#keyOfTurn() : this.takeKey());
+  }
+
+  takeName(): string {
+    const free = this.#freeNames.pop();
+    if (free !== undefined) return free;
+    const { leaseHex } = this.session;
+    const number = this.#nameCount++;
+    return number === 0 ? leaseHex : `${leaseHex}-${number}`;
+  }
+
+  freeName(name: string): void {
+    if (this.#reusesNames) this.#freeNames.push(name);
   }
 
   takeKey(): AttemptKey {
@@ -113,11 +134,13 @@ export class Attempts {
 
   /**
    * Adds the final operations of an attempt to the batch of this turn. Closes the attempt if it has a key.
+   * Calls `onFinal` if they were applied and cannot be applied again.
    */
   end(
     attempt: Attempt,
     operations: readonly Operation[],
     attemptKey: AttemptKey | undefined,
+    onFinal?: () => void,
   ): Promise<TxnResult> {
     const others = this.#batch;
     const size = others ? others.operations.length + others.toClose.size : 0;
@@ -128,6 +151,7 @@ export class Attempts {
     for (const operation of operations) batch.operations.push(operation);
     const open = attemptKey?.open;
     if (attemptKey && open) batch.toClose.set(attemptKey, open);
+    if (onFinal && this.#reusesNames) batch.onFinal.push(onFinal);
     return batch.sent.catch((error) => {
       if (!isRefusal(error)) throw error;
       const toClose: KeysToClose = new Map(attemptKey && open && [[attemptKey, open]]);
@@ -155,12 +179,13 @@ export class Attempts {
     const end = (): Promise<TxnResult> => this.#close(operations, toClose);
     const sent = Promise.resolve().then(() => {
       if (this.#batch === batch) this.#batch = undefined;
-      return end().catch((error) => {
+      const sending = batch.onFinal.length > 0 ? this.#closeOnce(batch) : end();
+      return sending.catch((error) => {
         if (isRefusal(error)) throw error;
         return this.#afterFailure(error, end, operations);
       });
     });
-    const batch: EndBatch = { attempts: 0, operations, toClose, sent };
+    const batch: EndBatch = { attempts: 0, onFinal: [], operations, toClose, sent };
     return batch;
   }
 
@@ -224,8 +249,24 @@ export class Attempts {
     this.#close([], new Map([[attemptKey, attemptKey.open]])).catch(() => {});
   }
 
-  #close(operations: readonly Operation[], toClose: KeysToClose): Promise<TxnResult> {
-    const success: Operation[] = [];
+  /** Sends a batch under an attempt key of its own. After a failure that key stays unused, because its version is unknown. */
+  async #closeOnce({ operations, toClose, onFinal }: EndBatch): Promise<TxnResult> {
+    const own = this.takeKey();
+    const { open } = own;
+    const answer = await this.#close(operations, toClose, own);
+    // Usually an earlier copy was applied. But an operator may also have deleted the attempt key.
+    if (!answer.succeeded) return await this.#close(operations, toClose);
+    this.#onRaised(own, open);
+    for (const listener of onFinal) listener();
+    return answer;
+  }
+
+  #close(
+    operations: readonly Operation[],
+    toClose: KeysToClose,
+    own?: AttemptKey,
+  ): Promise<TxnResult> {
+    const success: Operation[] = own ? [own.close] : [];
     for (const [attemptKey, open] of toClose) {
       // The version was raised meanwhile, and a new attempt may use the key.
       if (attemptKey.open !== open) continue;
@@ -234,10 +275,11 @@ export class Attempts {
     }
     for (const operation of operations) success.push(operation);
     const { engine } = this.session.authority;
-    const request = { success };
+    const request = own ? { compare: [own.open], success } : { success };
     return this.session
       .call(() => engine.txn(request, SHARED_REVISION))
       .then((answer) => {
+        if (!answer.succeeded) return answer;
         for (const [attemptKey, open] of toClose) this.#onRaised(attemptKey, open);
         return answer;
       });
@@ -258,8 +300,6 @@ function isRefusal(error: unknown): boolean {
 }
 
 export class Attempt {
-  /** The last part of the keys of this attempt, such as `7a3f` or `7a3f-1`. */
-  readonly name: string;
   /** The write that begins the attempt was answered, so a claim may exist. */
   isBegun = false;
   /** How often that write was sent. If more than once, a copy may still be on its way. */
@@ -268,13 +308,23 @@ export class Attempt {
   #key: AttemptKey;
   /** Not that of the key, which changes when another claim of the same turn ends. */
   #open: VersionCompare;
+  #name: string | undefined;
 
-  constructor(attempts: Attempts, attemptKey: AttemptKey, number: number) {
-    const { leaseHex } = attempts.session;
-    this.name = number === 0 ? leaseHex : `${leaseHex}-${number}`;
+  constructor(attempts: Attempts, attemptKey: AttemptKey) {
     this.#attempts = attempts;
     this.#key = attemptKey;
     this.#open = attemptKey.open;
+  }
+
+  /** The last part of the keys of this attempt, such as `7a3f` or `7a3f-1`. */
+  get name(): string {
+    this.#name ??= this.#attempts.takeName();
+    return this.#name;
+  }
+
+  /** Call when the attempt is closed, no key has its name, and no request can delete one. */
+  freeName(): void {
+    this.#attempts.freeName(this.name);
   }
 
   /** True on the authority while the attempt is open. The write that begins the attempt compares it. */
@@ -339,8 +389,8 @@ export class Attempt {
     this.#open = this.#key.open;
   }
 
-  /** Closes the attempt on the authority and applies `operations`, possibly twice. */
-  end(operations: readonly Operation[]): Promise<TxnResult> {
-    return this.#attempts.end(this, operations, this.isOpen ? this.#key : undefined);
+  /** Closes the attempt on the authority and applies `operations`, possibly twice. See `Attempts.end`. */
+  end(operations: readonly Operation[], onFinal?: () => void): Promise<TxnResult> {
+    return this.#attempts.end(this, operations, this.isOpen ? this.#key : undefined, onFinal);
   }
 }
