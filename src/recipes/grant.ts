@@ -10,7 +10,7 @@
 import { abortable, onAbort } from '../base/abort.ts';
 import { type Bytes, text } from '../base/bytes.ts';
 import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
-import { formatGrant } from '../model/grant.ts';
+import { formatGrant, ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import { formatToken, type Token } from '../model/token.ts';
@@ -59,6 +59,8 @@ export interface GrantInit {
    * Ensures that no copy of the request that made the claim can make it again. Absent if the grant cannot be detached.
    */
   readonly closeAttempt?: (() => Promise<unknown>) | undefined;
+  /** Keeps later claims from getting the same key. Returns false if it is too late, because the claim was deleted. */
+  readonly reserveKey?: (() => boolean) | undefined;
   readonly beforeRevoke?: Holding['beforeRevoke'];
 }
 
@@ -197,11 +199,11 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * A comparison for transactions on the same authority. It is true while the grant exists. For a permit it stays true when the
-   * grant passes on: use `ownerships()`.
+   * A comparison for transactions on the same authority. It is true while the grant exists. It is also true when a permit
+   * has passed on, or when this session has resumed the grant after `detach`: use `ownerships()` then.
    */
   readonly ownership = (): Compare =>
-    this.#canPassOn && this.kind !== 'semaphore'
+    this.#canPassOn && this.kind !== 'semaphore' && this.#init.reserveKey?.() !== false
       ? this.#isOnLease()
       : hasCreateRevision(this.key, this.#init.createRevision);
 
@@ -209,7 +211,7 @@ export class Grant implements AsyncDisposable {
   ownerships(): readonly Compare[] {
     const { createRevision } = this.#init;
     const compares = this.#holdings.map(({ key }) => hasCreateRevision(key, createRevision));
-    return this.#canPassOn ? [...compares, this.#isOnLease()] : compares;
+    return this.#canPassOn ? [...compares, this.#isOnLease(), this.#wasNotResumed()] : compares;
   }
 
   get #canPassOn(): boolean {
@@ -219,6 +221,12 @@ export class Grant implements AsyncDisposable {
   /** A grant that passes on keeps its key and the create revision, and moves to another lease. */
   #isOnLease(): Compare {
     return { key: this.key, target: 'lease', result: '=', value: this.session.id };
+  }
+
+  /** Each `detach` and `resume` raises the version of the claim. A new one has version 1, or 2 after a wait. */
+  #wasNotResumed(): Compare {
+    const version = (this.order ?? ORDERS_PER_HOLDER) / ORDERS_PER_HOLDER;
+    return { key: this.key, target: 'version', result: '<', value: version + 2 };
   }
 
   /**

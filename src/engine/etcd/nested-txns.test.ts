@@ -389,6 +389,12 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     if (asked[2] !== 'done') context.skip('this etcd looks into nested transactions');
   });
 
+  it('a lock uses one key again and again, because etcd scans deleted ones', async () => {
+    await using client = new Client(await engineAt((await server()).port), { ttl: 20_000 });
+    const keyOfCycle = () => client.lock('again').run(({ key }) => key);
+    expect(await keyOfCycle()).toEqual(await keyOfCycle());
+  });
+
   it('locks with different names can share revisions, and the claims of one queue cannot', async () => {
     const engine = await engineAt((await server()).port);
     const client = new Client(engine, { ttl: 20_000 });

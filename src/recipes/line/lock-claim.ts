@@ -131,8 +131,10 @@ export class LockClaim {
   readonly #sinceMs: number;
   readonly #onWait: OnWait | undefined;
   #predecessor: KeyValue | undefined;
-  /** How often the deletion of the claim was asked for. */
-  #ends = 0;
+  readonly #name: string;
+  /** No later claim may get its keys. */
+  #keepsName: boolean;
+  #isEnding = false;
   /** Its keys may belong to a newer claim. */
   #isNameFree = false;
 
@@ -145,8 +147,10 @@ export class LockClaim {
     this.#mayWait = mayWait;
     this.#onWait = onWait;
     this.#attempt = session.beginAttempt(mayWait);
-    const { name } = this.#attempt;
-    this.#parts = lines.map((line) => ({ line, key: claimKey(line.keyPrefix, name) }));
+    // Of a claim with several keys, a late request may make a part again.
+    this.#keepsName = lines.length > 1 || target.delayLease !== undefined || this.#isCandidate;
+    this.#name = this.#attempt.takeName(!this.#keepsName);
+    this.#parts = lines.map((line) => ({ line, key: claimKey(line.keyPrefix, this.#name) }));
     this.#second = this.#secondKey(target, lines[0]!);
   }
 
@@ -221,6 +225,7 @@ export class LockClaim {
       otherKeys: parts.length > 1 ? parts.slice(1).map(({ key }) => key) : undefined,
       createRevision,
       deleteClaim: () => this.#end(),
+      reserveKey: () => this.#keepName(),
       closeAttempt: parts.length > 1 || this.#second ? undefined : () => this.#attempt.end([]),
     };
   }
@@ -306,7 +311,7 @@ export class LockClaim {
   #secondKey({ name, delayLease }: ClaimTarget, { prefix }: Line): SecondKey | undefined {
     const { id, authority } = this.#session;
     if (delayLease !== undefined) {
-      const last = `${leaseHex(delayLease)}~${this.#attempt.name}`;
+      const last = `${leaseHex(delayLease)}~${this.#name}`;
       return { key: claimKey(prefix, last), lease: delayLease };
     }
     if (!this.#isCandidate) return undefined;
@@ -327,17 +332,23 @@ export class LockClaim {
   /** Deletes the claim and closes the attempt, even if the first request has not arrived yet. */
   #end(): Promise<TxnResult> {
     if (this.#isNameFree) return this.#attempt.end([]);
-    this.#ends++;
+    // The deletion that is answered first cannot keep the other one from arriving.
+    this.#keepsName ||= this.#isEnding;
+    this.#isEnding = true;
     const deletes = this.#parts.map(({ key }): Operation => ({ type: 'delete', key }));
     if (this.#second) deletes.push({ type: 'delete', key: this.#second.key });
     return this.#attempt.end(deletes, () => this.#freeName());
   }
 
-  /** Keeps the name if another deletion may still arrive, or if a part of the claim may be made again. */
   #freeName(): void {
-    if (this.#ends > 1 || this.#parts.length > 1 || this.#second) return;
+    if (this.#keepsName) return;
     this.#isNameFree = true;
-    this.#attempt.freeName();
+    this.#attempt.freeName(this.#name);
+  }
+
+  #keepName(): boolean {
+    this.#keepsName = true;
+    return !this.#isNameFree;
   }
 
   /** Closes the attempt on the authority. Returns the error for the caller. */

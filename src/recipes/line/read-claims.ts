@@ -42,8 +42,11 @@ export async function readClaims(txn: Txn, prefix: Bytes): Promise<ClaimsRead> {
   const kvs: KeyValue[] = [];
   claims.sort((a, b) => a.createRevision - b.createRevision);
   for (let i = 0; i < claims.length; i += VALUES_READ) {
-    const part = await read(txn, ...claims.slice(i, i + VALUES_READ).map(({ key }) => ({ key })));
-    kvs.push(...part.kvs.filter(({ lease }) => lease !== 0n));
+    const listed = claims.slice(i, i + VALUES_READ);
+    const part = await read(txn, ...listed.map(({ key }) => ({ key })));
+    // A key may belong to a newer claim by now, which has another place in the line.
+    const revisions = new Set(listed.map(({ createRevision }) => createRevision));
+    kvs.push(...part.kvs.filter((kv) => kv.lease !== 0n && revisions.has(kv.createRevision)));
   }
   return { header: whole.header, kvs };
 }

@@ -9,6 +9,8 @@ import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import type { Grant } from '../grant.ts';
+import { readClaims } from '../line/read-claims.ts';
 
 /** While `holding`, the test decides when each transaction arrives and when it is answered. */
 class ControlledEngine extends EngineWrapper {
@@ -207,6 +209,42 @@ describe('on an engine that scans deleted keys', () => {
     expect((await lock.inspect()).holder?.token).toBe(second.token);
   });
 
+  it('the comparisons of a released grant stay false, whenever they were made', async () => {
+    const { engine, lock } = await startReusing();
+    for (const isEarly of [true, false]) {
+      const grant = await lock.acquire();
+      const early = isEarly ? grant.ownership() : undefined;
+      await grant.release();
+      await using _next = await lock.acquire();
+      for (const compare of [[early ?? grant.ownership()], grant.ownerships()])
+        expect((await engine.txn({ compare })).succeeded).toBe(false);
+    }
+  });
+
+  it('a claim on several locks takes no name from the simple locks', async () => {
+    const { client, lock } = await startReusing();
+    const key = await lock.run(({ key }) => key);
+    await client.locks(['p', 'q']).run(() => {});
+    expect(await lock.run(({ key }) => key)).toEqual(key);
+  });
+
+  it('a holder that joins a long line again while it is read is not taken for the first', async () => {
+    const { engine, lock } = await startReusing();
+    const first = await lock.acquire();
+    for (let i = 0; i < 70; i++) lock.acquire().catch(() => {});
+    await expect.poll(async () => (await lock.inspect()).waiters.length).toBe(70);
+    const txn = async (request: TxnRequest): Promise<TxnResult> => {
+      if (request.success!.length > 1) {
+        await first.release();
+        lock.acquire().catch(() => {});
+        await expect.poll(async () => (await engine.range({ key: first.key })).count).toBe(1);
+      }
+      return await engine.txn(request);
+    };
+    const revisions = (await readClaims(txn, utf8('a/'))).kvs.map((kv) => kv.createRevision);
+    expect(revisions).toEqual([...revisions].sort((a, b) => a - b));
+  });
+
   it('a try that finds the lock taken leaves its name to the next claim', async () => {
     const { lock } = await startReusing();
     const keys = new Set<string>();
@@ -227,3 +265,23 @@ describe('on an engine that scans deleted keys', () => {
     expect((await lock.inspect()).holder).toBeUndefined();
   });
 });
+
+it.each(['lock', 'permit'])(
+  'only the newest holder of a resumed %s passes its comparisons',
+  async (kind) => {
+    const { client } = await start();
+    const recipe = kind === 'lock' ? client.lock('a') : client.semaphore('a', 1);
+    const before = await recipe.acquire();
+    const waiting = recipe.acquire();
+    await nextTurn();
+    await before.release();
+    const grants: Grant[] = [await waiting];
+    for (let i = 0; i < 3; i++) {
+      const answers = await Promise.all(
+        grants.map((one) => client.engine.txn({ compare: one.ownerships() })),
+      );
+      expect(answers.map(({ succeeded }) => succeeded)).toEqual([...Array(i).fill(false), true]);
+      grants.push(await client.resume(await grants.at(-1)!.detach()));
+    }
+  },
+);

@@ -112,8 +112,8 @@ export class Attempts {
     return new Attempt(this, shared ? this.#keyOfTurn() : this.takeKey());
   }
 
-  takeName(): string {
-    const free = this.#freeNames.pop();
+  takeName(mayBeUsed: boolean): string {
+    const free = mayBeUsed ? this.#freeNames.pop() : undefined;
     if (free !== undefined) return free;
     const { leaseHex } = this.session;
     const number = this.#nameCount++;
@@ -308,7 +308,6 @@ export class Attempt {
   #key: AttemptKey;
   /** Not that of the key, which changes when another claim of the same turn ends. */
   #open: VersionCompare;
-  #name: string | undefined;
 
   constructor(attempts: Attempts, attemptKey: AttemptKey) {
     this.#attempts = attempts;
@@ -316,15 +315,14 @@ export class Attempt {
     this.#open = attemptKey.open;
   }
 
-  /** The last part of the keys of this attempt, such as `7a3f` or `7a3f-1`. */
-  get name(): string {
-    this.#name ??= this.#attempts.takeName();
-    return this.#name;
+  /** Returns the last part of the keys of a claim, such as `7a3f-1`. `mayBeUsed`: an earlier claim may have had it. */
+  takeName(mayBeUsed: boolean): string {
+    return this.#attempts.takeName(mayBeUsed);
   }
 
-  /** Call when the attempt is closed, no key has its name, and no request can delete one. */
-  freeName(): void {
-    this.#attempts.freeName(this.name);
+  /** Call when the attempt is closed, no key has the name, and no request can delete one. */
+  freeName(name: string): void {
+    this.#attempts.freeName(name);
   }
 
   /** True on the authority while the attempt is open. The write that begins the attempt compares it. */
