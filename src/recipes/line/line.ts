@@ -128,6 +128,8 @@ export interface LineEntry {
   readonly attempt: Attempt;
   /** At least one. */
   readonly parts: readonly ClaimPart[];
+  /** Earlier claims with these keys were deleted by this revision. */
+  readonly freeSince: Revision;
   /** The writes that take the lock. */
   readonly holdWrites: readonly Operation[];
   /** The writes that join the lines. */
@@ -227,6 +229,8 @@ async function joined(
     return await joinLines(session, entry);
   }
   const own = claims[0];
+  // A restore has brought an earlier claim back. Taking it for this one would repeat its token.
+  if (own && own.createRevision <= entry.freeSince) throw session.abandon();
   if (!mayWait && !own) {
     attempt.reopen();
     const place = { createRevision: header.revision + 1, header, newest };

@@ -28,7 +28,7 @@ import {
   type WaitOptions,
 } from '../call/interruption.ts';
 import type { GrantInit, GrantKind } from '../grant.ts';
-import type { Attempt } from '../session/attempt.ts';
+import type { Attempt, ClaimName } from '../session/attempt.ts';
 import type { Holding, Session } from '../session/session.ts';
 import { grantsOfCall } from './call-grants.ts';
 import { candidateKey, readCandidate } from './candidate.ts';
@@ -131,7 +131,7 @@ export class LockClaim {
   readonly #sinceMs: number;
   readonly #onWait: OnWait | undefined;
   #predecessor: KeyValue | undefined;
-  readonly #name: string;
+  readonly #name: ClaimName;
   /** No later claim may get its keys. */
   #keepsName: boolean;
   #isEnding = false;
@@ -150,7 +150,7 @@ export class LockClaim {
     // Of a claim with several keys, a late request may make a part again.
     this.#keepsName = lines.length > 1 || target.delayLease !== undefined || this.#isCandidate;
     this.#name = this.#attempt.takeName(!this.#keepsName);
-    this.#parts = lines.map((line) => ({ line, key: claimKey(line.keyPrefix, this.#name) }));
+    this.#parts = lines.map((line) => ({ line, key: claimKey(line.keyPrefix, this.#name.text) }));
     this.#second = this.#secondKey(target, lines[0]!);
   }
 
@@ -163,7 +163,7 @@ export class LockClaim {
       let place = await (this.#mayWait ? this.#parts[0]!.line.joinLimit.join(join, call) : join());
       if (!place) {
         this.#attempt.free();
-        this.#freeName();
+        this.#freeName(this.#name.freeSince);
         return undefined;
       }
       if (this.#attempt.timesSent > 1) place = await this.#refuseCopies(place, call);
@@ -196,6 +196,7 @@ export class LockClaim {
     return (isProbablyEmpty ? joinEmptyLines : joinLines)(this.#session, {
       attempt: this.#attempt,
       parts: this.#parts,
+      freeSince: this.#name.freeSince,
       holdWrites: this.#writes(this.#sinceMs),
       waitWrites: () => this.#writes(),
       mayWait: this.#mayWait,
@@ -311,7 +312,7 @@ export class LockClaim {
   #secondKey({ name, delayLease }: ClaimTarget, { prefix }: Line): SecondKey | undefined {
     const { id, authority } = this.#session;
     if (delayLease !== undefined) {
-      const last = `${leaseHex(delayLease)}~${this.#name}`;
+      const last = `${leaseHex(delayLease)}~${this.#name.text}`;
       return { key: claimKey(prefix, last), lease: delayLease };
     }
     if (!this.#isCandidate) return undefined;
@@ -337,13 +338,13 @@ export class LockClaim {
     this.#isEnding = true;
     const deletes = this.#parts.map(({ key }): Operation => ({ type: 'delete', key }));
     if (this.#second) deletes.push({ type: 'delete', key: this.#second.key });
-    return this.#attempt.end(deletes, () => this.#freeName());
+    return this.#attempt.end(deletes, (revision) => this.#freeName(revision));
   }
 
-  #freeName(): void {
+  #freeName(freeSince: Revision): void {
     if (this.#keepsName) return;
     this.#isNameFree = true;
-    this.#attempt.freeName(this.#name);
+    this.#attempt.freeName({ text: this.#name.text, freeSince });
   }
 
   #keepName(): boolean {

@@ -193,7 +193,7 @@ describe('on an engine that scans deleted keys', () => {
     const client = await connect(connection);
     onTestFinished(() => engine.close());
     onTestFinished(() => client.close());
-    return { engine, sent, client, lock: client.lock('a') };
+    return { engine, sent, connection, client, lock: client.lock('a') };
   }
 
   it('a lock uses its key again, and no copy of an earlier request changes the new claim', async () => {
@@ -243,6 +243,26 @@ describe('on an engine that scans deleted keys', () => {
     };
     const revisions = (await readClaims(txn, utf8('a/'))).kvs.map((kv) => kv.createRevision);
     expect(revisions).toEqual([...revisions].sort((a, b) => a - b));
+  });
+
+  it('a released claim that a restore has brought back is not granted again', async () => {
+    const { engine, connection, lock } = await startReusing();
+    const first = await lock.acquire();
+    const { txn } = connection;
+    // In the restored history, the release has not happened.
+    connection.txn = () => {
+      connection.txn = txn;
+      return engine.txn({ success: [{ type: 'put', key: utf8('other') }] });
+    };
+    await first.release();
+    expect((await lock.acquire()).token).toBeGreaterThan(first.token);
+  });
+
+  it('releases whose first copy was applied leave no further attempt keys', async () => {
+    const { engine, connection, lock } = await startReusing();
+    connection.txn = (request) => engine.txn(request).then(() => engine.txn(request));
+    for (let i = 0; i < 10; i++) await lock.run(() => {});
+    expect((await engine.range(prefixRange(utf8('.holdfast/attempt/')))).count).toBe(2);
   });
 
   it('a try that finds the lock taken leaves its name to the next claim', async () => {

@@ -26,12 +26,22 @@
  */
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { Compare, Operation, TxnResult } from '../../model/transaction.ts';
+import type { Compare, Operation, Revision, TxnResult } from '../../model/transaction.ts';
 import { isTransient } from '../authority/authority.ts';
 import { reservedKey } from '../authority/keys.ts';
 import type { Session } from './session.ts';
 
 type VersionCompare = Compare & { readonly value: number };
+
+/** The last part of the keys of a claim, such as `7a3f-1`. */
+export interface ClaimName {
+  readonly text: string;
+  /** Earlier claims with this name were deleted by this revision. */
+  readonly freeSince: Revision;
+}
+
+/** Called with the revision by which the operations were applied. */
+type OnFinal = (revision: Revision) => void;
 
 class AttemptKey {
   readonly key: Bytes;
@@ -58,7 +68,7 @@ type KeysToClose = Map<AttemptKey, Compare>;
 /** The final operations of all attempts that end in one turn. */
 interface EndBatch {
   attempts: number;
-  readonly onFinal: (() => void)[];
+  readonly onFinal: OnFinal[];
   readonly operations: Operation[];
   readonly toClose: KeysToClose;
   readonly sent: Promise<TxnResult>;
@@ -88,7 +98,7 @@ export class Attempts {
   /** The error of the last failed end. */
   #lastError: unknown;
   /** Names that no claim has, and that no request in flight can delete. */
-  readonly #freeNames: string[] = [];
+  readonly #freeNames: ClaimName[] = [];
   readonly #reusesNames: boolean;
   #keyCount = 0;
   #nameCount = 0;
@@ -112,15 +122,15 @@ export class Attempts {
     return new Attempt(this, shared ? this.#keyOfTurn() : this.takeKey());
   }
 
-  takeName(mayBeUsed: boolean): string {
+  takeName(mayBeUsed: boolean): ClaimName {
     const free = mayBeUsed ? this.#freeNames.pop() : undefined;
     if (free !== undefined) return free;
     const { leaseHex } = this.session;
     const number = this.#nameCount++;
-    return number === 0 ? leaseHex : `${leaseHex}-${number}`;
+    return { text: number === 0 ? leaseHex : `${leaseHex}-${number}`, freeSince: 0 };
   }
 
-  freeName(name: string): void {
+  freeName(name: ClaimName): void {
     if (this.#reusesNames) this.#freeNames.push(name);
   }
 
@@ -140,7 +150,7 @@ export class Attempts {
     attempt: Attempt,
     operations: readonly Operation[],
     attemptKey: AttemptKey | undefined,
-    onFinal?: () => void,
+    onFinal?: OnFinal,
   ): Promise<TxnResult> {
     const others = this.#batch;
     const size = others ? others.operations.length + others.toClose.size : 0;
@@ -254,10 +264,10 @@ export class Attempts {
     const own = this.takeKey();
     const { open } = own;
     const answer = await this.#close(operations, toClose, own);
-    // Usually an earlier copy was applied. But an operator may also have deleted the attempt key.
-    if (!answer.succeeded) return await this.#close(operations, toClose);
+    // An operator may have deleted the attempt key.
+    if (!wasApplied(answer, open)) return await this.#close(operations, toClose);
     this.#onRaised(own, open);
-    for (const listener of onFinal) listener();
+    for (const listener of onFinal) listener(answer.header.revision);
     return answer;
   }
 
@@ -275,11 +285,14 @@ export class Attempts {
     }
     for (const operation of operations) success.push(operation);
     const { engine } = this.session.authority;
-    const request = own ? { compare: [own.open], success } : { success };
+    const open = own?.open;
+    const request = open
+      ? { compare: [open], success, failure: [{ type: 'range', key: open.key } as const] }
+      : { success };
     return this.session
       .call(() => engine.txn(request, SHARED_REVISION))
       .then((answer) => {
-        if (!answer.succeeded) return answer;
+        if (open && !wasApplied(answer, open)) return answer;
         for (const [attemptKey, open] of toClose) this.#onRaised(attemptKey, open);
         return answer;
       });
@@ -291,6 +304,11 @@ export class Attempts {
     attemptKey.raise();
     this.#freeKeys.push(attemptKey);
   }
+}
+
+/** Whether a request that raises this version was applied, possibly by an earlier copy. Its other branch reads the key. */
+function wasApplied({ succeeded, results: [read] }: TxnResult, open: VersionCompare): boolean {
+  return succeeded || (read?.type === 'range' && read.kvs[0]?.version === open.value + 1);
 }
 
 /** Whether the authority refused the request, so that a copy would be refused as well. */
@@ -315,13 +333,13 @@ export class Attempt {
     this.#open = attemptKey.open;
   }
 
-  /** Returns the last part of the keys of a claim, such as `7a3f-1`. `mayBeUsed`: an earlier claim may have had it. */
-  takeName(mayBeUsed: boolean): string {
+  /** `mayBeUsed`: an earlier claim may have had the name. */
+  takeName(mayBeUsed: boolean): ClaimName {
     return this.#attempts.takeName(mayBeUsed);
   }
 
   /** Call when the attempt is closed, no key has the name, and no request can delete one. */
-  freeName(name: string): void {
+  freeName(name: ClaimName): void {
     this.#attempts.freeName(name);
   }
 
@@ -388,7 +406,7 @@ export class Attempt {
   }
 
   /** Closes the attempt on the authority and applies `operations`, possibly twice. See `Attempts.end`. */
-  end(operations: readonly Operation[], onFinal?: () => void): Promise<TxnResult> {
+  end(operations: readonly Operation[], onFinal?: OnFinal): Promise<TxnResult> {
     return this.#attempts.end(this, operations, this.isOpen ? this.#key : undefined, onFinal);
   }
 }
