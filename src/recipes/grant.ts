@@ -47,6 +47,8 @@ export interface GrantInit {
   readonly token: Token;
   readonly key: Bytes;
   readonly createRevision: Revision;
+  /** The version of the key when the grant begins. @default 1 */
+  readonly version?: number;
   /** Only for read-write locks. */
   readonly mode?: 'read' | 'write';
   /** Only for multi-locks: the keys of the other claims. The grant is lost if one of them is deleted. */
@@ -211,7 +213,7 @@ export class Grant implements AsyncDisposable {
   ownerships(): readonly Compare[] {
     const { createRevision } = this.#init;
     const compares = this.#holdings.map(({ key }) => hasCreateRevision(key, createRevision));
-    return this.#canPassOn ? [...compares, this.#isOnLease(), this.#wasNotResumed()] : compares;
+    return this.#canPassOn ? [...compares, this.#wasNotPassedOn()] : compares;
   }
 
   get #canPassOn(): boolean {
@@ -223,10 +225,11 @@ export class Grant implements AsyncDisposable {
     return { key: this.key, target: 'lease', result: '=', value: this.session.id };
   }
 
-  /** Each `detach` and `resume` raises the version of the claim. A new one has version 1, or 2 after a wait. */
-  #wasNotResumed(): Compare {
-    const version = (this.order ?? ORDERS_PER_HOLDER) / ORDERS_PER_HOLDER;
-    return { key: this.key, target: 'version', result: '<', value: version + 2 };
+  /** Each `detach` and `resume` raises the version of the claim. */
+  #wasNotPassedOn(): Compare {
+    const { order, version = 1 } = this.#init;
+    const value = order === undefined ? version : order / ORDERS_PER_HOLDER;
+    return { key: this.key, target: 'version', result: '=', value };
   }
 
   /**

@@ -392,6 +392,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
   it('a lock uses one key again and again, because etcd scans deleted ones', async () => {
     await using client = new Client(await engineAt((await server()).port), { ttl: 20_000 });
     const keyOfCycle = () => client.lock('again').run(({ key }) => key);
+    await keyOfCycle();
     expect(await keyOfCycle()).toEqual(await keyOfCycle());
   });
 

@@ -214,7 +214,7 @@ export class LockClaim {
     return place.isFirst ? { ...place, isFirst: false, newest: this.#parts.map(() => []) } : place;
   }
 
-  #grant({ createRevision }: Place, { era }: Header): GrantInit {
+  #grant({ createRevision, isFirst }: Place, { era }: Header): GrantInit {
     const parts = this.#parts;
     return {
       kind: this.#target.kind,
@@ -225,6 +225,8 @@ export class LockClaim {
       key: parts[0]!.key,
       otherKeys: parts.length > 1 ? parts.slice(1).map(({ key }) => key) : undefined,
       createRevision,
+      // `confirmHold` has written it once more.
+      version: isFirst ? 1 : 2,
       deleteClaim: () => this.#end(),
       reserveKey: () => this.#keepName(),
       closeAttempt: parts.length > 1 || this.#second ? undefined : () => this.#attempt.end([]),

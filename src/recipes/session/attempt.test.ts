@@ -193,6 +193,8 @@ describe('on an engine that scans deleted keys', () => {
     const client = await connect(connection);
     onTestFinished(() => engine.close());
     onTestFinished(() => client.close());
+    // The first release frees no name.
+    await client.lock('warm').run(() => {});
     return { engine, sent, connection, client, lock: client.lock('a') };
   }
 
@@ -229,7 +231,9 @@ describe('on an engine that scans deleted keys', () => {
   });
 
   it('a holder that joins a long line again while it is read is not taken for the first', async () => {
-    const { engine, lock } = await startReusing();
+    const { engine, client, lock } = await startReusing();
+    // Leaves enough used attempt keys for the release, beside those of the waiters.
+    await Promise.all([1, 2, 3, 4].map(() => client.counter('c').add(1)));
     const first = await lock.acquire();
     for (let i = 0; i < 70; i++) lock.acquire().catch(() => {});
     await expect.poll(async () => (await lock.inspect()).waiters.length).toBe(70);
@@ -263,6 +267,15 @@ describe('on an engine that scans deleted keys', () => {
     connection.txn = (request) => engine.txn(request).then(() => engine.txn(request));
     for (let i = 0; i < 10; i++) await lock.run(() => {});
     expect((await engine.range(prefixRange(utf8('.holdfast/attempt/')))).count).toBe(2);
+  });
+
+  it('a late release deletes no newer claim after an operator has deleted the attempt keys', async () => {
+    const { engine, sent, client } = await startReusing();
+    const earlier = [...sent];
+    const grant = await client.lock('warm').acquire();
+    await engine.txn({ success: [{ type: 'delete', ...prefixRange(utf8('.holdfast/attempt/')) }] });
+    await engine.txn(earlier.at(-1)!);
+    expect((await client.lock('warm').inspect()).holder?.token).toBe(grant.token);
   });
 
   it('a try that finds the lock taken leaves its name to the next claim', async () => {

@@ -267,7 +267,8 @@ export class Attempts {
     // An operator may have deleted the attempt key.
     if (!wasApplied(answer, open)) return await this.#close(operations, toClose);
     this.#onRaised(own, open);
-    for (const listener of onFinal) listener(answer.header.revision);
+    // Version 0 would be true again if an operator deleted the attempt key.
+    if (open.value > 0) for (const listener of onFinal) listener(answer.header.revision);
     return answer;
   }
 
