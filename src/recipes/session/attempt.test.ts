@@ -233,7 +233,8 @@ describe('on an engine that scans deleted keys', () => {
   it('a holder that joins a long line again while it is read is not taken for the first', async () => {
     const { engine, client, lock } = await startReusing();
     // Leaves enough used attempt keys for the release, beside those of the waiters.
-    await Promise.all([1, 2, 3, 4].map(() => client.counter('c').add(1)));
+    const others = await Promise.all(['p', 'q', 'r'].map((name) => client.lock(name).tryAcquire()));
+    for (const grant of others) await grant!.release();
     const first = await lock.acquire();
     for (let i = 0; i < 70; i++) lock.acquire().catch(() => {});
     await expect.poll(async () => (await lock.inspect()).waiters.length).toBe(70);
