@@ -8,17 +8,16 @@ const WAIT_MAX = '60s';
 /** Before a row is written, the result of the guard's trigger functions would make PostgreSQL skip it silently. */
 const MISUSED = `'the trigger %I on %s misuses a function of the guard: drop it'`;
 
-export const FUNCTIONS: string = `
--- The time of the present statement, if it may be the only one of its transaction. Null in two cases: a function that
--- calls admit may write in the same statement; and several statements in one text are one transaction, also without
--- "begin". The pattern removes strings and comments, which may contain semicolons.
--- The stack is that of admit. Strings in dollar quotes mean the same without standard_conforming_strings.
-create or replace function holdfast_guard.time_if_alone(stack text) returns timestamptz
-language sql set search_path = pg_catalog, pg_temp as $body$
-  select statement_timestamp() where stack not like E'%\\n%' and regexp_replace(current_query(),
-    $re$(?:'[^']*'|"[^"]*"|--[^\\n]*(?:\\n|$)|/\\*.*\\*/|\\$\\w*\\$.*\\$\\w*\\$){1,1}?$re$, '', 'g') !~ $re$;\\s*\\w$re$
-$body$;
+/**
+ * Whether the present statement may be the only one of its transaction, given the `stack` of `admit`. Not in two cases: a function
+ * that calls `admit` may write in the same statement; and several statements in one text are one transaction, also without "begin".
+ * The pattern removes strings and comments, which may contain semicolons. Strings in dollar quotes mean the same without
+ * `standard_conforming_strings`.
+ */
+const MAY_BE_ALONE = `strpos(stack, chr(10)) = 0 and (strpos(current_query(), ';') = 0 or regexp_replace(current_query(),
+    $re$(?:'[^']*'|"[^"]*"|--[^\\n]*(?:\\n|$)|/\\*.*\\*/|\\$\\w*\\$.*\\$\\w*\\$){1,1}?$re$, '', 'g') !~ $re$;\\s*\\w$re$)`;
 
+export const FUNCTIONS: string = `
 -- Raises the mark of a lock to the token, or raises an error. The row of the mark is locked until the transaction
 -- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised. The rule 'read' raises
 -- the mark, but allows no write, and does not use up a token that acts once.
@@ -31,6 +30,7 @@ declare
   found holdfast_guard.mark;
   place tid;
   stack text;
+  setting text;
   alone_at timestamptz;
   is_unlimited boolean := current_setting('lock_timeout') = '0';
   is_reusable boolean := rule <> 'single-use';
@@ -43,9 +43,9 @@ begin
     raise exception using errcode = 'HF003', message = format('%s is not a rule', rule);
   end if;
   get diagnostics stack = pg_context;
-  alone_at := holdfast_guard.time_if_alone(stack);
-  -- An earlier holder may be paused for ever in its transaction.
-  perform set_config('lock_timeout', '${WAIT_MAX}', true) where is_unlimited;
+  alone_at := case when ${MAY_BE_ALONE} then statement_timestamp() end;
+  -- An earlier holder may be paused for ever in its transaction. An assignment is faster than "perform".
+  setting := case when is_unlimited then set_config('lock_timeout', '${WAIT_MAX}', true) end;
   insert into holdfast_guard.mark as m
     (resource, mark, holder, at, passed_in, passed_at, ord, authority, alone_at, is_unused)
   values (admit.lock, admit.token, admit.holder, clock_timestamp(), case when not is_read then pg_current_xact_id() end, now(),
@@ -69,9 +69,14 @@ begin
           or coalesce(excluded.ord, 0) % ${ORDERS_PER_HOLDER} = 0 and coalesce(excluded.ord, 0) / ${ORDERS_PER_HOLDER} =
             coalesce(m.ord, 0) / ${ORDERS_PER_HOLDER}))))
   returning m.ctid into place;
-  perform set_config('lock_timeout', '0', true) where is_unlimited;
+  setting := case when is_unlimited then set_config('lock_timeout', '0', true) end;
   if place is not null then
-    found.mark := holdfast_guard.remove_readers(lock, place);
+    if current_setting('transaction_isolation') in ('repeatable read', 'serializable') then
+      perform holdfast_guard.refuse_unseen_readers(place);
+    end if;
+    -- The row of the mark is locked, so all readers have ended, and a new statement finds their rows.
+    with removed as (delete from holdfast_guard.reader r where r.resource = admit.lock returning r.token)
+      select max(r.token) into found.mark from removed r;
     if found.mark > token then
       perform holdfast_guard.refuse(token, found, ord);
     end if;
@@ -83,26 +88,15 @@ begin
 end
 $body$;
 
--- Returns the token of the newest reader, null if there was none since the last writer. The caller has locked the row of the
--- mark at this place, so all readers have ended, and a new statement finds their rows.
-create or replace function holdfast_guard.remove_readers(lock text, place tid) returns bigint
+-- For transactions in which all statements have the snapshot of the first one, which may lack the newest readers. The foreign key
+-- of the mark at this place finds their rows, and then this fails with a serialization error. A search in the index would conflict
+-- with writers of other locks.
+create or replace function holdfast_guard.refuse_unseen_readers(place tid) returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
-declare
-  newest bigint;
 begin
-  if current_setting('transaction_isolation') in ('repeatable read', 'serializable') then
-    -- All statements have the snapshot of the first one, which may lack the newest readers. But the foreign key finds their
-    -- rows, and then this fails with a serialization error. A search in the index would conflict with writers of other locks.
-    begin
-      delete from holdfast_guard.mark m where m.ctid = place;
-      raise exception using errcode = 'HF009', message = 'undo';
-    exception when sqlstate 'HF009' then null;
-    end;
-  end if;
-  with removed as (
-    delete from holdfast_guard.reader r where r.resource = remove_readers.lock returning r.token
-  ) select max(r.token) into newest from removed r;
-  return newest;
+  delete from holdfast_guard.mark m where m.ctid = place;
+  raise exception using errcode = 'HF009', message = 'undo';
+exception when sqlstate 'HF009' then null;
 end
 $body$;
 
