@@ -113,10 +113,19 @@ export function readGrant(
     (order === undefined || isCount(order, 1));
   if (!isWell) throw invalid(grant);
   if (kind === 'read-write-lock' && mode === undefined) throw withoutMode();
-  const about = { kind: exclusiveKind(kind), slot, order, holder, authorityName, mode, ensureHeld };
-  // Other languages send an empty text for a missing one. As a name, it would replace that of the real authority.
-  if (authorityName === '') about.authorityName = undefined;
-  return { ...about, locks, token: parseToken(token), seal };
+  return {
+    locks,
+    token: parseToken(token),
+    seal,
+    kind: exclusiveKind(kind),
+    slot,
+    order,
+    holder,
+    // Other languages send an empty text for a missing one. As a name, it would replace that of the real authority.
+    authorityName: authorityName || undefined,
+    mode,
+    ensureHeld,
+  };
 }
 
 /**

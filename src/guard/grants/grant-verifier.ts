@@ -61,19 +61,14 @@ export class GrantVerifier {
     return await this.#traced(resource, async () => {
       const declared = lockOf(this.#options, resource);
       const { lock } = stored ?? declared;
-      const { slot, kind, locks, ...grant } = await this.#check(presented, resource, lock);
-      const own = {
-        ...grant,
+      const { slot, grant } = await this.#check(presented, resource, lock);
+      const sharedMark = declared.kind === 'lock' ? 'all' : `all/${declared.kind}`;
+      return Object.assign(grant, {
         resource: markName(resource, 'lock', slot),
         lock: `${declared.kind} ${lock}`,
-      };
-      if (stored) return own;
-      const sharedMark = declared.kind === 'lock' ? 'all' : `all/${declared.kind}`;
-      return {
-        ...own,
-        ...(slot !== undefined && { permitOf: resource }),
-        lockMark: markName(lock, sharedMark, slot),
-      };
+        permitOf: stored || slot === undefined ? undefined : resource,
+        lockMark: stored ? undefined : markName(lock, sharedMark, slot),
+      });
     });
   }
 
@@ -85,12 +80,12 @@ export class GrantVerifier {
     presented: PresentedGrant,
     lock: string | undefined = this.#options.lock,
   ): Promise<readonly VerifiedGrant[]> {
-    const { locks, kind, slot, ...grant } = await this.#check(presented, 'grant', lock);
+    const { locks, kind, slot, grant } = await this.#check(presented, 'grant', lock);
     for (const name of locks) checkLength(name);
     // Sorted, so that two transactions cannot wait for each other.
     const resources = [...locks].sort().map((name) => markName(name, kind, slot));
     const trace = (resource: string): Promise<VerifiedGrant> =>
-      this.#traced(resource, async () => ({ ...grant, resource }));
+      this.#traced(resource, async () => ({ resource, ...grant }));
     return await Promise.all(resources.map(trace));
   }
 
@@ -117,7 +112,8 @@ export class GrantVerifier {
   reportAdmitted(grant: VerifiedGrant): void {
     const span = this.#spans?.get(grant);
     if (span) this.#endSpan(grant, span, { 'holdfast.result': 'admitted' });
-    callHook(this.#options.onAdmit, { guard: this.#guard, ...grant });
+    const { onAdmit } = this.#options;
+    if (onAdmit) callHook(onAdmit, { guard: this.#guard, ...grant });
   }
 
   /** Calls the hooks, ends the span, and returns the error for the caller to throw. */
@@ -171,13 +167,15 @@ export class GrantVerifier {
       parsed = parsePresented(presented);
       parsed.ensureHeld?.();
       const { order, ensureHeld, mode } = parsed;
-      const { holder, ...content } = await this.#checkSeal(parsed as ParsedGrant, lock);
-      this.#checkLock(content.locks, content.kind, lock);
-      const details = { order, ensureHeld, isReader: mode === 'read' };
+      const content = await this.#checkSeal(parsed as ParsedGrant, lock);
+      const { locks, kind, slot, token, authority, isSealed = false } = content;
+      this.#checkLock(locks, kind, lock);
       // A client could claim it for an old or invented grant, and raise a false alarm.
-      const fresh =
-        parsed.fresh === true || (parsed.fresh === 'claimed' && content.isSealed === true);
-      return { ...details, ...content, holder: shorten(holder), fresh };
+      const fresh = parsed.fresh === true || (parsed.fresh === 'claimed' && isSealed);
+      const holder = shorten(content.holder);
+      const isReader = mode === 'read';
+      const grant = { token, holder, fresh, isSealed, order, authority, isReader, ensureHeld };
+      return { locks, kind, slot, grant };
     } catch (error) {
       if (HoldfastError.is(error)) {
         const { holder } = parsed;

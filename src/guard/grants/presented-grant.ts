@@ -36,15 +36,15 @@ export interface ParsedGrant extends ReadGrant {
 
 /** Errors: `token-invalid`. */
 export function parsePresented(presented: PresentedGrant): ParsedGrant {
-  const { grant: sent, ...added } = withOptions(presented);
+  const added = withOptions(presented);
   // The text that a client has sent may have options, too. A guard adds the holder to it.
-  const { grant: inner, ...own } = withOptions(sent);
+  const own = withOptions(added.grant);
   // That grant may be a tick, which contains the real one.
-  const { grant } = withOptions(inner);
+  const { grant } = withOptions(own.grant);
   const { order = own.order, holder = own.holder, fresh = own.fresh } = added;
   if (typeof grant !== 'string') {
     const read = readGrant(grant as GrantLike, { order, holder });
-    return { ...read, fresh: fresh ?? (grant as HeldGrant).fresh };
+    return Object.assign(read, { fresh: fresh ?? (grant as HeldGrant).fresh });
   }
   // A sealed token. Its content counts only after the signature was verified, but the options are validated here, by
   // means of a grant that exists only for this.
