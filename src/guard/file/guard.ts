@@ -231,7 +231,7 @@ export class FencedDirectory {
     const grant = as === undefined ? undefined : await this.#verify(as, this.#lockOf(path));
     if (grant) {
       await this.#admitReader(grant);
-      if (await this.#table.read(INTENT)) {
+      if (await this.#table.read((table) => table.get(INTENT))) {
         await this.#table.transact((table) => this.#finishIntent(table));
       }
     }

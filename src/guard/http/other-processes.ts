@@ -10,13 +10,13 @@
  * closes connections.
  */
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { toHex } from '../../base/bytes.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { makeDirectory } from '../../base/directories.ts';
+import { makeDirectory, unlessMissing } from '../../base/directories.ts';
 import {
   type LocalSocket,
   listenIn,
@@ -78,7 +78,7 @@ export async function beginForAll(
 /** If the disk cannot be written, the file remains until another process asks for the operation. */
 function removeFile(file: string): void {
   try {
-    rmSync(file, { force: true });
+    unlinkSync(file);
   } catch {
     // The next process that asks for the operation removes the file.
   }
@@ -179,16 +179,15 @@ function answer(folder: string, asking: Socket): void {
 /** The operations of other processes under the same lock that are older than a grant. The caller must close them. */
 export function olderElsewhere(directory: string, grant: VerifiedGrant): OperationElsewhere[] {
   const folder = join(directory, FOLDER);
+  const names = (unlessMissing(() => readdirSync(folder)) ?? []).filter(
+    (name) => !name.includes(OWN),
+  );
+  if (names.length === 0) return [];
   const lock = hash(lockKey(grant));
   const newer = { ...grant, resource: hash(grant.resource) };
-  return namesIn(folder)
-    .filter((name) => name.startsWith(lock) && !parseName(name).socket.startsWith(OWN))
-    .filter((name) => isOlder(parseName(name), newer))
+  return names
+    .filter((name) => name.startsWith(lock) && isOlder(parseName(name), newer))
     .map((name) => new OperationElsewhere(folder, name));
-}
-
-function namesIn(folder: string): string[] {
-  return existsSync(folder) ? readdirSync(folder) : [];
 }
 
 export class OperationElsewhere implements Unfinished {

@@ -106,7 +106,7 @@ describe('stored marks', () => {
     await marks.close();
     expect(readFileSync(join(root, 'marks'), 'utf8').split('\n').length).toBeLessThan(10);
     const again = MarkTable.open(root);
-    expect(await again.read('dropped')).toBeUndefined();
+    expect(await again.read((at) => at.get('dropped'))).toBeUndefined();
     expect(await new FileMarks(again).mark('r999')).toMatchObject({ token: 5n });
     await again.close();
   });

@@ -8,7 +8,6 @@ import { NO_MARK } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import {
   type Access,
-  type Comparison,
   compareWithMark,
   decodeMark,
   encodeMark,
@@ -17,7 +16,7 @@ import {
   type MarkVerdict,
   undoneMark,
 } from './mark.ts';
-import { MarkTable, type TableAccess } from './mark-table.ts';
+import { MarkTable, type TableAccess, type TableReader } from './mark-table.ts';
 
 export interface MarkStore {
   /** Where the marks are stored. */
@@ -59,25 +58,22 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, access: Access, atMs: nu
   return verdict;
 }
 
-/** Returns what `raise` would return now, without raising. Errors: `grant-lost`, `wrong-lock`. */
-async function previewRaise(
-  store: MarkStore,
+/** Returns what `raise` would return now, or undefined if it would change a mark. Errors: `grant-lost`, `wrong-lock`. */
+function verdictWithoutChange(
+  table: TableReader,
   grant: VerifiedGrant,
   access: Access,
   atMs: number,
-): Promise<Comparison> {
-  const stored = new Map<string, Mark>();
-  for (const name of [grant.resource, grant.lockMark, grant.permitOf]) {
-    if (name !== undefined) stored.set(name, await store.mark(name));
-  }
-  let raised = false;
+): MarkVerdict | undefined {
+  let isChanged = false;
   const marks: Marks = {
-    get: (name) => stored.get(name),
+    get: (resource) => markIn(table, resource),
     put: () => {
-      raised = true;
+      isChanged = true;
     },
   };
-  return { ...raiseMarks(marks, grant, access, atMs), raised };
+  const verdict = raiseMarks(marks, grant, access, atMs);
+  return isChanged ? undefined : verdict;
 }
 
 /**
@@ -109,8 +105,10 @@ export class FileMarks implements MarkStore {
 
   async raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict> {
     // Most operations use the token of the mark and change nothing, so they need no lock and no sync.
-    const preview = await previewRaise(this, grant, access, atMs);
-    if (!preview.admitted || !preview.raised) return preview;
+    const verdict = await this.#table.read((table) =>
+      verdictWithoutChange(table, grant, access, atMs),
+    );
+    if (verdict) return verdict;
     return await this.#table.update((table) => {
       if (this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX) this.#ensureKnown(table, grant);
       return raiseInTransaction(table, grant, access, atMs);
@@ -125,8 +123,7 @@ export class FileMarks implements MarkStore {
   }
 
   async mark(resource: string): Promise<Mark> {
-    const stored = (await this.#table.read(markKey(resource))) ?? (await this.#table.read(FLOOR));
-    return decodeMark(stored) ?? { token: NO_MARK };
+    return (await this.#table.read((table) => markIn(table, resource))) ?? { token: NO_MARK };
   }
 
   async close(): Promise<void> {
@@ -142,7 +139,7 @@ export function raiseInTransaction(
   atMs: number,
 ): MarkVerdict {
   const marks: Marks = {
-    get: (resource) => decodeMark(table.get(markKey(resource)) ?? table.get(FLOOR)),
+    get: (resource) => markIn(table, resource),
     put: (resource, mark) => table.put(...storedMark(resource, mark)),
   };
   return raiseMarks(marks, grant, access, atMs);
@@ -150,6 +147,10 @@ export function raiseInTransaction(
 
 /** The key of the one mark that earlier versions kept for a directory. It is the lower limit of all marks. */
 const FLOOR = 'mark';
+
+function markIn(table: TableReader, resource: string): Mark | undefined {
+  return decodeMark(table.get(markKey(resource)) ?? table.get(FLOOR));
+}
 
 function markKey(resource: string): string {
   return `mark/${resource}`;

@@ -19,8 +19,11 @@ const LOCK_MS = 10_000;
 /** Limits the time for which a batch of updates occupies the event loop. */
 const BATCH_UPDATES_MAX = 256;
 
-export interface TableAccess {
+export interface TableReader {
   get(key: string): unknown;
+}
+
+export interface TableAccess extends TableReader {
   put(key: string, value: unknown): void;
   remove(key: string): void;
 }
@@ -149,11 +152,11 @@ export class MarkTable {
     return this.#file.sizeBytes;
   }
 
-  /** The newest durable value. */
-  async read(key: string): Promise<unknown> {
+  /** Calls `look` with the newest durable values. It takes the lock only if another process has written. */
+  async read<T>(look: (table: TableReader) => T): Promise<T> {
     this.#ensureOpen();
-    if (this.#isCurrent || this.#file.isCurrent) return this.#file.get(key);
-    return await this.update((table) => table.get(key));
+    if (this.#isCurrent || this.#file.isCurrent) return look(this.#file);
+    return await this.update(look);
   }
 
   /** All durable keys and values. */
@@ -197,7 +200,7 @@ export class MarkTable {
 }
 
 /** Reads from `base` as if the changes had been applied to it. */
-function collectChanges(base: Pick<TableAccess, 'get'>, changes: Map<string, Change>): TableAccess {
+function collectChanges(base: TableReader, changes: Map<string, Change>): TableAccess {
   return {
     get: (key) => (changes.has(key) ? changes.get(key)![1] : base.get(key)),
     put: (key, value) => void changes.set(key, [key, value]),
