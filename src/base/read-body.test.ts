@@ -2,9 +2,9 @@ import { expect, test, vi } from 'vitest';
 import { readBody } from './read-body.ts';
 
 test('a body is read up to its limit', async () => {
-  expect(await (await readBody(new Response('abc'), undefined, 3))?.text()).toBe('abc');
+  expect((await readBody(new Response('abc'), undefined, 3))?.toString()).toBe('abc');
   expect(await readBody(new Response('abcd'), undefined, 3)).toBeUndefined();
-  expect((await readBody(new Response(null), undefined))?.size).toBe(0);
+  expect((await readBody(new Response(null), undefined))?.length).toBe(0);
 });
 
 test('aborting cancels a stalled body, even if the request ignores the signal', async () => {

@@ -9,13 +9,13 @@ export async function readBody(
   { body }: Response,
   signal: AbortSignal | undefined,
   bytesMax: number = Number.POSITIVE_INFINITY,
-): Promise<Blob | undefined> {
-  const parts: Uint8Array<ArrayBuffer>[] = [];
+): Promise<Buffer | undefined> {
+  const parts: Uint8Array[] = [];
   const reader = body?.getReader();
   try {
     for (let length = 0; length <= bytesMax; ) {
       const part = reader && (await abortable(reader.read(), signal)).value;
-      if (!part) return new Blob(parts);
+      if (!part) return Buffer.concat(parts);
       parts.push(part);
       length += part.length;
     }

@@ -80,7 +80,7 @@ async function send(
   });
   const body = await readBody(response, request.signal ?? undefined, ANSWER_LENGTH_MAX);
   if (!body) throw new HoldfastError('unavailable', 'its answer is too long');
-  const text = await body.text();
+  const text = body.toString();
   if (response.ok) return text;
   const why = text.trim().slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
   throw new HoldfastError(response.status === 409 ? 'stale' : 'unavailable', why);

@@ -112,14 +112,16 @@ export class ObjectStore {
   }
 
   async #send(request: Request, signal: AbortSignal): Promise<Response> {
-    const { sign } = this.#options;
+    const { sign, fetch: ownFetch } = this.#options;
     const signed = sign ? await sign(request) : request;
     try {
-      // A gateway may redirect to a page of its own, whose status would look like a confirmation.
-      const sent = new Request(signed, { signal, redirect: 'manual' });
+      const headers = new Headers(signed.headers);
       // A gateway that compresses weakens or drops the ETag. It may also change this header, so it is not signed.
-      sent.headers.set('accept-encoding', 'identity');
-      return await abortable((this.#options.fetch ?? fetch)(sent), signal);
+      headers.set('accept-encoding', 'identity');
+      // A gateway may redirect to a page of its own, whose status would look like a confirmation.
+      const init = { headers, signal, redirect: 'manual' } as const;
+      const answer = ownFetch ? ownFetch(new Request(signed, init)) : fetch(signed, init);
+      return await abortable(answer, signal);
     } catch (cause) {
       throw failed(`the object store did not answer (${cause})`, 'unknown', cause);
     }
@@ -137,7 +139,7 @@ function isPlainSegment(segment: string): boolean {
 async function readAnswer(response: Response, signal: AbortSignal): Promise<Answer> {
   const { status, headers } = response;
   try {
-    const body = Buffer.from(await (await readBody(response, signal))!.arrayBuffer());
+    const body = (await readBody(response, signal))!;
     const code = status < 300 ? '' : (/<Code>(\w+)<\/Code>/.exec(body.toString())?.[1] ?? '');
     return { status, code, etag: headers.get('etag') ?? '', body };
   } catch (cause) {

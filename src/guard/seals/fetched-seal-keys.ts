@@ -5,6 +5,7 @@
  * clients with invented key ids cannot make a guard flood its authority. While the authority cannot be reached, the
  * guard uses the cached keys for up to `keepMs`.
  */
+import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { readBody } from '../../base/read-body.ts';
 import { systemClock } from '../../base/system.ts';
@@ -163,7 +164,7 @@ export class FetchedSealKeys implements SealKeySet {
       }
       const body = await readBody(response, timeout.signal, DOCUMENT_BYTES_MAX);
       if (!body) throw new HoldfastError('invalid-argument', 'this is too long for a set of keys');
-      const { verifiers } = sealKeySet(readSealKeys(await body.text()));
+      const { verifiers } = sealKeySet(readSealKeys(text(body)));
       return { verifiers, maxAgeMs: maxAgeOf(response.headers.get('cache-control')) };
     } finally {
       cancel();
