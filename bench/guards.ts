@@ -43,7 +43,8 @@ export const experiment: Experiment = {
     const ms = context.options.quick ? 400 : 2_000;
     const rows: string[] = [];
     const results: Record<string, number> = {};
-    for (const make of [postgres, redis, file, http, proxy, object, stream]) {
+    // The PostgreSQL guard comes last, because its `AsyncLocalStorage` slows down all later promises of the process.
+    for (const make of [redis, file, http, proxy, object, stream, postgres]) {
       for (const pair of await make(context)) {
         for (const atOnce of AT_ONCE) {
           const rate = async (write: Cycle): Promise<Rate> => {
@@ -75,10 +76,16 @@ export const experiment: Experiment = {
 
 function report(rows: readonly string[]): string {
   return [
-    '# What a guard costs',
+    '## The cost of guards',
     '',
-    '`npm run bench -- guards`; both sides in one run on one machine, clients and servers on the same',
-    'cores. Rate and median of one write.',
+    '`npm run bench -- guards`. Each row compares a plain write with the same write through the guard: writes per second, and',
+    'the median time of one. Clients and servers share the cores. What the guards add:',
+    '',
+    '- PostgreSQL: one more round trip, and an update of the row of the mark.',
+    '- Redis: a script that compares the marks, and records the run so that a second copy of it does nothing.',
+    '- File: the mark and the intent are synced before the file changes.',
+    '- HTTP: a file for each running request, by which other processes find it. The proxy also opens a connection for each.',
+    '- Object: five requests instead of one.',
     '',
     '| guard | plain write | at once | plain | guarded | ratio |',
     '|---|---|---|---|---|---|',
