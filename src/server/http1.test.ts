@@ -59,6 +59,15 @@ test('a client that has closed its side does not wait for a page for ever', asyn
   await eventually(() => open[0]!.signal.aborted, 'the end of the request');
 });
 
+test('a pipelined request may be quiet after a response that had to wait for its reader', async () => {
+  pipeline(2);
+  await eventually(() => open.length === 1, 'the first request');
+  respond(open[0]!, page(200, 'text/plain', 'x'.repeat(2 ** 24)));
+  expect(open[0]!.socket.timeout).toBeGreaterThan(0);
+  await eventually(() => open.length === 2, 'the second request');
+  expect(open[1]!.socket.timeout).toBe(0);
+});
+
 test('pipelined requests are handled one after another', async () => {
   pipeline(9);
   for (let i = 0; i < 9; i++) {

@@ -131,6 +131,8 @@ export function http1Server(options: Http1Options): Server {
     connection: Http1Connection,
   ): void => {
     connection.method = request.method;
+    // Node.js does not remove the limit for reading the previous response if this request was pipelined.
+    request.socket.setTimeout(0);
     if (shutdown.begun) response.setHeader('connection', 'close');
     const exchange = new Http1Exchange(request, response, { budget, connection, clock });
     if (request.httpVersion === '1.1' && exchange.host === undefined) {
