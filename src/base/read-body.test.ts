@@ -7,6 +7,17 @@ test('a body is read up to its limit', async () => {
   expect((await readBody(new Response(null), undefined))?.length).toBe(0);
 });
 
+test('a body in several parts gets memory that contains nothing else', async () => {
+  const parts = new ReadableStream({
+    start(controller) {
+      for (const part of ['ab', 'c', 'de']) controller.enqueue(Buffer.from(part));
+      controller.close();
+    },
+  });
+  const body = await readBody(new Response(parts), undefined);
+  expect(Buffer.from(body!.buffer).toString()).toBe('abcde');
+});
+
 test('aborting cancels a stalled body, even if the request ignores the signal', async () => {
   const cancel = vi.fn();
   const stop = new AbortController();

@@ -15,7 +15,7 @@ export async function readBody(
   try {
     for (let length = 0; length <= bytesMax; ) {
       const part = reader && (await abortable(reader.read(), signal)).value;
-      if (!part) return Buffer.concat(parts);
+      if (!part) return joined(parts, length);
       parts.push(part);
       length += part.length;
     }
@@ -23,4 +23,15 @@ export async function readBody(
   } finally {
     reader?.cancel().catch(() => {});
   }
+}
+
+/** `Buffer.concat` returns a part of a shared pool, whose `buffer` may contain secrets. */
+function joined(parts: readonly Uint8Array[], length: number): Buffer {
+  const whole = Buffer.alloc(length);
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
 }
