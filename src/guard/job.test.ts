@@ -19,6 +19,18 @@ const held = (lock: string, token: bigint) => ({ lock, token });
 type With = <T>(body: (jobs: JobGuard) => Promise<T>, options?: GuardOptions) => Promise<T>;
 
 function behaves(run: With): void {
+  it('raises no mark for a reader that it refuses', async () => {
+    const kind = 'read-write-lock';
+    const writer = { lock: 'rw', kind, mode: 'write', token: 5n } as const;
+    const reader = { ...writer, mode: 'read', token: 6n } as const;
+    await run((jobs) => jobs.start(writer, 'rw'), { kind });
+    for (const step of ['start', 'finish'] as const) {
+      const refused = run<unknown>((jobs) => jobs[step](reader, 'rw'), { kind });
+      await expect(refused).rejects.toMatchObject({ code: 'wrong-lock' });
+    }
+    await run((jobs) => jobs.finish(writer, 'rw'), { kind });
+  });
+
   it('stays done for every token', async () => {
     expect(await run((jobs) => jobs.start(held('a', 5n), 'a'))).toEqual({
       state: 'run',

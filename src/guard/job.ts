@@ -67,6 +67,7 @@ export class JobGuard {
   /** Do the job only if the state is `run`. `done` means that it was finished before. Errors: `stale`, `wrong-lock`. */
   async start(as: PresentedGrant, id: string): Promise<JobStart> {
     const grant = await this.#verifier.verify(as, id);
+    ensureCanWrite(grant);
     const refusal = await this.#raiseLockMark(grant, id);
     const answer = await this.#store.update<JobStart | Refusal>(id, (present) =>
       decideStart(present, grant, refusal),
@@ -113,6 +114,7 @@ export class JobGuard {
       throw new HoldfastError('invalid-argument', 'result: expected text, such as JSON');
     }
     const grant = await this.#verifier.verify(as, id);
+    ensureCanWrite(grant);
     const refusal = await this.#raiseLockMark(grant, id);
     const answer = await this.#store.update<FinishAnswer>(id, (present) =>
       decideFinish(present, grant, result, refusal),

@@ -334,11 +334,12 @@ export function nameOfPage(target: string): string {
   return purgeablePath(target).slice(1) || '(home)';
 }
 
-/** Returns the grant with the token of the earlier purge that it repeats. */
+/** Gives the grant the token of the earlier purge that it repeats. A copy would lose its trace span. */
 function withFloor(grant: VerifiedGrant, floor: Token = grant.token): VerifiedGrant {
   if (floor === grant.token) return grant;
   // A later holder comes after all operations under the earlier token, also if that grant was resumed.
-  if (floor < grant.token) return { ...grant, token: floor, order: Number.MAX_SAFE_INTEGER };
+  if (floor < grant.token)
+    return Object.assign(grant, { token: floor, order: Number.MAX_SAFE_INTEGER });
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
   throw new HoldfastError('invalid-argument', text);
 }

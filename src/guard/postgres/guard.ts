@@ -173,8 +173,8 @@ export class PostgresGuard {
   }
 
   /**
-   * The newest token that has written under a lock, 0n before the first. The lock is of the `kind` in the options of `open`.
-   * Each permit of a semaphore has its own mark: `slot` is the number of the permit.
+   * The mark of a lock, 0n before the first token. Readers raise it only with a resumed grant. The lock is of the `kind` in the
+   * options of `open`. Each permit of a semaphore has its own mark: `slot` is the number of the permit.
    */
   async mark(target: Transaction, lock: string, slot?: number): Promise<Token> {
     const [row] = await queryOf(target)('select holdfast_guard.mark_of($1::text)::text as mark', [
