@@ -1,8 +1,9 @@
 import { expect, test, vi } from 'vitest';
+import { text } from './bytes.ts';
 import { readBody } from './read-body.ts';
 
 test('a body is read up to its limit', async () => {
-  expect((await readBody(new Response('abc'), undefined, 3))?.toString()).toBe('abc');
+  expect(text((await readBody(new Response('abc'), undefined, 3))!)).toBe('abc');
   expect(await readBody(new Response('abcd'), undefined, 3)).toBeUndefined();
   expect((await readBody(new Response(null), undefined))?.length).toBe(0);
 });

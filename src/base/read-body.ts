@@ -1,5 +1,6 @@
 /** Reads the body of an answer of `fetch` with limits on its time and its length. */
 import { abortable } from './abort.ts';
+import type { Bytes } from './bytes.ts';
 
 /**
  * Returns `undefined` if the body is longer than `bytesMax`. The signal of the request is not enough: Node.js links it
@@ -9,8 +10,8 @@ export async function readBody(
   { body }: Response,
   signal: AbortSignal | undefined,
   bytesMax: number = Number.POSITIVE_INFINITY,
-): Promise<Buffer | undefined> {
-  const parts: Uint8Array[] = [];
+): Promise<Bytes | undefined> {
+  const parts: Bytes[] = [];
   const reader = body?.getReader();
   try {
     for (let length = 0; length <= bytesMax; ) {
@@ -25,9 +26,9 @@ export async function readBody(
   }
 }
 
-/** `Buffer.concat` returns a part of a shared pool, whose `buffer` may contain secrets. */
-function joined(parts: readonly Uint8Array[], length: number): Buffer {
-  const whole = Buffer.alloc(length);
+/** The result has a `buffer` of its own, because it may go to the user. A shared pool may contain secrets. */
+function joined(parts: readonly Bytes[], length: number): Bytes {
+  const whole = new Uint8Array(length);
   let at = 0;
   for (const part of parts) {
     whole.set(part, at);

@@ -2,6 +2,7 @@
  * Asks all witnesses of a policy at once. The answer is complete as soon as enough have signed, so a few that are silent or
  * lie delay nothing.
  */
+import { text } from '../base/bytes.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import { readBody } from '../base/read-body.ts';
 import { systemClock } from '../base/system.ts';
@@ -80,9 +81,9 @@ async function send(
   });
   const body = await readBody(response, request.signal ?? undefined, ANSWER_LENGTH_MAX);
   if (!body) throw new HoldfastError('unavailable', 'its answer is too long');
-  const text = body.toString();
-  if (response.ok) return text;
-  const why = text.trim().slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
+  if (response.ok) return text(body);
+  const why =
+    text(body).trim().slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
   throw new HoldfastError(response.status === 409 ? 'stale' : 'unavailable', why);
 }
 

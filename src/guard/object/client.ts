@@ -139,7 +139,7 @@ function isPlainSegment(segment: string): boolean {
 async function readAnswer(response: Response, signal: AbortSignal): Promise<Answer> {
   const { status, headers } = response;
   try {
-    const body = (await readBody(response, signal))!;
+    const body = Buffer.from((await readBody(response, signal))!.buffer);
     const code = status < 300 ? '' : (/<Code>(\w+)<\/Code>/.exec(body.toString())?.[1] ?? '');
     return { status, code, etag: headers.get('etag') ?? '', body };
   } catch (cause) {
