@@ -132,7 +132,7 @@ export async function connect(
   if (target === '' || (typeof target !== 'string' && typeof target?.grantLease !== 'function')) {
     throw new HoldfastError(
       'invalid-argument',
-      `connect: expected a URL, a path or an engine, got ${target === '' ? '""' : target}; is a setting missing?`,
+      `connect: expected a URL, a path or an engine, got ${target === '' ? '""' : target}; is a setting missing? A pool of pg needs openPostgresEngine({ pool })`,
     );
   }
   if (typeof target !== 'string') return new Client(target, options);

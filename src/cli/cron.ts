@@ -117,7 +117,10 @@ ${URL_USAGE}`,
     const { text, json } = await action(hf, name, { limit: Number(values.limit), dates });
     if (values.json) console.log(JSON.stringify(json));
     else if (text) console.log(text);
-    else console.error(`holdfast: "${name}" has no ticks that have ended: see holdfast cron ls`);
+    else
+      console.error(
+        `holdfast: "${name}" has no ticks that have ended, or is no schedule: see holdfast cron ls`,
+      );
     return text ? 0 : EXIT.free;
   },
 };

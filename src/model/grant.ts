@@ -182,6 +182,8 @@ function withoutMode(): HoldfastError {
 }
 
 function invalid(shown: unknown): HoldfastError {
+  if (shown instanceof Promise)
+    return new HoldfastError('token-invalid', 'this is a promise, not a grant: await `acquire`');
   // `String` throws for an object whose `toString` is no function, as a client may send it.
   const isNumber = typeof shown !== 'object' && /^\d+$/.test(String(shown));
   return new HoldfastError(

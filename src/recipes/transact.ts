@@ -168,7 +168,7 @@ class Run implements Transaction {
       this.#requirements.push(...condition.ownerships());
     } else if (typeof condition?.target === 'string') this.#requirements.push(condition);
     else {
-      const text = 'require: expected a grant or a comparison';
+      const text = 'require: expected a grant or a comparison; for a tick, pass `tick.grant`';
       throw new HoldfastError('invalid-argument', text);
     }
   }

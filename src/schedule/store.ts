@@ -88,7 +88,8 @@ export function changeState(
 /** Errors: `invalid-argument`. */
 export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
   if (state && !state.isRemoved) return state;
-  throw new HoldfastError('invalid-argument', `there is no schedule "${name}" in this namespace`);
+  const text = `there is no schedule "${name}" in this namespace: use the namespace of its program (on the command line, --namespace)`;
+  throw new HoldfastError('invalid-argument', text);
 }
 
 /** Whether a tick is neither open nor in the history, because the authority has lost it in a failover or a restore. */

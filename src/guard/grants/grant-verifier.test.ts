@@ -68,6 +68,11 @@ describe('a verifier', () => {
     expect(verified).toMatchObject({ token: 5n, order: 2, holder: 'ann' });
   });
 
+  it('says that an `await` is missing', async () => {
+    const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1n)) as never, 'r');
+    await expect(verifying).rejects.toThrow('this is a promise');
+  });
+
   it('says that orders begin with 1', async () => {
     const verifying = new GrantVerifier('test', {}).verify({ grant: held(1n), order: 0 }, 'r');
     await expect(verifying).rejects.toThrow('order: expected a whole number from 1');
