@@ -47,6 +47,32 @@ it('a barrier that is closed again at once releases the calls that waited', asyn
   await within(waiting, 'the opening', 2_000);
 });
 
+it.each([true, false])(
+  'a waiter whose events were compacted continues only if the barrier was open: %s',
+  async (wasOpen) => {
+    const clock = new ManualClock();
+    const engine = faultyEngine(await openMemoryEngine({ clock }), { clock });
+    const hf = new Client(engine, { clock }, { ownsEngine: true });
+    onTestFinished(() => hf.close());
+    const barrier = hf.barrier('x');
+    await barrier.hold();
+    const outage = engine.inject(onMethod('watch', failWith('unavailable', 'rejected')));
+    const waiting = trackSettlement(barrier.wait());
+    await eventually(() => outage.hits > 0, 'the watch');
+    if (wasOpen) await barrier.release();
+    await barrier.hold();
+    await barrier.hold();
+    await engine.compact((await engine.status()).header.revision);
+    outage.uninstall();
+    await advanceManualClock(clock)(
+      10_000,
+      () => turn(),
+      () => true,
+    );
+    expect(waiting).toMatchObject({ settled: wasOpen, error: undefined });
+  },
+);
+
 it('a read without an answer is repeated', async () => {
   const clock = new ManualClock();
   const engine = faultyEngine(await openMemoryEngine({ clock }), { clock });

@@ -8,6 +8,8 @@ import { type ClientContext, withLimits } from './call/context.ts';
 import { follow, type RangeUpdate } from './call/follow.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 
+type State = Extract<RangeUpdate, { type: 'state' }>;
+
 export class Barrier {
   readonly #context: ClientContext;
   readonly #key: Bytes;
@@ -38,13 +40,13 @@ export class Barrier {
     const range = { key: this.#key };
     const controller = new AbortController();
     const changes = follow(authority, range, controller.signal);
-    let isRead = false;
+    let closed: State | undefined;
     try {
       for (;;) {
         const change = await interruption.race(changes.next());
         if (change.done) throw new HoldfastError('closed', 'the watch ended');
-        if (wasOpen(change.value)) return;
-        isRead = true;
+        if (wasOpen(change.value, closed)) return;
+        if (change.value.type === 'state') closed = change.value;
         interruption.startWaiting({ reachable: true });
       }
     } catch (error) {
@@ -53,9 +55,8 @@ export class Barrier {
       const { engine, clock } = authority;
       const read = (): Promise<unknown> =>
         interruption.waitForConfirmation(clock, engine.range(range));
-      isRead ||= !!(await read().catch(() => undefined));
-      if (!isRead) throw error;
-      throw new HoldfastError('deadline-exceeded', 'the barrier was not opened in time');
+      if (!closed && !(await read().catch(() => undefined))) throw error;
+      throw new HoldfastError('deadline-exceeded', 'no opening of the barrier was seen in time');
     } finally {
       controller.abort();
       void changes.return().catch(() => {});
@@ -69,7 +70,11 @@ export class Barrier {
 }
 
 /** Whether the barrier was open at some time, even if it has been closed again. */
-function wasOpen(change: RangeUpdate): boolean {
-  if (change.type === 'state') return change.kvs.length === 0;
-  return change.events.some(({ type }) => type === 'delete');
+function wasOpen(change: RangeUpdate, closed: State | undefined): boolean {
+  if (change.type !== 'state') return change.events.some(({ type }) => type === 'delete');
+  const [kv] = change.kvs;
+  if (!kv) return true;
+  // The events since the last read may be compacted. Within one history, a newer key shows that the old one was deleted.
+  const isSameEra = closed?.header.era === change.header.era;
+  return isSameEra && kv.createRevision > closed.kvs[0]!.createRevision;
 }
