@@ -186,3 +186,17 @@ test('the end of a call closes its watches in several turns', async () => {
   await last;
   expect(ended).toBe(count);
 });
+
+test('a watch is refused if its id cannot be sent back exactly', async () => {
+  await using engine = await openMemoryEngine({ clock: new ManualClock() });
+  const backend = await openBackend(engine);
+  const answerTo = async (watchId: number): Promise<WatchResponseInit | undefined> => {
+    const last = { createRequest: { key: utf8('k'), watchId } };
+    for await (const answer of openWatches(backend, { count: 0, last })) return answer;
+    return undefined;
+  };
+  const largest = Number.MAX_SAFE_INTEGER - 1;
+  expect(await answerTo(largest)).toMatchObject({ created: true, watchId: largest });
+  expect(await answerTo(largest + 1)).toMatchObject({ canceled: true });
+  await backend.close();
+});

@@ -278,6 +278,8 @@ class WatchStream {
     rangeEnd,
   }: WatchCreateRequest): string | undefined {
     if (startRevision < 0) return 'etcdserver: mvcc: required revision has been compacted';
+    // Larger ids were rounded to this one when they were decoded.
+    if (Math.abs(watchId) >= Number.MAX_SAFE_INTEGER) return 'choose a watch ID below 2^53 - 1';
     if (watchId !== 0 && this.#running.has(watchId)) {
       return 'mvcc: duplicate watch ID provided on the WatchStream';
     }
