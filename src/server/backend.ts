@@ -81,7 +81,7 @@ export interface Call {
   readonly identity: Identity;
   /** Ends waits when the call ends. A write that has been sent to the engine is not cancelled. */
   readonly signal: AbortSignal;
-  /** While it is false, `signal` has not aborted. That is cheaper to ask, because `signal` is created when it is read. */
+  /** If false, `signal` has not aborted. Cheaper to check than `signal`, which is created lazily. */
   readonly isOver?: boolean;
   readonly connection: Connection;
   /** The call came over the JSON gateway, whose clients do not control how long a connection lasts. */
@@ -134,7 +134,7 @@ export type FirstKeysRequest = Required<LeaseKeysRequest>;
 type AuthorizedEngine = ScheduledEngine & Pick<Engine, 'grantLease' | 'revokeLease'>;
 
 export class Backend {
-  /** Without the engine, so that services cannot read around `Reads`. */
+  /** Omits the engine, so that services cannot bypass `Reads`. */
   readonly options: Omit<BackendOptions, 'engine'>;
   readonly #engine: Engine;
   readonly access: AccessStore;
@@ -180,7 +180,7 @@ export class Backend {
     this.passwords = new PasswordHasher(options.passwordCost);
     this.tenants = new Tenants(options.engine, options.clock, options.tenantLimits);
     this.userLeases = new UserLeases(options.engine);
-    // An embedded engine authorizes writes again, but the last ones may not be durable yet.
+    // An embedded engine authorizes writes again at the commit, but writes that passed may not be durable yet.
     access.onChange(() => this.tenants.writes.settled());
     const { engine, clock, log = () => {} } = options;
     this.remoteCalls = new RemoteCalls(engine);
@@ -234,9 +234,8 @@ export class Backend {
   }
 
   /**
-   * Authorizes a request again that has waited, or that is long-lived. `view` is the engine that it
-   * uses. When access control is turned on or off, a tenant's users get another view, and the
-   * request must not continue with the old one.
+   * Authorizes a delayed or long-lived request again. `view` is the engine that the request uses. When access control
+   * is turned on or off, a tenant's users get another view, and the request must not continue with the old one.
    */
   authorizeAgain(
     call: Pick<Call, 'identity'>,
@@ -291,7 +290,7 @@ export class Backend {
       txn: (request, options) => this.reads.txn(view, request, call, checked(options)),
       grantLease: async (request, options) => {
         const { user } = call.identity;
-        // The lease has no owner at first, and other users could guess the next id of etcd.
+        // Use a random id: the lease has no owner at first, and other users could guess the id that etcd assigns next.
         const id = request.id || (user === undefined ? 0n : randomLeaseId(systemRandom));
         const grant = await view.grantLease({ ...request, id }, checked(options));
         if (request.id || user === undefined) this.leaseOwners.forget(grant.id);
@@ -307,7 +306,7 @@ export class Backend {
     return readOrCreateAuthorityName({ engine: this.#view(call), random: systemRandom });
   }
 
-  /** Options for a write. That of a tenant stops waiting for its turn when the call ends. */
+  /** Returns the options for a write. A tenant's write stops waiting for its turn when the call ends. */
   writeOptions(call: Call): CallOptions {
     const client = call.queueKey;
     const hasTenant = this.authorizer.tenantOf(call.identity) !== undefined;
@@ -396,7 +395,10 @@ function newAuditLog({ engine, clock, name, log }: BackendOptions): AuditLog {
   return new AuditLog({ engine, clock, server: name, onFailure });
 }
 
-/** Drops a queued write. Thousands of short but costly ones would keep the store busy long after their client has left. */
+/**
+ * Drops a queued write if its client has left. Otherwise thousands of short but costly writes could keep the store busy
+ * long afterwards.
+ */
 function throwIfLeft(call: Call): void {
   if (call.isOver !== false && call.signal.aborted) throw abortError(call.signal, 'rejected');
 }

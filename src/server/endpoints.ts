@@ -26,8 +26,8 @@ export interface EndpointOptions {
   readonly storeMetrics: StoreMetrics;
   readonly readiness: Readiness;
   /**
-   * Names by which this server may be called, beside its addresses. A web page can make its own
-   * name resolve to this server, so other names are refused.
+   * The host names that requests may use, in addition to IP addresses. Other names are refused, because a web page can
+   * make its own name resolve to this server.
    */
   readonly hostNames: ReadonlySet<string>;
   /** Skips the check of the host name. DNS rebinding cannot reach a server that uses TLS or a Unix socket. */
@@ -40,7 +40,7 @@ type MakePage = (excluded: readonly string[]) => Promise<Page> | Page;
 interface PageRequest {
   readonly path: string;
   readonly query: string;
-  /** Counts the requests for pages. */
+  /** The sequence number of this request among all page requests. */
   readonly number: number;
 }
 
@@ -174,7 +174,7 @@ export class Endpoints {
     const cacheKey = `${path} ${excluded}`;
     for (;;) {
       let shared = this.#newest.get(cacheKey);
-      // One at a time, because each may send a request to the store.
+      // Render one response at a time, because each rendering may send a request to the store.
       if (!shared || (shared.isReady && shared.lastRequestNumber < number)) {
         shared = new SharedPage(this.#requests, make(excluded));
         this.#newest.set(cacheKey, shared);

@@ -38,8 +38,8 @@ export interface Exchange extends Ending {
   /** Waits before the next part of the body may be read. `bytes` is the size of the last part. */
   turn(bytes: number): Promise<void>;
   /**
-   * Calls `begin` when the client has read enough of earlier responses, or has left. What it sends
-   * counts before the next exchange begins.
+   * Calls `begin` when the client has read enough of earlier responses, or has left. The data that `begin` sends is
+   * counted before the next exchange begins.
    */
   whenWritable(begin: () => void): void;
 
@@ -58,11 +58,11 @@ export interface Exchange extends Ending {
 const CONNECTIONS = new WeakMap<Socket, SocketConnection>();
 
 interface SocketConnection extends Connection {
-  /** Whether something ends with the connection, such as a lock. */
+  /** Whether something, such as a lock, would end if the connection closed. */
   readonly isNeeded: boolean;
 }
 
-/** Returns the connection of a socket, always the same one. */
+/** Returns the connection of a socket. Each call for one socket returns the same object. */
 export function connectionOn(socket: Socket): SocketConnection {
   const connection = CONNECTIONS.get(socket) ?? newConnection(socket);
   CONNECTIONS.set(socket, connection);
@@ -70,7 +70,7 @@ export function connectionOn(socket: Socket): SocketConnection {
 }
 
 function newConnection(socket: Socket): SocketConnection {
-  // One listener for the socket, because Node.js warns of a leak at eleven.
+  // Register a single listener on the socket, because Node.js warns of a leak at more than ten.
   const listeners = new Set<() => void>();
   socket.once('close', () => {
     for (const listener of listeners) listener();
@@ -98,7 +98,7 @@ export function page(status: number, type: string, body: string): Page {
   return { status, fields: { 'content-type': type }, body };
 }
 
-/** Sends a response, unless the client went away. Not sent again if the client has this version. */
+/** Sends a response, unless the client has left. Sends 304 without a body if the client's ETag matches. */
 export function respond(exchange: Exchange, { status, fields, body }: Page): void {
   if (exchange.isOver) return;
   const isKnown = fields.etag !== undefined && exchange.header('if-none-match') === fields.etag;

@@ -26,7 +26,7 @@ async function serving(engine: Engine, port: number): Promise<RunningServer> {
   return server;
 }
 
-/** Starts a server in front of others. With `isForServer` they know that it is one. */
+/** Starts a server in front of other servers. With `isForServer`, it tells them that it is a server. */
 async function gateway(
   port: number,
   before: readonly number[],

@@ -64,7 +64,7 @@ const PIECE_LENGTH = 32_768;
 const STREAM_BYTES = 6_144;
 /** Fewer than for gRPC, because ending a call takes about 0.1 ms here. */
 const EXPIRED_PER_TURN = 16;
-/** One message of a stream stands between these. */
+/** The text before and after each message of a stream. */
 const [RESULT_START, RESULT_END] = ['{"result":', '}\n'];
 
 export class Gateway {
@@ -117,7 +117,7 @@ export class Gateway {
     }
     return {
       identity,
-      // A signal costs as much as a short call, and most calls end without it.
+      // A getter, because creating a signal costs as much as a short call, and most calls never need one.
       get signal() {
         return end.signal;
       },
@@ -164,8 +164,8 @@ export class Gateway {
   }
 
   /**
-   * Reads the request of a call that has one, and waits until the client has read earlier responses.
-   * Returns undefined if the client has left.
+   * Reads the single request of a call, and waits until the client has read earlier responses. Returns undefined if the
+   * client has left.
    */
   async #request(method: Method, exchange: Exchange, call: Call): Promise<object | undefined> {
     const body = await this.#body(exchange, call);
@@ -262,11 +262,11 @@ export class Gateway {
     let cancel = (): void => {};
     let isArriving = false;
     let held = 0;
-    // The handler refers to its last request until the next one comes, and this loop to its text and part.
+    // Memory that stays in use until the next request: the handler keeps the last one, this loop its text and chunk.
     let takenBytes = 0;
     try {
       for await (const part of exchange.body) {
-        // Before it is scanned, because hundreds of connections may bring their first part in one turn.
+        // Wait for a turn before scanning, because hundreds of connections may deliver their first chunk in one turn.
         if (part.length > SHORT_REQUEST_BYTES) {
           held += part.length;
           if (!exchange.countRequestBytes(part.length)) throw refusal('too many requests');
@@ -278,7 +278,7 @@ export class Gateway {
           isArriving = false;
           if (text.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
           takenBytes = 2 * text.length + part.length;
-          // Before the wait, because the budget is updated when the input has been processed.
+          // Count before waiting, because the budget is updated when the input has been processed.
           exchange.countRequestBytes(takenBytes - held);
           held = takenBytes;
           await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
@@ -318,7 +318,10 @@ export class Gateway {
   }
 }
 
-/** Decoding thousands of values takes milliseconds, also if the request is short. Commas and brackets in strings count, too. */
+/**
+ * Decoding thousands of values takes milliseconds, even if the request is short. Commas and brackets in strings count,
+ * too.
+ */
 function hasManyValues(text: string): boolean {
   const starts = /[,[{]/g;
   for (let count = 0; count <= ANONYMOUS_VALUES_MAX; count++) if (!starts.test(text)) return false;

@@ -42,7 +42,7 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
     if (hasRemoteEngine) refuseServers(call);
     return new GrpcCall(call, callers);
   };
-  // A stream keeps the identity from its start, also when the token expires.
+  // A stream keeps the identity from its start, even after the token expires.
   const streams = new WeakMap<ServerCall, GrpcCall>();
   const startStream = (call: ServerCall): GrpcCall => {
     options.onStreamStart(call.method.path);

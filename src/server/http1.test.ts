@@ -108,7 +108,7 @@ test('a client that pipelines more than a few requests loses its connection', as
   expect(open[0]!.signal.aborted).toBe(true);
 });
 
-// Node.js would refuse these by itself, without a limit.
+// By default Node.js would refuse these requests itself, and queue any number of refusals.
 test.each(['host: a\r\nexpect: x', 'a: b'])(
   'so does one that pipelines requests with %j',
   async (headers) => {

@@ -23,9 +23,9 @@ class Http1Connection implements CountedConnection {
   readonly #socket: Socket;
   readonly #budget: ClientMemoryBudget;
   requestBytes = 0;
-  /** Of the response, beside what was written. */
+  /** Memory of the response, in addition to the bytes that were written to the socket. */
   responseBytes = 0;
-  /** Of the request that began last. */
+  /** The HTTP method of the request that began last. */
   method: string | undefined;
   #isAnswering = false;
   /** Pipelined requests. Node.js emits them all at once, but they are handled one after another. */
@@ -47,7 +47,7 @@ class Http1Connection implements CountedConnection {
   endUnlessForPage(clock: Clock): void {
     const socket = this.#socket;
     if (this.method !== 'GET' || this.#waiting.length > 0) socket.end();
-    // The client may also have left, which looks the same.
+    // Limit the wait, because a client that has left looks the same as one that has only closed its side.
     else
       socket.once(
         'close',
@@ -85,7 +85,8 @@ class Http1Connection implements CountedConnection {
   }
 
   answered(): void {
-    // After a response that ends the connection, Node.js never closes the next one, so nothing would cancel its request.
+    // If a response has ended the connection, do not begin the next request. Node.js would never close its response, so
+    // nothing would cancel it.
     if (!this.#socket.writable) return;
     const next = this.#waiting.shift();
     next?.cancel();
@@ -131,7 +132,7 @@ export function http1Server(options: Http1Options): Server {
     connection: Http1Connection,
   ): void => {
     connection.method = request.method;
-    // Node.js does not remove the limit for reading the previous response if this request was pipelined.
+    // For a pipelined request, Node.js does not clear the timeout that was set for reading the previous response.
     request.socket.setTimeout(0);
     if (shutdown.begun) response.setHeader('connection', 'close');
     const exchange = new Http1Exchange(request, response, { budget, connection, clock });
@@ -158,8 +159,8 @@ export function http1Server(options: Http1Options): Server {
     });
     connection.inOrder(() => serve(request, response, connection), clock);
   };
-  // By itself Node.js refuses requests without `Host` and those with an unknown `Expect`. They would wait for earlier
-  // responses without a limit.
+  // Handle requests without `Host` or with an unknown `Expect` here. By default Node.js refuses them itself, and any
+  // number of its refusals could queue behind earlier responses.
   const server = createServer({ ...times, requireHostHeader: false }, onRequest);
   server.on('checkExpectation', onRequest);
   // With this, Node.js ends a half-closed connection after the response, and not at once.

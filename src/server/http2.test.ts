@@ -220,7 +220,7 @@ describe('plain HTTP/2', () => {
       stream.on('response', () => responses++).on('error', () => {});
     }
     await eventually(() => responses > 0, 'the first response');
-    // Clients take turns, so the reader had as many turns as this one.
+    // Clients take turns, so after these requests the reader has had as many turns as this client.
     for (let i = 0; i < requests; i++) expect((await send('/livez')).status).toBe(200);
     expect(responses).toBeLessThan(10);
     expect(renders).toBeLessThan(requests / 2);
@@ -236,7 +236,7 @@ describe('plain HTTP/2', () => {
 
   test('requests for pages are forgotten when their client leaves, and not in their turn', async () => {
     const [connections, requests] = [30, 100];
-    // Those of earlier tests in this process.
+    // Streams that remain from earlier tests in this process.
     const before = queryObjects(Stream, { format: 'count' });
     const get = Uint8Array.of(0x82, 0x86, 0x84);
     const frames = Array.from({ length: requests }, (_, i) => rawFrame(1, 5, 2 * i + 1, get));

@@ -42,7 +42,7 @@ function clientOf(messageBytesMax: number): GrpcClient {
   return client;
 }
 
-/** Without a client, because only the way of the answers matters. */
+/** Writes directly to the engine, because these tests are only about responses. */
 async function fill(keys: number): Promise<void> {
   for (let i = 0; i < keys; i++) {
     await engine.txn({ success: [{ type: 'put', key: utf8(`k/${i}`), value: VALUE }] });
@@ -353,7 +353,7 @@ test.each(['resets the unread ones', 'closes its connection'])(
     };
     await once(session, 'connect');
     const unread: ClientHttp2Stream[] = [];
-    // Until one has to wait.
+    // Send reads until one of them has to wait.
     while (reads === unread.length && unread.length < WAITING) {
       unread.push(read());
       await settle();

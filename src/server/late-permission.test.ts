@@ -1,4 +1,7 @@
-/** Tests that a request that waited for its turn is authorized again when it begins, and that refused ones let none wait. */
+/**
+ * Tests that a request that waited for its turn is authorized again when it begins, and that refused requests delay no
+ * others.
+ */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';

@@ -1,6 +1,6 @@
 /**
- * Logs at most one line in a second, because clients that cause these lines must not fill the disk. The next line has
- * the number of the others.
+ * Logs at most one line per second, so that clients that cause these lines cannot fill the disk. The next line reports
+ * how many lines were dropped.
  */
 import type { Clock } from '../base/clock.ts';
 import { TokenBucket } from '../base/token-bucket.ts';

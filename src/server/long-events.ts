@@ -1,7 +1,6 @@
 /**
- * The events of a long batch, for all watches that send it. They are encoded once, in fragments,
- * and their memory counts for one of the watches. When that one has sent them, or has ended, it
- * counts for the next.
+ * The events of a long batch, shared by all watches that send it. The events are encoded once, in fragments. Their
+ * memory is charged to one watch at a time: when that watch has sent them or has ended, the charge moves to the next.
  */
 import { type Bytes, concatBytes } from '../base/bytes.ts';
 import { type Event, weighEvents } from '../model/watch.ts';
@@ -10,7 +9,7 @@ import { encode, encodedLength } from '../wire/messages/codec.ts';
 import { eventToWire } from '../wire/messages/convert.ts';
 import { WatchResponse, type WatchResponseInit } from '../wire/messages/gen/rpc.ts';
 
-/** A fragment ends with the event that would exceed this. */
+/** The size limit of a fragment. An event that would exceed it starts the next fragment. */
 const FRAGMENT_BYTES = 2 * 2 ** 20;
 /** Size of the pieces in which a fragment is sent. */
 const PIECE_BYTES = 32_768;
@@ -31,8 +30,8 @@ export class SharedMemory {
   }
 
   /**
-   * Counts the memory for one of the holders: calls `count` with the bytes, and with 0 when they no
-   * longer count for it. Call the returned function when the events have been sent.
+   * Adds a holder. The memory is charged to one holder at a time: `count` is called with the bytes when the charge
+   * moves to this holder, and with 0 when it ends. Call the returned function when the events have been sent.
    */
   hold(count: (bytes: number) => void): () => void {
     if (this.#holders.size === 0) count(this.#bytes);

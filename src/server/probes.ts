@@ -43,7 +43,10 @@ export async function listenForProbes(
   return (server.address() as AddressInfo).port;
 }
 
-/** If there are too many connections, closes the oldest one of the address with most, so that idle clients cannot block probes. */
+/**
+ * Above the limit, closes the oldest connection of the address that has the most connections, so that idle clients
+ * cannot block probes.
+ */
 function limitConnections(server: Server): void {
   const sockets = new Set<Socket>();
   server.on('connection', (socket: Socket) => {

@@ -159,7 +159,8 @@ describe('a user has a limited number of requests in flight to a remote engine',
     isFull.resolve();
     await ended;
     remote.delay = () => undefined;
-    // A lock without a lease needs most: its grant checks two earlier leases, while others write their claims.
+    // A lock without a lease needs the most requests: its grant checks two earlier leases while other calls write their
+    // claims.
     expect(remote.most).toBeLessThan(4.1 * REMOTE_CALLS_MAX);
   });
 });

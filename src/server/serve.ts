@@ -115,7 +115,7 @@ export async function serve(options: ServeOptions): Promise<RunningServer> {
   return running;
 }
 
-/** Stores new keys of tokens when access control is turned on. Before that they are not needed. */
+/** Stores new signing keys for login tokens when access control is turned on. Before that they are not needed. */
 async function storeTokenKeys(tokens: StoredTokens, backend: Backend): Promise<void> {
   let wasEnabled = false;
   const store = async ({ enabled }: { readonly enabled: boolean }): Promise<void> => {
@@ -132,7 +132,7 @@ async function storeTokenKeys(tokens: StoredTokens, backend: Backend): Promise<v
   await store(backend.access.state);
 }
 
-/** Whether other machines can reach the server, and need no certificate of the operator's authority. */
+/** Whether other machines can reach the server without a client certificate from the operator's CA. */
 function isExposed({ listen, tls, insecure }: ServeOptions): boolean {
   if (listen?.path !== undefined || isLoopback(listen?.host ?? LOOPBACK) || insecure) return false;
   return !tls || !requiresCertificates(tls);
@@ -145,7 +145,7 @@ function unprotected({ listen }: ServeOptions): HoldfastError {
   );
 }
 
-/** Whether clients need a certificate of the operator's authority, as for etcd under Kubernetes. */
+/** Whether clients need a certificate from the operator's CA, as for etcd under Kubernetes. */
 function requiresCertificates({ ca, requestCert, rejectUnauthorized }: TlsOptions): boolean {
   return ca !== undefined && requestCert === true && rejectUnauthorized !== false;
 }
@@ -163,7 +163,7 @@ function hostNames({ listen, probes, advertise = [] }: ServeOptions): Set<string
 }
 
 function advertisedName(url: string): string {
-  // Without a scheme, the URL parser would take the name for one.
+  // Require a scheme. Without one, the URL parser would take the host name for the scheme.
   if (/^(https?|unixs?):/i.test(url) && URL.canParse(url)) return new URL(url).hostname;
   throw new HoldfastError(
     'invalid-argument',
@@ -285,7 +285,7 @@ class Running implements RunningServer {
         clock: this.#clock,
         accept: (session) => {
           countTraffic(session.socket);
-          // Audit entries need it also after the client has left.
+          // Cache the certificate's name now, because audit entries may need it after the client has left.
           certificateName(session.tls);
           this.#log('debug', 'connection accepted', { address: session.remoteAddress });
           const isNeeded = (): boolean => connectionOn(session.socket).isNeeded;
@@ -328,7 +328,7 @@ class Running implements RunningServer {
     this.#log('info', 'draining', { connections: this.#http2?.connections ?? 0 });
     // Lets health watches report the change before they end.
     await nextTurn();
-    // First, because a client that reconnects when its calls end must use another connection.
+    // Start draining before the calls end, so that a client that then retries must use another connection.
     const drained = this.#http2?.drain(graceMs);
     this.backend.shutdown.begin();
     this.#http1?.close();
@@ -404,7 +404,9 @@ class Running implements RunningServer {
     }
   }
 
-  /** A watch of a remote engine can be late, and a user that was deleted must not keep its access for long. */
+  /**
+   * Polls users and roles, because a watch on a remote engine can lag. A deleted user must not keep access for long.
+   */
   async #reloadAccess(): Promise<void> {
     const { signal } = this.#followAbort;
     while (!signal.aborted) {

@@ -2,8 +2,8 @@ import type { CallOptions } from '../engine/contract.ts';
 import { abortError } from '../model/errors.ts';
 
 /**
- * Options for a write that is dropped if `signal` aborts before it is evaluated. Unlike with the option `signal`, the
- * server learns the outcome of a write that has begun, which it needs for quotas and for its clean-up.
+ * Options for a write that is dropped if `signal` aborts before it is evaluated. The option `signal` would hide the
+ * outcome of a write that has begun, and the server needs that outcome for quotas and clean-up.
  */
 export function unlessAborted<T extends CallOptions>(signal: AbortSignal, options: T): T {
   const authorize: CallOptions['authorize'] = (leases) => {

@@ -47,7 +47,7 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
   #bytes = 0;
   /** Memory of the batch that the reader has taken and not finished. */
   #leavingBytes = 0;
-  /** The part of long batches that counts for this stream, and the functions that release them. */
+  /** The bytes of shared long batches that are charged to this stream, and the functions that release the batches. */
   #sharedBytes = 0;
   readonly #releases: (() => void)[] = [];
   #reader: Deferred<void> | undefined;
@@ -126,7 +126,7 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
         this.#bytes = 0;
         if (wasFull) this.onRoom();
         yield* messages;
-        // The suspended reader still refers to its last message.
+        // Release the events, because the suspended reader still refers to its last message.
         for (const message of messages) Object.assign(message, { events: undefined });
         this.#leavingBytes = 0;
         for (const release of releases.splice(0)) release();
@@ -212,7 +212,7 @@ export class FramedOutlet implements WatchOutlet {
     if (idBytes > 0) putId(this.#piece, at + idAt, watchId);
   }
 
-  /** The outlet is full until all is sent. Messages without events wait, too. */
+  /** The outlet is full until the whole batch is sent. Messages without events wait, too. */
   async #sendLong(events: LongEvents, head: WatchResponseInit, isFragmented: boolean) {
     this.#flush();
     this.#later = [];

@@ -158,7 +158,7 @@ describe('the authorizer', () => {
         lease: BigInt(from + i),
       })),
     });
-    // Operations count along each path of nesting, so eight of them pass the limit of five. Leases count together.
+    // Operations are counted per path of nesting, so these eight fit the limit of five. Leases are counted in total.
     expect(requiredAccess({ success: [part(1), part(1)] }, 5).leases).toHaveLength(3);
     expect(() => requiredAccess({ success: [part(1), part(4)] }, 5)).toThrow('too many operations');
   });

@@ -48,10 +48,9 @@ export interface RequiredAccess {
 }
 
 /**
- * The access that a transaction needs, whichever branch runs. Refuses lists that are longer than
- * the engine allows, as it would do: to authorize them takes time, too. As in etcd, a nested
- * transaction may have as many operations as the longest list around it leaves. All of them together
- * may name as many leases as one list.
+ * Returns the access that a transaction needs, whichever branch runs. Refuses lists that exceed the engine's limit,
+ * because authorizing them takes time, too. As in etcd, a nested transaction gets the limit minus the longest list of
+ * each enclosing transaction. The whole request may name at most `operationsMax` leases.
  */
 export function requiredAccess(request: TxnRequest, operationsMax: number): RequiredAccess {
   const { compare, operations } = flattenTxn(request);
@@ -84,7 +83,7 @@ const PUBLIC_KEYS: Interval = interval(fromKey(PUBLIC_START));
 
 export class Authorizer {
   readonly #state: () => AccessState;
-  /** The granted intervals of users, by name and right. They belong to the state `#grantedIn`. */
+  /** Caches the granted intervals by right and user name. Valid only for the state `#grantedIn`. */
   readonly #granted = new Map<string, readonly Interval[]>();
   #grantedIn: AccessState | undefined;
 
@@ -185,8 +184,8 @@ export class Authorizer {
   }
 
   /**
-   * Returns the lease if its owner may use this range without a permission, because the range contains only
-   * attempt keys. A user without write permission in the namespace needs no attempts, and could fill the store.
+   * If the range contains only attempt keys of one lease, returns that lease: its owner needs no permission for them.
+   * This requires some write permission in the namespace. Users without it need no attempts, and could fill the store.
    */
   #leaseOfAttempts(user: User, { range }: Requirement): LeaseId | undefined {
     const attempts = attemptKeysAround(range.key);
@@ -196,7 +195,7 @@ export class Authorizer {
     return overlaps(this.#intervalsOf(user, 'write'), namespace) ? attempts.lease : undefined;
   }
 
-  /** Merged once for each state, because a request can have thousands of keys. */
+  /** The result is cached until users or roles change, because a request can have thousands of keys. */
   #intervalsOf(user: User, right: Right): readonly Interval[] {
     const state = this.#state();
     if (this.#grantedIn !== state) this.#granted.clear();
@@ -217,8 +216,9 @@ export class Authorizer {
   }
 
   /**
-   * Authorizes keys that are attached to a lease. Without permission, its owner may use only the attempt keys of
-   * this lease. Those of others could be so many that the search for the keys behind them would take long.
+   * Authorizes keys that are attached to a lease. Each key needs a permission, except that the owner may use the
+   * attempt keys of this lease. Attempt keys of other leases are not exempt: there could be so many that skipping them
+   * would take long.
    */
   authorizeKeysOf(lease: LeaseId, keys: readonly Bytes[], right: Right, identity: Identity): void {
     const user = this.requireUser(identity);
@@ -271,13 +271,16 @@ function userOf(state: AccessState, { user: name, revision }: Identity): User | 
   return revision >= (user.tokensSince ?? 0) && revision <= state.revision ? user : undefined;
 }
 
-/** A session has one. Each costs a read, and a client can invent any number. */
+/**
+ * A session uses one namespace. The number is limited, because each costs a read and a client can invent any number.
+ */
 const ATTEMPT_NAMESPACES_MAX = 16;
 
 /**
- * Returns where a lease may have more keys that were not authorized, after `keys` were. These include the first key
- * in each of `ranges`, where the caller has no permission. So it is an attempt key, and others may follow. Both
- * lists are in key order. `round` counts the calls for one lease, each of which passes one namespace.
+ * Returns the parts of `ranges` that must still be searched for keys of a lease. The caller has no permission in
+ * `ranges`, and `keys` includes the lease's first key in each. `keys` passed authorization, so that first key is an
+ * attempt key, and the search continues after the attempt keys. Both lists are in key order. `round` counts the calls
+ * for one lease; each call skips one namespace.
  */
 export function rangesAfterAttempts(
   ranges: readonly KeyRange[],

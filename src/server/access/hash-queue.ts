@@ -10,7 +10,7 @@ import { type Deferred, deferred } from '../../base/deferred.ts';
 import { nextOfAll, RoundRobin } from '../../base/round-robin.ts';
 import { networkOf, siteOf } from '../../wire/net/network.ts';
 
-/** Hashes that the thread is given at once. */
+/** The most hashes that are submitted to the thread at the same time. */
 const HASHES_AT_ONCE = 5;
 /** Beyond this number, the oldest successful logins are forgotten. */
 const SUCCESSFUL_MAX = 10_000;
@@ -33,9 +33,9 @@ export class HashQueue {
   readonly #users = new RoundRobin<Waiting>();
   readonly #knownNetworks = new RoundRobin<Waiting>();
   readonly #otherNetworks = new RoundRobin<Waiting>();
-  /** The next queue stands first. */
+  /** Rotated so that the queue to serve next is first. */
   readonly #queues = [this.#users, this.#knownNetworks, this.#otherNetworks];
-  /** Networks with a successful login, and their users, the latest last. */
+  /** The networks, and the pairs of network and user, that had a successful login. Oldest first. */
   readonly #successful = new Set<string>();
   #running = 0;
 

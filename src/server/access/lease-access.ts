@@ -73,8 +73,8 @@ export class LeaseAccess {
   }
 
   /**
-   * Authorizes a request that names a lease. To read the names of its keys, to attach others or to revoke it, the
-   * caller must have that right for all of its keys. Only operators can use a lease from outside of its tenant.
+   * Authorizes a request that names a lease. To read the names of its keys, to attach more keys or to revoke it, the
+   * caller must have that right for all of its keys. Only operators can use a lease of another tenant.
    */
   async authorize(id: LeaseId, use: LeaseUse, call: Call): Promise<void> {
     const { authorizer, remoteCalls } = this.#options;
@@ -111,7 +111,7 @@ export class LeaseAccess {
     let ranges = this.#foreignRanges(gaps, call);
     for (let round = 0; ranges.length > 0; round++) {
       const keys = await this.#keysOfLease(id, ranges, call);
-      // `ranges` belongs to permissions that have changed.
+      // `ranges` was computed from permissions that have changed since, so start again.
       if (access.state !== state) return this.#lookUpAndAuthorize(id, use, call);
       this.#authorizeKeysOf(id, keys, right, call);
       // A remote engine has returned all keys.
@@ -120,8 +120,8 @@ export class LeaseAccess {
   }
 
   /**
-   * Only users that may release locks by force may change the lease of another user. For a renewal, the lease does
-   * not exist: any other error would end the stream, on which the client renews its own leases, too.
+   * Only users that may release locks by force may change the lease of another user. A renewal gets `lease-not-found`,
+   * because any other error would end the stream that also renews the client's own leases.
    */
   #authorizeForeignLease(id: LeaseId, owner: string, use: LeaseUse, { identity }: Call): void {
     const isOfTenant = tenantOf(owner) === this.#options.authorizer.tenantOf(identity);
@@ -168,7 +168,10 @@ export class LeaseAccess {
     return [TENANTS_RANGE, ...publicGaps];
   }
 
-  /** At least one key of the lease from each range in which it has any. None without a lease: the request fails then. */
+  /**
+   * Returns at least one key of the lease from each range in which it has any. Returns no keys if the lease does not
+   * exist, because the request then fails anyway.
+   */
   async #keysOfLease(
     id: LeaseId,
     ranges: readonly KeyRange[],

@@ -5,8 +5,8 @@
  * Leases whose id was chosen by a client have no owner, because clients may choose an id twice. Leases from before
  * access control was turned on have none, either.
  *
- * Servers remember owners. A client may choose the id of a lease that has ended, perhaps at another server. So a
- * remembered owner counts only while no other user needs the lease; then the record is read again.
+ * Servers cache owners. A client may reuse the id of a lease that has ended, perhaps at another server. So the cache is
+ * trusted only if it names the caller as the owner. For any other caller, the record is read again.
  */
 
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
@@ -19,22 +19,22 @@ import type { LeaseId } from '../../model/transaction.ts';
 
 /** The number of owners that are kept in memory. Others are read again. */
 const KNOWN_MAX = 100_000;
-const REVOKED_AT_ONCE = 256;
+const RECORDS_PER_PAGE = 256;
 /** The prefix of the records, one for each lease. */
 const RECORDS = utf8('\0lease/');
-/** `text` would drop a byte order mark, and so return the name of another user. */
-const NAMES = new TextDecoder('utf-8', { ignoreBOM: true });
+/** Used instead of `text`, which would drop a byte order mark and so return the name of another user. */
+const NAME_DECODER = new TextDecoder('utf-8', { ignoreBOM: true });
 
 export class LeaseOwners {
   readonly #engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>;
-  /** The owners that were needed last are at the end. */
+  /** The cache of owners, least recently used first. */
   readonly #known = new IdMap<LeaseId, string>();
 
   constructor(engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>) {
     this.#engine = engine;
   }
 
-  /** Returns `undefined` also if the owner was not looked up, or long ago. */
+  /** Returns the cached owner. Undefined if the lease has none, or if the owner was never looked up or was evicted. */
   known(id: LeaseId): string | undefined {
     return this.#known.get(id);
   }
@@ -49,7 +49,7 @@ export class LeaseOwners {
     const known = this.#known.get(id);
     if (known !== undefined && known === caller) return this.#remember(id, known);
     const { kvs } = await this.#engine.range({ key: ownerKey(id) });
-    if (kvs[0]) return this.#remember(id, NAMES.decode(kvs[0].value));
+    if (kvs[0]) return this.#remember(id, NAME_DECODER.decode(kvs[0].value));
     this.#known.delete(id);
     return undefined;
   }
@@ -67,14 +67,14 @@ export class LeaseOwners {
   }
 
   /**
-   * Revokes all leases of a user that does not exist. Otherwise its locks could stay taken for years, and a later user
-   * of this name would own them.
+   * Revokes all leases of a deleted user. Otherwise its locks could stay taken for years, and a later user of this name
+   * would own them.
    */
   async revokeAll(user: string): Promise<void> {
     const records = prefixRange(RECORDS);
     for (let start: Bytes | undefined = records.key; start; ) {
-      const page = await this.#engine.range({ ...records, key: start, limit: REVOKED_AT_ONCE });
-      const own = page.kvs.filter(({ value }) => NAMES.decode(value) === user);
+      const page = await this.#engine.range({ ...records, key: start, limit: RECORDS_PER_PAGE });
+      const own = page.kvs.filter(({ value }) => NAME_DECODER.decode(value) === user);
       await Promise.all(own.map(({ lease }) => this.#revoke(lease)));
       start = page.more ? keyAfter(page.kvs.at(-1)!.key) : undefined;
     }

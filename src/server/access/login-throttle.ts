@@ -6,12 +6,12 @@
  * network wait meanwhile. Logins from other networks do not. A correct password does not reset the count,
  * because a program that logs in often would then give free attempts to others.
  *
- * A program at the user's own address may guess all the time, such as a local process. So connections
- * without a wrong password go first, the newest one before the others: the user waits for one pause at
- * most, however many connections are guessing.
+ * A program at the user's own address may guess all the time, such as a local process. So connections that have sent no
+ * wrong password go first, newest first. The user then waits for one pause at most, however many connections are
+ * guessing.
  *
- * A program that opens a new connection for each guess always goes first. So logins of clients that show the
- * token of an earlier login of the user are counted and wait separately: an attacker has no such token.
+ * A program that opens a new connection for each guess always goes first. So logins that present an earlier token of
+ * the user have their own counter and queue. An attacker has no such token.
  *
  * Networks take turns, and so do the connections of a network, so that none delays the others.
  */
@@ -36,7 +36,7 @@ interface Waiting extends Deferred<void> {
 
 interface Entry {
   failures: number;
-  /** Passwords that are being checked, and the pause after a wrong one. */
+  /** The number of logins that are being checked, or that are in the pause after a wrong password. */
   running: number;
   /** In order of arrival. */
   readonly waiting: Waiting[];
@@ -55,8 +55,8 @@ export class LoginThrottle {
   readonly #hashes = new HashQueue();
   readonly #entriesMax: number;
   /**
-   * Oldest first. Names without a user have a map of their own. Otherwise an attacker could try thousands
-   * of them to remove the entry of a user.
+   * Oldest first. Unknown user names have a map of their own. Otherwise an attacker could try thousands of them to
+   * evict the entry of a user.
    */
   readonly #users = new Map<string, Entry>();
   readonly #unknownNames = new Map<string, Entry>();
@@ -133,14 +133,14 @@ async function enter(entry: Entry, { connection, signal }: Login): Promise<void>
     await abortable(waiting.promise, signal);
   } catch (error) {
     const at = entry.waiting.indexOf(waiting);
-    // If the login has been resumed at the same moment, the next step ends it.
+    // The login was resumed at the same moment and counts as running. The next step of `attempt` sees the abort.
     if (at < 0) return;
     entry.waiting.splice(at, 1);
     throw error;
   }
 }
 
-/** Resumes as many waiting logins as may run now. Each wrong password leaves room for one less. */
+/** Resumes as many waiting logins as may run now. Each wrong password lowers the limit by one, down to 1. */
 function resumeNext(entry: Entry): void {
   const { waiting, guessing } = entry;
   while (waiting.length > 0 && entry.running < Math.max(1, FREE_FAILURES - entry.failures)) {
@@ -155,7 +155,7 @@ function isIdle({ failures, running, waiting }: Entry): boolean {
   return failures === 0 && running === 0 && waiting.length === 0;
 }
 
-/** A hash, because clients can send long names. */
+/** The key is hashed, because clients can send long names. */
 function keyOf({ name, address, hasEarlierToken = false }: Login): string {
   return createHash('sha256')
     .update(`${networkOf(address)} ${hasEarlierToken} ${name}`)

@@ -23,8 +23,9 @@ const WAITING_MAX = 1_000;
 const SLEEP_MS_MAX = 1_000;
 
 /**
- * Plain JavaScript as text, so that it works both from the sources and from a build. The usual time is the median of
- * the last three hashes, because one may include a pause of the whole process.
+ * The thread's code. It is plain JavaScript in a string, so that it works both from the sources and from a build. For
+ * an unknown user it sleeps for the median time of the last three hashes, because a single measurement may include a
+ * pause of the whole process.
  */
 const HASHER = `
 const { scryptSync } = require('node:crypto');

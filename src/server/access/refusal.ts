@@ -1,6 +1,6 @@
 /**
- * Errors of access control. Callers name them by their text, because clients of etcd recognise them
- * by it. Their codes are in the status table of the protocol.
+ * Errors of access control. They are looked up by message text, because that is how etcd clients recognise them. Their
+ * codes are in the status table of the protocol.
  */
 import type { HoldfastError } from '../../model/errors.ts';
 import { rpcError, STATUS, type StatusName } from '../../wire/messages/status.ts';

@@ -21,7 +21,7 @@ type Listener = (state: AccessState) => Promise<void> | void;
 export class AccessStore {
   readonly #engine: Engine;
   readonly #key: Bytes;
-  /** Another object after each change. */
+  /** Each change replaces this object, so comparing references detects a change. */
   #state: AccessState = NO_ACCESS_CONTROL;
   #modRevision = 0;
   readonly #listeners = new Set<Listener>();
@@ -52,8 +52,8 @@ export class AccessStore {
   }
 
   /**
-   * Resolves when the listeners have handled all changes so far. Wait for it before a change is
-   * confirmed, but hold no queue meanwhile.
+   * Resolves when the listeners have handled all changes so far. Await it before confirming a change to the client, but
+   * not while holding a queue.
    */
   async settled(): Promise<void> {
     await this.#settled;
@@ -73,10 +73,10 @@ export class AccessStore {
     transition: (state: AccessState) => AccessState,
     makeAddition: MakeTxnAddition = NO_ADDITION,
   ): Promise<void> {
-    // If `transition` changes nothing or throws, no comparison notices that another server has changed the record.
+    // Reload first. If `transition` changes nothing or throws, no transaction runs that would detect a stale record.
     await this.reload();
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
-      // Both together, because changes of other servers can be read while this function waits.
+      // Capture both before the next `await`, during which a reload may adopt changes of other servers.
       const [state, modRevision] = [this.#state, this.#modRevision];
       const next = transition(state);
       if (next === state) return;
@@ -92,7 +92,7 @@ export class AccessStore {
       };
       const { succeeded, header } = await this.#engine.txn(request).catch(explainSize);
       if (succeeded) {
-        // Otherwise a reload has read this change already, and perhaps later ones.
+        // If the state was replaced, a reload has already read this change, and perhaps later ones.
         if (this.#state === state) this.#adopt(next, header.revision);
         return;
       }
@@ -122,8 +122,8 @@ export class AccessStore {
   }
 
   /**
-   * A backup can be older than the first user. Then the present users remain, and the next change
-   * stores them again: lost data must not give all clients access.
+   * The record can be missing after a restore of a backup that predates the first user. Then the users in memory
+   * remain, and the next change stores them again: lost data must not give all clients access.
    */
   #adoptStored(stored: KeyValue | undefined): void {
     const isKnown = !stored || equalBytes(stored.value, encode(this.#state));
@@ -134,14 +134,14 @@ export class AccessStore {
   #adopt(state: AccessState, modRevision: number): void {
     this.#state = state;
     this.#modRevision = modRevision;
-    // All at once: no event may reach a watch that has lost its permission.
+    // Call all listeners synchronously, so that no event reaches a watch that has lost its permission.
     const handled = [...this.#listeners].map((listener) => listener(state));
-    // Without the results, each of which would keep all earlier ones in memory.
+    // Discard the results, because each would keep all earlier results in memory.
     this.#settled = Promise.allSettled([this.#settled, ...handled]).then(() => {});
   }
 }
 
-/** The client has sent a short request, so it could not know what is too large. */
+/** Explains `request-too-large`: the client's request is short, and it is the record of all users that is too large. */
 function explainSize(error: unknown): never {
   if (!HoldfastError.is(error, 'request-too-large')) throw error;
   throw new HoldfastError(

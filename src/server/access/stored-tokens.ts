@@ -17,7 +17,7 @@ import { type Bearer, signedTokens, type Tokens } from './tokens.ts';
 
 const TOKEN_LIFE_MS = 86_400_000;
 const READ_EVERY_MS = 3_600_000;
-/** After a failure. Until the keys are read, servers refuse each other's logins. */
+/** The delay after a failed read. It is short, because servers refuse each other's logins until they have the keys. */
 const RETRY_MS = 1_000;
 
 interface Keys {
@@ -56,7 +56,7 @@ export class StoredTokens implements Tokens {
 
   check: Tokens['check'] = (token) => this.#find((tokens) => tokens.check(token));
 
-  /** A token counts until its key is dropped, one to two days after it was issued. */
+  /** Accepts a token until its key is dropped, one to two days after the token was issued. */
   checkFormer: Tokens['checkFormer'] = (token) => this.#find((tokens) => tokens.checkFormer(token));
 
   #find(check: (tokens: Tokens) => Bearer | undefined): Bearer | undefined {
@@ -83,7 +83,7 @@ export class StoredTokens implements Tokens {
     const { kvs } = await this.#engine.range({ key: TOKEN_KEYS_KEY });
     const stored = kvs[0];
     const present = stored && decode(stored.value);
-    // Before the rotation, which can fail, for example because the disk is full.
+    // Adopt the stored keys first, because the rotation can fail, for example on a full disk.
     if (present) this.#adopt(present);
     const next = rotatedIfDue(this.#keys, this.#clock.wall());
     const value = utf8(JSON.stringify(next));

@@ -33,7 +33,7 @@ export function signedTokens({ secret, ttlMs, clock }: TokenOptions): Tokens {
     const [head, claims = '', signature = '', ...more] =
       token.length <= TOKEN_LENGTH_MAX ? token.split('.') : [];
     if (head !== HEAD || more.length > 0) return undefined;
-    // Compared as text: decoding ignores invalid characters, so many texts would be one token.
+    // Compare the encoded signatures. Decoding ignores invalid characters, so many strings would pass as one token.
     const [sent, expected] = [signature, signatureOf(`${head}.${claims}`)].map((text) =>
       utf8(text),
     );

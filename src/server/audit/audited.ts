@@ -51,7 +51,7 @@ function stream(handler: StreamHandler, backend: Backend): StreamHandler {
   };
 }
 
-/** Writes the first entry of an act that needs two. Refuses callers that are no operators. */
+/** Writes the first entry of an act that needs two. Refuses callers that are not operators. */
 async function begin(backend: Backend, call: Call, act: Act): Promise<EndAct | undefined> {
   if (act.kind !== 'around') return undefined;
   try {

@@ -30,8 +30,8 @@ function reasonIn({ success = [] }: TxnRequest): string | undefined {
 }
 
 /**
- * Returns what has really happened: the subject is the key that was deleted. The rest of the note is
- * text that any client can write.
+ * Returns the audit entry if the transaction forced a release. Only the subject, the deleted key, is verified. The
+ * reason comes from the note, which any client can write.
  */
 export function confirmedRelease(
   request: TxnRequest,

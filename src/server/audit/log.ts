@@ -149,7 +149,7 @@ export class AuditLog {
       const reason = 'the server runs without an audit log';
       if (head.seq > 0) await this.note({ act: 'audit.off', reason });
     } catch (error) {
-      // Not an error, because turning the log off is also the way to continue with a damaged one.
+      // Do not throw: turning the audit log off is also how a server with a damaged log keeps running.
       const { message } = HoldfastError.from(error);
       this.#options.onFailure('cannot record that the audit log is turned off', message);
     }

@@ -26,7 +26,7 @@ export class AuditRecorder {
   readonly #authorizer: Authorizer;
   readonly #clock: Clock;
   readonly #refusals: AuditThrottle;
-  /** By user. Separate budgets, so that neither refusals nor the releases of a user hide those of another one. */
+  /** One throttle per user, so that neither refusals nor one user's releases can hide the releases of another user. */
   readonly #releases = new Map<string, AuditThrottle>();
   #cancelWake = (): void => {};
   #closed = false;

@@ -1,9 +1,9 @@
 /**
  * Limits the audit entries that unprivileged clients can cause, so that they cannot fill the store.
  *
- * Acts of one kind get one entry a minute, which carries the number of acts since the one before.
- * All kinds share a budget: a burst of `BURST` entries, then one a minute. Acts beyond the budget
- * are counted in one common entry. So the counts are exact, and only details are lost.
+ * Acts of one kind get one entry a minute, which carries the number of acts since the previous entry. All kinds share a
+ * budget: a burst of `BURST` entries, then one a minute. Acts beyond the budget are counted in one common entry. So the
+ * counts are exact, and only details are lost.
  *
  * Without I/O or timers: the caller writes the entries that are due, and calls `due` at `wakeMs`.
  */

@@ -5,10 +5,7 @@ import type { Clock } from '../../base/clock.ts';
 import type { Labels, Metrics } from '../../base/metrics.ts';
 
 const LAG_RESOLUTION_MS = 20;
-/**
- * How long a peak stays visible. Resetting with each read instead would hide it from all readers
- * but the first.
- */
+/** How long a peak stays visible. Resetting on each read would hide the peak from all readers but the first. */
 const LAG_WINDOW_MS = 60_000;
 const QUANTILES = [0.5, 0.99, 1];
 

@@ -86,7 +86,7 @@ function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
       'not the key of a lock or an election: expected <name>/<lease in hex>',
     );
   }
-  // First, because the slot of a permit looks like a lease.
+  // Check the name before the lease, because the slot in the key of a permit looks like a lease.
   const resource = resourceOf(key.subarray(0, slash));
   if (lease !== 0n && lease !== named) {
     throw notHeld(`the claim belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`);

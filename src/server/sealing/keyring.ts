@@ -56,7 +56,7 @@ export function rotateKeyring(keyring: Keyring, moment: Moment, make: MakeKey): 
   const { id, public: x } = keyring.signing;
   const untilMs = wallMs + SEAL_LIFE_MS_MAX + CLOCKS_APART_MS_MAX;
   return {
-    // A copy of the store from an older era also has that era's next key.
+    // In a new era, do not promote `next`: copies of the store from the older era have that key, too.
     signing: era > keyring.era ? make() : keyring.next,
     next: make(),
     retired: [

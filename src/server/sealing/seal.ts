@@ -31,7 +31,7 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const wallMs = backend.options.clock.wall();
     const { token, resource, lease, header } = await heldClaim(backend, request, call);
-    // After `heldClaim`, so that a caller without permission uses nothing of its tenant's limits.
+    // This follows `heldClaim`, so that a caller without permission consumes none of its tenant's quota.
     const authority = await backend.authorityName(call);
     const validMs = await remainingLifeMs(backend, lease, call);
     const signer = await backend.sealKeys.signer();

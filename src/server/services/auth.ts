@@ -142,7 +142,7 @@ function needsAccessControl(): HoldfastError {
 }
 
 /**
- * Whether the client shows a token of this user, perhaps an expired one. It proves nothing after the user was
+ * Whether the client shows a token of this user, perhaps an expired one. The token does not count if the user was
  * deleted or got a new password.
  */
 function hasLoggedInBefore({ options, authorizer }: Backend, name: string, call: Call): boolean {

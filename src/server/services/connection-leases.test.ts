@@ -135,7 +135,7 @@ describe('the lease of a call that names none', () => {
     for (let i = 0; i < 50; i++) await lock(call, `job/${i}`);
     expect(await leases()).toBe(50);
     for (const listener of endListeners) listener();
-    // At most one ends in each of these turns of the event loop.
+    // At most one lease ends in each of these turns of the event loop.
     for (let i = 0; i < 10; i++) await nextTurn();
     expect(await leases()).toBeGreaterThan(30);
     await eventually(async () => (await leases()) === 0, 'the end of the leases');

@@ -1,11 +1,11 @@
 /**
  * Leases for calls of the Lock and Election services that name none.
  *
- * Each call gets its own lease, because calls with the same lease count as one holder. The server
- * renews the lease, since the client does not know it. The lease ends with the client's connection,
- * login or permission, or when no key is attached to it any more. A connection can have thousands, so they end
- * one after another, and connections take turns. It also ends if the client gave up before it received the lock, because
- * it does not know the key.
+ * Each call gets its own lease, because calls with the same lease count as one holder. The server renews the lease,
+ * since the client does not know it. The lease ends with the client's connection, login or permission, or when no key
+ * is attached to it any more. It also ends if the client gave up before it received the lock, because the client then
+ * does not know the key. A connection can have thousands of leases, so they are revoked one at a time, and connections
+ * take turns.
  *
  * Clients of the JSON gateway do not control their connections. Their leases last 60 seconds from the grant of the
  * lock, as in etcd, or until it is released.
@@ -21,7 +21,7 @@ import type { Backend, Call, FirstKeysRequest, ServiceEngine } from '../backend.
 
 const TTL_MS = 15_000;
 const GATEWAY_TTL_MS = 60_000;
-/** Each takes memory and a renewal every five seconds, also after its call has ended. */
+/** Each lease takes memory and needs a renewal every five seconds, even after its call has ended. */
 const CLIENT_LEASES_MAX = 4_096;
 const ANY_KEY: FirstKeysRequest = { keys: true, firstIn: [prefixRange(new Uint8Array(0))] };
 
@@ -41,10 +41,12 @@ interface ConnectionLease {
 
 export class ConnectionLeases {
   readonly #backend: Backend;
-  /** In the background, because a lease may last longer than the server. */
+  /** Its timers do not keep the process running, because a lease may outlive the server. */
   readonly #clock: Clock;
   readonly #leases = new Map<LeaseId, ConnectionLease>();
-  /** The number of leases of each user, or each network without a login. Includes those that are being granted. */
+  /**
+   * The number of leases of each user, or of each network for anonymous clients. Includes those that are being granted.
+   */
   readonly #counts = new Map<string, number>();
   readonly #timeSlicer: TimeSlicer;
 
@@ -141,7 +143,7 @@ export class ConnectionLeases {
 
   async #renew(lease: ConnectionLease): Promise<void> {
     try {
-      // First, because the check may have to wait for the long reads of others.
+      // Renew first, because `#isNeeded` may have to wait for the long reads of other clients.
       if (!lease.isLeftToExpire) await lease.engine.keepAlive(lease.id);
       if (!(await this.#isNeeded(lease))) this.#end(lease);
     } catch (error) {

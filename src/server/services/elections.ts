@@ -74,7 +74,7 @@ export async function proclaim(
   return header;
 }
 
-/** Ends the term of this leader. Succeeds also if it has ended already. */
+/** Ends the term of this leader. Succeeds even if the term has already ended. */
 export async function resign(engine: ScheduledEngine, leader: LeaderKey): Promise<Header> {
   const { header } = await engine.txn({
     compare: [{ key: leader.key, target: 'create', result: '=', value: leader.rev }],
@@ -95,8 +95,8 @@ export async function leader(
 }
 
 /**
- * Yields the current leader, each of its proclamations, the next leader, and so on. Before it yields, it calls `onHeld`
- * with the bytes that it keeps in memory from then on, because a slow client may suspend it for hours.
+ * Yields the current leader, each of its proclamations, the next leader, and so on. Before each yield, it reports to
+ * `onHeld` the bytes that it keeps in memory, because a slow client may suspend the generator for hours.
  */
 export async function* observe(
   engine: ScheduledEngine,

@@ -89,7 +89,7 @@ function authorizeRange(backend: Backend, range: RangeRequest, call: Call): void
   if (!authorizer.isOpen) authorizer.authorize(call.identity, [{ right: 'read', range }]);
 }
 
-/** Each turn of the event loop begins one long transaction, because many clients can send them at once. */
+/** Starts at most one long transaction per turn of the event loop, because many clients can send them together. */
 function txn(
   backend: Backend,
   request: TxnRequest,
@@ -145,7 +145,10 @@ async function* rangeStream(
   yield { rangeResponse: { header: backend.header(header), kvs: kvs.slice(from), more, count } };
 }
 
-/** Counts the result as lasting memory if there is room. As an unread answer it would block the client's other calls. */
+/**
+ * Counts the result with `countUntilEnd` if there is room. Counted as an unread response, it would block the client's
+ * other calls.
+ */
 function countWhileStreaming(backend: Backend, call: Call, kvs: readonly KeyValue[]): void {
   const bytes = backend.clientMemory.sizeOfAnswer(kvs.reduce((sum, pair) => sum + sizeOf(pair), 0));
   const hasRoom = call.countUntilEnd(bytes);

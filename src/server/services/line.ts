@@ -35,7 +35,10 @@ export interface Claim {
 export interface ClaimRequest {
   readonly name: Bytes;
   readonly lease: LeaseId;
-  /** Also replaces that of an earlier call with this lease. Default: that value, or an empty one. */
+  /**
+   * Replaces the value of an earlier call with this lease. If absent, that value is kept; a new claim gets an empty
+   * value.
+   */
   readonly value?: Bytes | undefined;
   /** Thrown if the key of the claim is gone after the wait. */
   readonly expired: HoldfastError;
@@ -43,7 +46,7 @@ export interface ClaimRequest {
   readonly signal: AbortSignal;
   /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
   readonly abandoned: AbortSignal;
-  /** Deletes the claim after an error, which may be that the tenant has reached a limit. */
+  /** The engine that deletes the claim after an error. It has no quotas, because a quota may have caused the error. */
   readonly withoutQuotas: Pick<Engine, 'txn'>;
 }
 
@@ -96,7 +99,8 @@ async function waitForTurn(
   const own = kvs[0];
   if (own?.createRevision !== createRevision) throw expired;
   if (own.modRevision === joined.header.revision) return { ...joined, header };
-  // Another call with this lease waits, too. After this change, it cannot delete the claim if its client leaves.
+  // Another call with this lease waits, too. Touch the key, so that the other call cannot delete the claim if its
+  // client leaves.
   const isOwn = { key, target: 'create', result: '=', value: createRevision } as const;
   const touch = { type: 'put', key, ignoreValue: true, ignoreLease: true } as const;
   const changed = await engine.txn(

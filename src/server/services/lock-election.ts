@@ -45,7 +45,7 @@ export function electionService(backend: Backend): Handler[] {
     if (!own) {
       throw new HoldfastError('invalid-argument', '"leader" field must be provided');
     }
-    // The outcome tells the create revision of the key.
+    // Read permission is required, too, because the outcome reveals the create revision of the key.
     return { own, view: backend.authorizedView(call, readAndWrite({ key: own.key })) };
   };
   return [
@@ -98,7 +98,7 @@ const NAME_COPIES = 8;
 /** A value as it was received, decoded, and encoded for the client. */
 const VALUE_COPIES = 3;
 
-/** Returns a function that replaces the bytes which count for the values of an observer. */
+/** Returns a function that updates the memory that is charged for an observer's values. */
 function countHeldValues(call: Call): (bytes: number) => void {
   let counted = 0;
   return (bytes) => {

@@ -23,26 +23,32 @@ import { type ReadSize, sizeOfRange, UNCOUNTED } from './read-size.ts';
 const PAUSE_FACTOR = 9;
 const PAUSE_MS_MAX = 250;
 /**
- * Each large response causes long garbage collections. So while a group of clients leaves this much unread, it gets one
- * in `SLOW_GROUP_MS`. Whether it has read them meanwhile is checked every `SLOW_GROUP_CHECK_MS`.
+ * Each large response causes long garbage collections. So a group of clients with this many unread bytes gets one large
+ * response per `SLOW_GROUP_MS`. Its unread bytes are checked again every `SLOW_GROUP_CHECK_MS`.
  */
 const SLOW_GROUP_BYTES = 2 ** 24;
 const SLOW_GROUP_MS = 1_000;
 const LARGE_RESPONSE_KEYS = 4_096;
 const SLOW_GROUP_CHECK_MS = 25;
-/** How long other reads may pass a read, for each key of the read … */
+/** A read may be overtaken by later reads for this time per key that it visits. */
 const DELAY_MS_PER_KEY = 0.1;
 /**
- * … and for each millisecond that earlier reads took on the same connection, and on all connections
- * of the client.
+ * A read may also be overtaken for this time per millisecond of recent usage: the time that earlier reads took on its
+ * connection, plus their time on all connections of its client.
  */
 const DELAY_MS_PER_MS = 10;
-/** Earlier reads count half after this time. Otherwise a new client would pass a busy one for as long as that was busy. */
+/**
+ * Recorded usage halves in this time. Without decay, a new client would overtake a busy client for as long as the
+ * latter had been busy.
+ */
 const USAGE_HALF_LIFE_MS = 1_000;
 
 /** Estimated memory of a key-value pair. */
 const PAIR_BYTES = 512;
-/** The most that is counted for a response before it is read, so that a few may wait. */
+/**
+ * The most that is counted for a response before it is read, so that a few reads can wait within the client's memory
+ * limit.
+ */
 const ESTIMATE_BYTES_MAX = 33_554_432;
 
 interface Waiting {
@@ -53,13 +59,13 @@ interface Waiting {
   readonly begin: () => void;
 }
 
-/** How long reads took, as it counted at `atMs`. */
+/** The time that reads took, with decay applied up to `atMs`. */
 interface Usage {
   readonly ms: number;
   readonly atMs: number;
 }
 
-/** The waiting reads of one connection. The one with the earliest time starts next. */
+/** The waiting reads of one connection. The read with the earliest `dueMs` starts next. */
 interface Client {
   readonly queueKey: QueueKey;
   readonly reads: Waiting[];
@@ -93,7 +99,7 @@ export class LongReads {
     this.#options = options;
   }
 
-  /** A read that waits ends when `signal` aborts, and so does one that runs. */
+  /** `signal` aborts the read, whether it is waiting or running. */
   range(
     engine: Engine,
     request: RangeRequest,

@@ -25,7 +25,7 @@ const UNCOUNTED_KEYS = 6_144;
 export const UNCOUNTED: ReadSize = { visited: UNCOUNTED_KEYS, returned: UNCOUNTED_KEYS };
 export const ONE_KEY: ReadSize = { visited: 1, returned: 1 };
 
-/** `view` is the engine as the caller sees it. It only counts the range. */
+/** `view` is the engine as the caller sees it. It is used only to count the keys in the range. */
 export function sizeOfRange(request: RangeRequest, view: Engine): ReadSize {
   const { limit = 0 } = request;
   if (request.revision) return UNCOUNTED;
@@ -44,8 +44,8 @@ function countKeys({ key, end }: KeyRange, view: Engine): number | undefined {
 }
 
 /**
- * Whether a transaction reads more than one key, or one at an earlier revision, which takes long to find. Most do
- * not, and answer no more than a put does.
+ * Whether a transaction reads more than one key, or one at an earlier revision, which takes long to find. Most
+ * transactions do not, and their response is no larger than that of a put.
  */
 export function readsSeveralKeys(request: TxnRequest): boolean {
   let ranges = 0;

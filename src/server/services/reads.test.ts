@@ -67,7 +67,7 @@ const QUICK_ANSWERS: readonly Kind[] = [
 /** Requests that one client sends at once. */
 const MANY_REQUESTS = 10;
 
-/** Each look at it takes 0.1 ms, so that long reads need many slices on any machine. */
+/** Each reading advances it by 0.1 ms, so that long reads need many slices on any machine. */
 let clock: Clock;
 let engine: EmbeddedEngine;
 let backend: Backend;
@@ -173,7 +173,7 @@ test.each(LARGE_ANSWERS)('%s of ten clients is read by one after another', async
     answered.add(client);
   };
   await Promise.all(clients.map(send));
-  // The next one may begin a moment before the answer has left.
+  // The next read may begin a moment before the previous response has been sent.
   expect([1, 2]).toContain(most);
 });
 

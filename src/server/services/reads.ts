@@ -1,9 +1,9 @@
 /**
- * The only way from a service to much data. Each long read waits for its turn among those of other
+ * The only way for a service to read large amounts of data. Each long read waits for its turn among those of other
  * clients, and is authorized again when it begins. Its memory is counted while the response grows.
  *
- * `Backend` gives services no other access: the engine that they see has none of these operations.
- * An embedded engine finds out itself which requests read much; see `CallOptions.inTurn`.
+ * `Backend` gives services no other access: the engine that they see has none of these operations. An embedded engine
+ * detects large reads itself; see `CallOptions.inTurn`.
  */
 import type { Clock } from '../../base/clock.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
@@ -39,7 +39,7 @@ export interface ReadsOptions {
   readonly authorizer: Authorizer;
   /** Returns the engine as the caller sees it, with the turns and limits of its tenant. */
   readonly view: (call: Call) => Engine;
-  /** Authorizes a request again that has waited. */
+  /** Authorizes a request again after it has waited. */
   readonly authorizeAgain: (call: Call, view: Engine, requirements: readonly Requirement[]) => void;
 }
 
@@ -47,7 +47,10 @@ export interface ReadsOptions {
 const PARALLEL_REMOTE_READS = 8;
 /** How often a transaction may read one key of a remote engine, which has no limit for the size of an answer. */
 const REMOTE_OVERLAPS_MAX = 16;
-/** Comparisons, operations and nested transactions in a request to a remote engine. All other writes wait for it there. */
+/**
+ * Comparisons, operations and nested transactions in a request to a remote engine. Limited, because all other writes to
+ * that engine wait for the request.
+ */
 const REMOTE_OPERATIONS_MAX = 1_024;
 
 /** An engine whose reads take turns with those of other clients. */
@@ -78,14 +81,14 @@ export class Reads {
         parallel,
         authorize: (range, call, view) => authorizeAgain(call, view, [{ right: 'read', range }]),
       });
-    // Only here is the size of a response known before it is read.
+    // Only this queue knows the size of a response before it is read.
     this.#present = newQueue(engine.synchronous && ((group) => budget.answerBytesOf(group)));
     this.#past = newQueue();
     this.#txns = newQueue();
     this.#snapshots = newQueue();
   }
 
-  /** Concurrent calls share one, because a remote engine needs several requests for it. */
+  /** Concurrent calls share one read of the status, because a remote engine needs several requests for it. */
   status(): Promise<Status> {
     return this.#statusReads.get('', () => this.#options.engine.status());
   }
@@ -98,7 +101,7 @@ export class Reads {
   ): RangeResult | Promise<RangeResult> {
     const { remoteCalls } = this.#options;
     if (!remoteCalls.isRemote || !isSingle(request)) return this.#range(request, call, signal);
-    // The queues limit only longer ranges, and streams have no limit of their own.
+    // Limit reads of single keys here: the queues handle only longer ranges, and streams have no limit of their own.
     const read = async (): Promise<RangeResult> => this.#range(request, call, signal);
     return remoteCalls.run('read of a key', call, read);
   }
@@ -123,7 +126,7 @@ export class Reads {
 
   /** Runs a transaction on `view`. Authorize it first; `authorize` runs again if it has to wait. */
   txn(view: Engine, request: TxnRequest, call: Call, given?: TxnOptions): Promise<TxnResult> {
-    // Without a client, it would share a queue with the expiry of leases and other work of the server.
+    // Without `client`, the transaction would share a queue with lease expiry and other work of the server.
     const options = given?.client ? given : { ...given, client: call.queueKey };
     return this.#options.writeMemory.run(options.client!.group, memoryOfTxn(request), () => {
       // The owner of a shared directory limits the work and the size of its answers itself.
@@ -131,7 +134,7 @@ export class Reads {
         checkRemoteWork(request, view.capabilities.operationsMax);
       if (!readsSeveralKeys(request)) return view.txn(request, options);
       const inTurn = this.#txns.inTurn(call, options.authorize);
-      // Not by spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
+      // Avoid spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
       return view.txn(request, Object.assign({}, options, { inTurn }));
     });
   }

@@ -13,11 +13,14 @@ import type { Call } from '../backend.ts';
 import type { Handler } from './service.ts';
 
 export const REMOTE_CALLS_MAX = 128;
-/** The owner of a directory answers without a network delay, so fewer suffice. Each answer may have megabytes. */
+/**
+ * The limit if another process owns the directory. It is lower, because that process answers without network delay, and
+ * each response may have megabytes.
+ */
 export const GUEST_CALLS_MAX = 8;
 /**
  * Methods that `limited` does not change. Locks and campaigns may wait for hours, so each of their steps calls `run`.
- * Logins share one read of the engine, and guesses that wait for `LoginThrottle` would occupy all places.
+ * Logins share one read of the engine, and guesses that wait for `LoginThrottle` would occupy all slots.
  */
 const WAITING_METHODS = new Set(
   [LockService.Lock, ElectionService.Campaign, AuthService.Authenticate].map(({ path }) => path),
@@ -27,7 +30,7 @@ const MESSAGE_BYTES = 200;
 /** A request with more nested messages counts as several calls: each comparison or operation may load a megabyte. */
 const MESSAGES_PER_CALL = 8;
 
-/** Without a signal, a task waits for its turn also after its client has left. */
+/** Without a signal, a task waits for its turn even after its client has left. */
 type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
 
 export class RemoteCalls {
@@ -60,7 +63,7 @@ export class RemoteCalls {
         call.countUntilEnd(-bytes);
         return await handler.run(request, call);
       };
-      // The owner of a directory lets its clients take turns itself.
+      // No weight is needed for a shared directory, because its owner schedules clients fairly itself.
       const weight = this.#engine.synchronous ? 1 : Math.floor(messages / MESSAGES_PER_CALL) || 1;
       return await this.#runInTurn(path, call, task, weight);
     };
@@ -87,7 +90,7 @@ export class RemoteCalls {
   }
 }
 
-/** Counts a message with those that it contains. A range counts as much as a call, because the engine walks its keys. */
+/** Counts a message and its nested messages. A range counts as a whole call, because the engine walks its keys. */
 function countMessages(value: unknown): number {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return 0;
   const own = (value as { rangeEnd?: Uint8Array }).rangeEnd?.length ? MESSAGES_PER_CALL : 1;

@@ -1,6 +1,6 @@
 /**
- * Limits the number of leases per user. A lease needs no permission on any key, can last for
- * centuries, and takes memory for as long.
+ * Limits the number of leases per user. A lease needs no permission on a particular key, can last for centuries, and
+ * takes memory for as long.
  *
  * Engines do not report the end of a lease. So each grant checks two earlier leases of the user and
  * forgets those that have ended. At most about half of the set are ended leases.
@@ -46,7 +46,7 @@ export class UserLeases {
     const isFull = (): boolean => ids.size >= 2 * this.#max;
     if (isFull()) await Promise.all(checks);
     if (isFull()) throw tooMany(this.#max);
-    // Also after a refusal. Otherwise a client could start checks faster than they end.
+    // Await the checks even if the grant fails. Otherwise a client could start checks faster than they end.
     const lease = await grant().finally(() => Promise.all(checks));
     ids.set(lease.id, lease.id);
     return lease;

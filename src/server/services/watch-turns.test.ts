@@ -17,7 +17,7 @@ import { watchService } from './watch.ts';
 
 const WATCHES = 100;
 
-/** Each look at the clock takes a millisecond. */
+/** Each reading advances the clock by a millisecond. */
 class SlowClock extends ManualClock {
   #looks = 0;
 
@@ -64,7 +64,7 @@ async function* openWatches(
   }
 }
 
-/** Returns by how much `count` rises at most in one turn of the event loop, until it is `WATCHES`. */
+/** Returns the largest increase of `count` in one turn of the event loop, measured until it reaches `WATCHES`. */
 async function mostInOneTurn(count: () => number): Promise<number> {
   let most = 0;
   for (let before = count(); before < WATCHES; ) {

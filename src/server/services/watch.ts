@@ -37,7 +37,7 @@ import { BatchEncoder, FramedOutlet, ObjectOutlet, type WatchOutlet } from '../w
 import { type Handler, stream } from './service.ts';
 
 const REFUSED_ID = -1;
-/** Watches that are closed before the event loop runs again. */
+/** The number of watches that are closed in one turn of the event loop. */
 const CLOSED_AT_ONCE = 1_000;
 /** Estimated memory of a watch, without its keys. */
 const WATCH_BYTES = 2_560;
@@ -117,7 +117,7 @@ class WatchStreams {
     backend.access.onChange(() => this.#recheck());
   }
 
-  /** One computation for all streams: with a turn for each, thousands of them would delay a change for minutes. */
+  /** Rechecks all streams in one task. With a turn for each, thousands of streams would delay a change for minutes. */
   async #recheck(): Promise<void> {
     const streams = [...this.open];
     if (streams.length === 0) return;
@@ -169,9 +169,9 @@ class WatchStream {
   #isAsking = false;
   /** Index of the last resumed watch. The next one starts after it, so that none is always last. */
   #lastResumed = 0;
-  /** Requests wait for this. */
+  /** Resolves when the outlet has room again. Requests wait for it. */
   #room: Deferred<void> | undefined;
-  /** How many changes of users or roles the watches are being checked for. They deliver nothing meanwhile. */
+  /** The number of rechecks in progress after changes of users or roles. Watches deliver nothing meanwhile. */
   #rechecks = 0;
   #closed = false;
 
@@ -227,7 +227,7 @@ class WatchStream {
       if (!hasRoom) throw refusal('too many requests');
       await this.#backend.leaseAccess.lookUpOwners(this.#call, [{ right: 'read', range }]);
       ({ watch, header } = await this.#open(view, range));
-      // Again, because `recheck` does not know this watch until it is in `#running`.
+      // Authorize again, because `recheck` does not see this watch until it is in `#running`.
       this.#authorize(view, range);
     } catch (error) {
       this.#call.countUntilEnd(-bytes);
@@ -256,7 +256,7 @@ class WatchStream {
     const { signal, queueKey: client } = this.#call;
     return this.#backend.remoteCalls.run('start of a watch', this.#call, async () => {
       this.#authorize(view, range);
-      // Without the signal, which would end all watches of the stream in one turn of the event loop. `close` ends them.
+      // Omit the signal, which would end all watches of the stream in one turn of the event loop. `close` ends them.
       const watch = supportListener(view.watch(range, { client }));
       try {
         return { watch, header: await abortable(watch.created, signal) };
@@ -278,7 +278,7 @@ class WatchStream {
     rangeEnd,
   }: WatchCreateRequest): string | undefined {
     if (startRevision < 0) return 'etcdserver: mvcc: required revision has been compacted';
-    // Larger ids were rounded to this one when they were decoded.
+    // Decoding rounds larger ids to `MAX_SAFE_INTEGER`, so that id is refused, too.
     if (Math.abs(watchId) >= Number.MAX_SAFE_INTEGER) return 'choose a watch ID below 2^53 - 1';
     if (watchId !== 0 && this.#running.has(watchId)) {
       return 'mvcc: duplicate watch ID provided on the WatchStream';
@@ -364,7 +364,7 @@ class WatchStream {
   }
 
   async #requestProgress(): Promise<void> {
-    // With a remote engine, each request is a call to it.
+    // Ignore callers without a login, because each progress request causes a call to a remote engine.
     if (!this.#backend.authorizer.isLoggedIn(this.#call.identity)) return;
     const { header } = await abortable(this.#backend.reads.status(), this.#call.signal);
     // The response to an earlier request answers this one, too.
@@ -404,14 +404,15 @@ class WatchStream {
     if (revision === undefined || this.#isAsking) return;
     if (this.#behind.size > 0) return;
     this.#progressRevision = undefined;
-    // Kept for a later watch, the revision would be older than its events.
+    // Drop the request. If it were kept for a later watch, its revision would be older than that watch's events.
     if (this.#running.size === 0) return;
     const { era } = this.#backend.lastHeader;
     if (this.#eventRevision <= revision) {
       this.#send({ header: this.#backend.header({ revision, era }), watchId: REFUSED_ID });
       return;
     }
-    // Clients resume all watches from the revision of that response, and would get the newer events again.
+    // Newer events were sent already, so report the progress of each watch separately. Clients resume all watches from
+    // the revision of a stream-wide response, and would get the newer events again.
     const steps = this.#sendProgressOfEach(revision, era);
     const isOver = (): boolean => this.#closed;
     void this.#streams.timeSlicer.run(steps, this.#call.queueKey, isOver, endOf(this.#call));
@@ -431,7 +432,8 @@ class WatchStream {
 
   /** Ends the watches that a change of users or roles no longer permits. */
   *recheck(): Generator<void, void> {
-    // A copy, because a client that keeps creating watches would never let the check end. Those are authorized already.
+    // Iterate over a copy, or a client that keeps creating watches would never let the check end. New watches are
+    // authorized already.
     for (const running of [...this.#running.values()]) {
       yield;
       if (this.#running.get(running.id) !== running || this.#mayRead(running)) continue;

@@ -30,7 +30,7 @@ test('writes count until the engine has carried them out, also if their client h
     if (options?.client) await disk.promise;
     return engine.txn(request, options);
   };
-  // Three quarters are for one client.
+  // One client may use three quarters of `clientMemoryBytesMax`.
   await using fixture = await ServerFixture.open({
     engine: { ...engine, txn },
     clientMemoryBytesMax: 4 * MIB,

@@ -1,7 +1,6 @@
 /**
- * Limits the memory of the writes that the engine carries out, for each group of clients. A write cannot be
- * called back. When its client closes the connection, `ClientMemoryBudget` forgets it, but it still takes memory
- * until it is durable.
+ * Limits the memory of the writes in progress, for each group of clients. A write cannot be cancelled. When its client
+ * closes the connection, `ClientMemoryBudget` stops counting the write, but it still takes memory until it is durable.
  */
 import type { TxnRequest } from '../../model/transaction.ts';
 import { countBytes, countOperations } from '../../model/txn-contents.ts';
@@ -25,11 +24,11 @@ export class WriteMemory {
     this.#bytesMax = bytesMax;
   }
 
-  /** Runs a write, or refuses it if those of the group already take too much memory. */
+  /** Runs a write, or refuses it if the group's writes would then take too much memory. */
   run<T>(group: string, bytes: number, write: () => Promise<T>): Promise<T> {
     const held = (): number => (this.#held.get(group) ?? 0) + bytes;
     if (held() > this.#bytesMax) return Promise.reject(refusal('too many requests'));
-    // First, because it may throw.
+    // Start the write before counting it, because `write` may throw.
     const result = write();
     this.#held.set(group, held());
     const release = (): void => {

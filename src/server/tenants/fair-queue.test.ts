@@ -92,7 +92,7 @@ describe('a tenant that is not alone', () => {
       clock.advance(ROUND_MS);
       await Promise.resolve();
     }
-    // Two turns of a millisecond by the estimate, with a pause of two seconds after each.
+    // The tenant gets two turns, each with an estimated millisecond of work and followed by a pause of two seconds.
     expect(count('noisy')).toBeLessThanOrEqual(42);
   });
 

@@ -20,16 +20,17 @@ import { abortError, HoldfastError } from '../../model/errors.ts';
 const SHARE = 0.1;
 /** Unused time that a tenant can save up. */
 const CREDIT_MS_MAX = 5;
-/** Limit of the debt of a tenant that uses the server alone. It has paid that off after a second. */
+/** Limit of the debt of a tenant that uses the server alone. The tenant pays off this debt in one second. */
 const DEBT_ALONE_MS_MAX = 100;
-/** The same while others are active. It is higher, because a tenant can start several costly requests at once. */
+/**
+ * The debt limit while other tenants are active. It is higher, because a tenant can start several costly requests
+ * together.
+ */
 const DEBT_MS_MAX = 2_000;
 const ROUND_MS = 50;
 /** Work in each round. */
 const ROUND_WORK_MS = 1;
-/**
- * A tenant counts as active for this time after a request. Most renew their leases more often.
- */
+/** A tenant counts as active for this time after a request. Most tenants renew their leases at shorter intervals. */
 const ACTIVE_MS = 60_000;
 /** Waiting requests of one tenant. Further ones are refused. */
 const WAITING_MAX = 1_024;
@@ -103,8 +104,8 @@ export class FairQueue {
   }
 
   /**
-   * Takes `ms` from the work left in the round. A negative number gives it back. Work beyond that is paid for by this
-   * tenant alone: it misses the rounds that the work would have taken.
+   * Takes `ms` from the work left in the round. A negative number gives it back. If `ms` exceeds the work left, only
+   * this tenant pays for the excess: it misses the rounds that the excess would have taken.
    */
   charge(tenant: TenantQueue, ms: number): void {
     const excessMs = ms - this.#workLeftMs;
@@ -164,14 +165,17 @@ export class TenantQueue {
   /** Negative if the tenant has saved up time. */
   #debtMs = 0;
   #atMs = Number.NEGATIVE_INFINITY;
-  /** The moving average of what requests have cost in addition to their estimate, such as a transaction that reads much. */
+  /** The moving average of the cost beyond the estimate, for example of transactions that read many keys. */
   #resultMs = 0;
 
   constructor(fairQueue: FairQueue) {
     this.#fairQueue = fairQueue;
   }
 
-  /** The first waiting requests for which the share suffices. A costly one needs a turn, because it would delay others. */
+  /**
+   * The first waiting requests that fit into the tenant's share. A costly request must wait for a turn, because it
+   * would delay other tenants.
+   */
   withinShare(): readonly Waiting[] {
     let debtMs = this.#currentDebtMs();
     const end = this.waiting.findIndex(({ costMs }) => {

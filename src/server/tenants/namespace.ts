@@ -1,9 +1,8 @@
 /**
  * A view of an engine in which a caller sees only its own keys.
  *
- * Keys in requests are translated to their stored form, and keys in responses back. Ranges are cut
- * to the namespace, also those without an end. Revisions are those of the history that all
- * namespaces share.
+ * Keys in requests are translated to their stored form, and keys in responses back. Ranges, including those without an
+ * end, are clipped to the namespace. Revisions are those of the history that all namespaces share.
  */
 import { type Bytes, concatBytes, escapedLength, startsWith } from '../../base/bytes.ts';
 import type { CallOptions, Engine, LeaseKeys, TxnOptions } from '../../engine/contract.ts';
@@ -139,7 +138,7 @@ export class TenantNamespace extends Namespace {
   }
 
   storedKey(key: Bytes): Bytes {
-    // With the prefix it would become a valid key, so the engine would not refuse it.
+    // Refuse an empty key here: with the prefix it would be valid, so the engine would accept it.
     if (key.length === 0) throw new HoldfastError('key-empty', 'a key must have at least one byte');
     return concatBytes(this.#prefix, key);
   }
@@ -200,7 +199,7 @@ export class PublicNamespace extends Namespace {
     return hasForeign ? super.txn(request) : request;
   }
 
-  /** Unchanged, because a key of the server shows that the lease belongs to a tenant. */
+  /** Does not hide the server's keys from `authorize`, because such a key shows that the lease belongs to a tenant. */
   override options<T>(call: T): T {
     return call;
   }
@@ -283,8 +282,8 @@ export function namespaced(
 }
 
 /**
- * An embedded engine finds out itself whether a transaction reads much. A remote one knows it only
- * when it has the answer, so that a transaction with ranges of any length waits for its turn.
+ * Runs a transaction and counts it in `writes`. An embedded engine detects large reads itself. With a remote engine the
+ * size is known only from the response, so every transaction that may be a large read waits for its turn.
  */
 function countedTxn(
   engine: Engine,
@@ -297,16 +296,16 @@ function countedTxn(
   return writes.addInTurn(call.inTurn, (inTurn) => {
     if (!mustWait) return engine.txn(request, { ...call, inTurn });
     return inTurn(async () => {
-      // Immediately before the engine takes it: a remote engine does not authorize.
+      // Authorize immediately before sending, because a remote engine ignores `authorize`.
       call.authorize?.();
       return engine.txn(request, call);
     });
   });
 }
 
-/** A range with a lower limit is short. */
+/** A range whose `limit` is at most this counts as short. */
 const LONG_RANGE_KEYS = 2_048;
-/** More ranges may read much even if each has a single key, because values can have a megabyte. */
+/** A transaction with more ranges may be a large read even if each has one key, because a value can have a megabyte. */
 const SHORT_RANGES_MAX = 16;
 
 function mayBeLargeRead(request: TxnRequest): boolean {

@@ -75,7 +75,7 @@ function deleteAround(operation: DeleteOperation): Operation {
   return { type: 'txn', success: parts.filter((part) => !isEmptyInterval(interval(part))) };
 }
 
-/** Gives the answer to a request of `keepPermanentKeys` the form of the answer to the original request. */
+/** Converts the result of a request that `keepPermanentKeys` rewrote into the result of the original request. */
 export function joinDeletes<T extends Pick<NestedResult, 'succeeded' | 'results'>>(
   { success = [], failure = [] }: TxnRequest,
   answer: T,

@@ -89,20 +89,20 @@ export class Quotas {
       resultMs = costOfResults(result.results);
       return result;
     } finally {
-      // The evaluation time includes comparisons, and exists also for a refused request.
+      // The evaluation time includes comparisons, and is measured even for a refused request.
       this.#correctCost(Math.max(resultMs, evaluatedMs - estimatedMs), 0);
     }
   }
 
   /**
    * Grants a lease. It counts as two requests, because the end of the lease takes a revision, too. So revocations need
-   * no limit, which could keep locks from being released.
+   * no limit of their own. Such a limit could keep locks from being released.
    */
   async grant<T extends { readonly header: Header }>(work: () => Promise<T>): Promise<T> {
     const { leases } = this.#limits;
     const grant = async (): Promise<T> => {
       this.#checkRate();
-      // May leave less than nothing, so that a limit of one request per second permits grants.
+      // The balance may become negative, so that a limit of one request per second still permits grants.
       this.#rate?.add(-1);
       return work();
     };
@@ -131,13 +131,13 @@ export class Quotas {
     await this.#leases.close();
   }
 
-  /** Replaces the estimated cost by the actual one. The pause depends on the debt before that. */
+  /** Replaces the estimated cost by the actual one. The order matters: the pause depends on the uncorrected debt. */
   #correctCost(ms: number, estimatedMs: number): void {
     this.#queue.finished(ms);
     this.#queue.charge(ms - estimatedMs);
   }
 
-  /** Requests beyond a limit take a turn, too. Refused at once, clients would try again at once. */
+  /** Requests beyond a limit wait for a turn, too. After an immediate refusal, clients would retry immediately. */
   #inTurn<T>(costMs: number, work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     return this.#limits.fairQueue === false ? work() : this.#queue.run(costMs, work, signal);
   }

@@ -205,7 +205,7 @@ describe('leases', () => {
     };
     expect((await b.txn(release)).succeeded).toBe(false);
     expect(await keys(a)).toEqual(['lock/1']);
-    // The same request of the same tenant, for an earlier key of this name.
+    // The owning tenant can release the key, but the same request must not delete a later key of this name.
     expect((await a.txn(release)).succeeded).toBe(true);
     await put(a, 'lock/1', 'again', id);
     expect((await a.txn(release)).succeeded).toBe(false);
@@ -428,9 +428,7 @@ describe('limits', () => {
 
 describe('the fair queue', () => {
   const LARGE = 'x'.repeat(100_000);
-  /**
-   * Sends 50 large writes beside another tenant. Returns those that finish before the next round.
-   */
+  /** Sends 50 large writes while another tenant is active. Returns the writes that finish before the next round. */
   async function floodBeside(limits: TenantLimits): Promise<{ all: Tenants; answered: string[] }> {
     const all = tenants(limits);
     const [noisy, quiet] = [all.view('noisy'), all.view('quiet')];

@@ -61,7 +61,7 @@ export class Tenants {
   }
 
   /**
-   * A view of a tenant's keys without its limits, for reads that have their turn, and estimates.
+   * A view of a tenant's keys without its limits. For estimates, and for reads that have already waited for their turn.
    */
   withoutQuotas(tenant: string): Engine {
     return this.#partsOf(tenant).own;
@@ -104,8 +104,8 @@ function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {
 }
 
 /**
- * The keys of users without a tenant. Their requests count as activity, and not the view itself: refused callers get
- * one, too.
+ * The keys of users without a tenant. Each request marks them as active. Obtaining the view does not, because callers
+ * that are then refused obtain it, too.
  */
 function publicView(own: Engine, markActive: () => void): Engine {
   const marking =
@@ -229,7 +229,10 @@ class TenantLeases implements LeaseCheck {
     throw leaseNotFound(id);
   }
 
-  /** While a write waits after `require`, its lease may end, and another tenant may choose the same id. */
+  /**
+   * Checks again at the commit. While a write waits after `require`, its lease may end, and another tenant may choose
+   * the same id.
+   */
   checkedAtCommit(
     write: TxnRequest | LeaseId,
     call: CallOptions | undefined,

@@ -1,8 +1,7 @@
 /**
- * Counts the keys and bytes below a prefix: once by reading them, then by following a watch. A
- * write reserves its room when the limit is checked, so that concurrent writes cannot exceed it
- * together. Close to the limit, writes run one at a time, because only then it is known what they
- * replace.
+ * Counts the keys and bytes below a prefix: once by reading them, then by following a watch. A write reserves its room
+ * when the limit is checked, so that concurrent writes cannot exceed it together. Close to the limit, writes run one at
+ * a time, because only then is it known which values they replace.
  */
 import { type Bytes, binaryString, concatBytes, fromBinaryString } from '../../base/bytes.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
@@ -37,7 +36,7 @@ export function growthOf(request: TxnRequest, sizeOf: SizeOf): Growth {
     for (const operation of operations) {
       if (operation.type === 'put') {
         const before = sizeOf(operation.key);
-        // It keeps the value of a key that exists, and fails for any other.
+        // A put with `ignoreValue` keeps the value of an existing key, and fails for a missing key.
         if (operation.ignoreValue && before !== undefined) continue;
         keys += before === undefined ? 1 : 0;
         bytes += operation.key.length + (operation.value?.length ?? 0) - (before ?? 0);
@@ -101,9 +100,9 @@ export class Usage {
   }
 
   /**
-   * Runs a write that has room only if it replaces existing values. It begins when all earlier writes are counted.
-   * Until it is counted itself, it reserves the room that it would need without these values. So no other write can
-   * use their room, not even if they are deleted first.
+   * Runs a write that fits only if it replaces existing values. The write begins when all earlier writes are counted.
+   * Until it is counted itself, it reserves as much room as if it replaced nothing. So no other write can use the room
+   * of the replaced values, even if they are deleted first.
    */
   runAlone<T extends { readonly header: Header }>(
     growthMax: Growth,
@@ -200,7 +199,7 @@ export class Usage {
     void this.#read(watch);
   }
 
-  /** If the watch fails, the count may be wrong, so the next write starts a new one. */
+  /** If the watch fails, the count may be wrong, so the next write starts a new count. */
   async #read(watch: Watch): Promise<void> {
     try {
       for await (const { events, header } of watch) {
