@@ -37,15 +37,16 @@ const PADDED_TO = 512;
 const DIGEST_BYTES = 32;
 const CHUNK_BYTES = 32 * 1024;
 /**
- * Larger records are damaged. The parser collects the bytes that arrive and never allocates what a length announces.
+ * A larger record counts as damaged. The parser buffers only bytes that have arrived, so a wrong length field cannot
+ * make it allocate.
  */
 const RECORD_BYTES_MAX = 2 ** 31;
-/** The keys in `layout.ts`. The log is left out: after a restore, all of it counts as compacted. */
+/** Bounds of all keys in `layout.ts`. A backup omits the log: after a restore, all of it counts as compacted. */
 const FIRST_KEY = Uint8Array.of(0x61);
 const END_KEY = Uint8Array.of(0x7b);
 const OMITTED = PRIVATE_KEYS.map(liveKey);
 
-/** By how much a restore raises the revision if the clock is behind. */
+/** A restore adds at least this much to the revision if the stored revision is ahead of the clock. */
 const RESTORE_GAP = 1_000_000_000;
 
 export interface BackupEntry {
@@ -106,8 +107,8 @@ function* cut(bytes: Bytes): Generator<Bytes> {
 }
 
 /**
- * Decodes a backup and yields its entries in groups. The backup is complete only when this returns, so the
- * caller must be able to discard the entries before.
+ * Decodes a backup and yields its entries in groups. The backup is known to be complete only when the generator
+ * returns. Until then the caller must be able to discard the entries.
  */
 export async function* readBackup(
   source: AsyncIterable<Bytes> | Iterable<Bytes>,
@@ -126,7 +127,8 @@ export async function* readBackup(
  */
 export function restoredState(state: State, era: number, wallMs: number): State {
   const byClock = revisionByClock(wallMs);
-  // The store may once have had a clock that was ahead. Then the time of day still orders two restores in one era.
+  // The stored revision may come from a clock that was ahead. Adding the time of day then still orders two restores
+  // within one era.
   const lateRevision = state.revision + RESTORE_GAP + (Math.max(byClock, 0) % REVISIONS_PER_DAY);
   const revision = byClock > state.revision ? byClock : lateRevision;
   return { ...state, revision, compactRevision: revision, era };
@@ -168,7 +170,7 @@ class Parser {
   #crc = 0;
   #count = 0;
   #read = 0;
-  /** Bytes that may still follow the tail; undefined before it. */
+  /** Bytes that may still follow the tail; `undefined` until the tail has been read. */
   #trailing: { zeros: number; digest: number } | undefined;
 
   push(chunk: Bytes): BackupEntry[] {

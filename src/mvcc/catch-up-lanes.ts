@@ -1,12 +1,12 @@
 /**
- * Assigns lagging watches to scans of the log. Each group of clients has its own scans, so a group with thousands of watches
- * cannot delay another group that waits for a lock.
+ * Assigns lagging watches to scans of the log. Each group of clients has its own scans, so a group with thousands of
+ * watches cannot delay another group that waits for a lock.
  */
 import type { WatchBatch } from '../model/watch.ts';
 import type { CatchUp } from './catch-up.ts';
 import type { Watcher } from './watcher.ts';
 
-/** Each scan takes memory. Further groups share the last lane. */
+/** Limited because each scan takes memory. Further groups share the last lane. */
 const LANES_MAX = 8;
 
 interface Lane {

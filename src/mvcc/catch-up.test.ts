@@ -173,7 +173,7 @@ describe('watches that are behind', () => {
     await single;
     const received = new Set((await Promise.all(batches)).map(({ value }) => value));
     for (const { events } of received) expect(events).toHaveLength(100);
-    // The watches share the batch of the commit, and that from the log.
+    // The watches share two batches: one from the commit and one from the log.
     expect(received.size).toBe(2);
     expect(store.logRecords).toBeGreaterThan(0);
     await engine.close();

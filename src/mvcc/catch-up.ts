@@ -15,18 +15,18 @@ import type { Store } from './table.ts';
 import { WatchIndex, weighRange } from './watch-index.ts';
 import type { Watcher } from './watcher.ts';
 
-/** When all watches of a pass have gathered this much, their events are delivered. */
+/** Gathered events are delivered when their total over all watches of a pass exceeds this. */
 const GATHERED_BYTES_MAX = 16 * 1024 * 1024;
 /**
- * Watches that certainly take part in a whole revision. If its events take too much memory for all watches of
- * the pass, the others get them in later passes.
+ * If the events of one revision take too much memory for all watches of a pass, this many watches stay in the pass. The
+ * rest get the events in later passes.
  */
 const WATCHES_MIN = 16;
 /** The memory that a gathered event takes for each watch. */
 const REFERENCE_BYTES = 16;
-/** Watches of one pass. All of them may report the same change, and get it in one step. */
+/** The most watches in one pass. A single step may have to give one change to all of them. */
 const PASS_WATCHES = 8_192;
-/** Watches that join the pass in one step, or get events in one. */
+/** How many watches join the pass, or have their events delivered, in one step. */
 const STEP_WATCHES = 64;
 
 export class CatchUp {
@@ -36,9 +36,9 @@ export class CatchUp {
   readonly #slower: CatchUp | undefined;
   /** Watches of the current pass. */
   readonly #served = new Set<Watcher>();
-  /** Those that need only later revisions. The next one to join is the last. */
+  /** Watches of the pass that have not joined yet, because they start later. The last one joins next. */
   #upcoming: Watcher[] = [];
-  /** The others, by the changes that they report, so that a change costs only what it delivers. */
+  /** Watches that have joined, indexed by range and event type, so that a change visits only matching watches. */
   readonly #puts = new WatchIndex();
   readonly #deletes = new WatchIndex();
   /** Watches for the next pass. */
@@ -70,7 +70,7 @@ export class CatchUp {
     return this.#served.has(watcher) || this.#waiting.has(watcher);
   }
 
-  /** Adds a watch that is behind and whose reader waits for events. No pass may have it already. */
+  /** Adds a watch that is behind and whose reader waits for events. The watch must not be in any pass yet. */
   add(watcher: Watcher): void {
     this.#waiting.add(watcher);
     this.#running ??= this.#serveAll();
@@ -131,7 +131,7 @@ export class CatchUp {
 
   /** Does one step. Returns whether the event loop should run now. */
   #step(): boolean {
-    // The log may have lost history already that the published state still has.
+    // A compaction may have removed history from the log before the published state shows it.
     const { compactRevision } = decodeState(this.#store.committed.get(STATE_KEY));
     const state = { ...this.#state(), compactRevision };
     const { revision, isBetweenRevisions } = this.#cursor;
@@ -160,7 +160,7 @@ export class CatchUp {
     }
   }
 
-  /** Gives a change to the watches of its key. Returns their number. */
+  /** Gives a change to the watches of its key. Returns their total weight (see `weighRange`). */
   #visit(change: LoggedChange, revision: Revision, state: State): number {
     const event = new ChangeEvent(change, revision);
     let work = 0;

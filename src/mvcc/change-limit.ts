@@ -4,11 +4,11 @@ import { HoldfastError } from '../model/errors.ts';
 
 /** The largest change in one revision, including the former values. The log stores it in one record. */
 const BYTES_MAX = 64 * 1024 * 1024;
-/** To change this many keys takes from half a second to a few seconds, with leases on a busy machine. */
+/** Changing this many keys takes half a second, or a few seconds with leases on a busy machine. */
 const KEYS_MAX = 100_000;
 /**
- * A request that reads too much is refused after its writes, which are then undone. It could repeat that without end,
- * so a larger change may have only one read, which is never refused.
+ * A request that reads too much is refused after its writes, which must then be undone. A client could repeat that
+ * without end. So a change above these limits may have only one read, because a single read is never refused.
  */
 const UNDONE_KEYS_MAX = 4_096;
 const UNDONE_BYTES_MAX = 16 * 1024 * 1024;
@@ -63,7 +63,7 @@ export class ChangeLimit {
   }
 }
 
-/** Bytes that a change writes: the former record in the log, and the key there, in the table and at its lease. */
+/** Bytes that a change writes: the former record (in the log) and the key three times (log, live key, attachment). */
 export function writtenBytes(stored: Bytes, record: Bytes | undefined): number {
   return CHANGE_BYTES + 3 * stored.length + (record?.length ?? 0);
 }

@@ -58,11 +58,11 @@ export interface TxnCounts {
   /** Puts and deletes. */
   writes: number;
   puts: number;
-  /** Ranges at a revision that the request names. */
+  /** Range reads with an explicit revision. */
   pastReads: number;
 }
 
-/** Returns what it has counted, so that no other function has to search the transaction again. */
+/** Returns the counts from the check, so that no other function has to traverse the transaction again. */
 export function checkTxn(request: TxnRequest, limits: Limits): TxnCounts {
   const check = new TxnCheck(limits);
   const bytes = check.level(request, limits.operationsMax);
@@ -84,7 +84,7 @@ function checkDuplicates(branch: readonly Operation[] = NONE): void {
   new DuplicateCheck(operations.filter((one) => one.type !== 'range')).run(branch);
 }
 
-/** A quick check that suffices for locks: they put a single key in each branch, which no delete concerns. */
+/** A quick check that rules out duplicates for locks: their branches put a single key, which no delete covers. */
 function mayWriteTwice(branch: TxnRequest): boolean {
   let put: PutOperation | undefined;
   const hasOtherPut = someOperation(branch, (one) => {
@@ -102,7 +102,7 @@ const NONE: readonly never[] = [];
 
 class TxnCheck implements TxnCounts {
   readonly #limits: Limits;
-  /** They are evaluated in one turn of the event loop, so all levels together are limited. */
+  /** Limits the total over all nesting levels, because a transaction is evaluated in one turn of the event loop. */
   readonly #allOperationsMax: number;
   operations = 0;
   writes = 0;
@@ -241,9 +241,9 @@ function checkKey(key: Bytes): void {
 
 type WriteOperation = PutOperation | DeleteOperation;
 
-/** Puts and single deletes by the names of their keys (`binaryString`). */
+/** The writes of a branch. Puts and single-key deletes are identified by the `binaryString` of their keys. */
 interface Writes {
-  /** With the position of each key. */
+  /** Maps each key to its position in sort order (see `positionsOf`). */
   readonly puts: Map<string, number>;
   readonly deletes: Set<string>;
   readonly ranges: PositionRange[];
@@ -338,7 +338,7 @@ class DuplicateCheck {
 }
 
 /**
- * Sorts the keys of all writes and the ends of deleted ranges, and returns the position of each. To compare positions
+ * Sorts the keys of all writes and the ends of deleted ranges, and returns the position of each. Comparing positions
  * costs the same for long keys as for short ones.
  */
 function positionsOf(writes: readonly WriteOperation[]): ReadonlyMap<string, number> {

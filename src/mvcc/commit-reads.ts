@@ -17,18 +17,18 @@ import { bytesOfPair, PAIR_BYTES, ReadLimit, VISIT_BYTES } from './read-limit.ts
 import { finishSync, STEP_BYTES, type Steps } from './steps.ts';
 import type { Snapshot, Table, TableReader } from './table.ts';
 
-/** Counted for each key that is read while other requests wait. It limits them to 64 Ki, or about 80 ms. */
+/** Charged to the read limit for each key read while other requests wait. Allows 64 Ki keys, or about 80 ms. */
 const WAITED_PAIR_BYTES = 768;
 /**
- * Counted at least for a read of an earlier revision that takes more than one step. Each rolls back a table of
- * its own, so it limits them to five.
+ * The minimum charge for a read of an earlier revision that takes more than one step. Each such read rolls back its own
+ * table, so this allows only five of them.
  */
 const ROLLBACK_BYTES = 16 * 1024 * 1024;
 
 export class CommitReads {
   readonly #table: Table;
   readonly #limit = new ReadLimit();
-  /** Measures the last long read, which is not counted yet. */
+  /** Measures the last long read, which has not been charged to the limit yet. */
   #uncounted: (() => number) | undefined;
   /** Reads of earlier revisions. They begin before the request changes anything. */
   readonly #past = new Map<RangeOperation, RangeOperationResult>();
@@ -52,7 +52,7 @@ export class CommitReads {
     for (const steps of this.unfinished) steps.return();
   }
 
-  /** Begins to read if the request names a revision. `range` returns the result. Errors: those of `readRevisionInTxn`. */
+  /** Starts a read with an explicit revision early; `range` returns it. Errors: those of `readRevisionInTxn`. */
   prepare(request: RangeOperation, state: State): void {
     readRevisionInTxn(request, state);
     if ((request.revision ?? 0) <= 0) return;
@@ -82,7 +82,7 @@ export class CommitReads {
     return result;
   }
 
-  /** Counts a long read when another read follows, because a single range may return any amount. */
+  /** Charges a long read only when another read follows, because a single range may return any amount. */
   #countLong(): void {
     const bytes = this.#uncounted?.() ?? 0;
     this.#uncounted = undefined;

@@ -1,12 +1,12 @@
 /**
- * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one
- * round durable, the next one is evaluated on the resulting state. If a round cannot take all of them, clients
- * take turns, so that one client with many requests does not delay the others. A group of clients that repeats
- * slow requests pauses after each for the same time, so that it does not occupy the event loop.
+ * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one round
+ * durable, the next one is evaluated on the resulting state. If a round cannot take all requests, clients are served
+ * round-robin, so that one client with many requests does not delay the others. A group of clients that repeats slow
+ * requests is paused after each for as long as it took (up to a limit), so that it does not occupy the event loop.
  *
- * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered
- * after the commit, too, because the state that caused them may not be durable earlier. If a round fails, the
- * outcome of its requests is unknown. The committer then stops and refuses all others.
+ * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered after the
+ * commit, too, because the state that caused them may not be durable earlier. If a round fails, the outcome of its
+ * requests is unknown. The committer then stops and refuses all other requests.
  */
 import { onAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
@@ -20,21 +20,24 @@ import type { Store, Table } from './table.ts';
 import { type LeaseRegister, type RevisionChanges, Writer } from './writer.ts';
 
 /**
- * How long rounds may evaluate requests before the event loop runs. Three more limits work beside this one: the file
- * store has one for its batches and syncs, `StepRunner` for long reads, and `EventLoopYielder` for callers that loop.
+ * How long rounds may evaluate requests before the event loop runs. Three similar limits exist: in the file store for
+ * batches and syncs, in `StepRunner` for long reads, and in `EventLoopYielder` for callers that loop.
  */
 const TURN_MS = 4;
 /** The most requests of one round. */
 const ROUND_REQUESTS_MAX = 4_096;
-/** Reading the clock takes a noticeable part of a quick request, so it is read after this many of them. */
+/** The clock is read only once per this many quick requests, because reading it is a noticeable part of their cost. */
 const QUICK_REQUESTS_PER_CHECK = 8;
 /** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
 const SLOW_MS = 10;
 const PAUSE_MS_MAX = 250;
-/** Only if another slow request has ended within this time before. A single one may be a garbage collection. */
+/**
+ * A pause requires an earlier slow request that ended within this time. A single slow request may be due to a garbage
+ * collection.
+ */
 const REPEATED_WITHIN_MS = 1_000;
 
-/** For requests without a client, which stay in order. */
+/** The queue key for requests without a client. They share one queue, so they stay in order. */
 const NO_CLIENT: QueueKey = { group: 'own work', member: {} };
 
 interface Pending {
@@ -109,10 +112,9 @@ export class Committer {
   }
 
   /**
-   * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a
-   * promise, that one must settle, too. If `work` throws a HoldfastError, it must leave keys and leases
-   * unchanged. It may have compacted history or set an alarm to make space. `isQuick` says that `work`
-   * touches a single key.
+   * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a promise, the
+   * answer also waits for that promise. If `work` throws a HoldfastError, it must leave keys and leases unchanged. It
+   * may have compacted history or set an alarm to make space. `isQuick` says that `work` touches a single key.
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,
@@ -149,7 +151,7 @@ export class Committer {
     await this.#last;
   }
 
-  /** Refuses later requests. Those in the queue are still carried out, unless their group sends slow ones. */
+  /** Refuses later requests. Queued requests still run, unless their group sends slow requests. */
   refuse(error: HoldfastError): void {
     this.#refusal ??= error;
     for (const [group, endPause] of this.#pauses) {
@@ -199,7 +201,7 @@ export class Committer {
     });
   }
 
-  /** Takes requests from the queue and evaluates them. Adds them to `taken`, also if it throws. */
+  /** Takes requests from the queue and evaluates them. They are in `taken` even if this throws. */
   #evaluate(table: Table, taken: Pending[]): Round {
     this.#next = undefined;
     if (this.#turnEndMs === undefined) this.#beginTurn();
@@ -217,7 +219,7 @@ export class Committer {
     return { taken, state: writer.state, revisions, afterCommit };
   }
 
-  /** Evaluates the requests of one round. The others form another one. */
+  /** Evaluates as many requests as fit into one round. The rest go to the backlog. */
   #take(writer: Writer, taken: Pending[]): void {
     const arrived = this.#arrived;
     const backlog = this.#backlog;
@@ -258,7 +260,7 @@ export class Committer {
 
   #pause(client: QueueKey, ms: number): void {
     if (this.#refusal) return void this.#refusedGroups.add(client.group);
-    // A connection that has logged in may still have its queue in its former group.
+    // The group may be paused already: after a login, a connection's queue may still be in its former group.
     if (this.#pauses.has(client.group)) return;
     const { clock } = this.#options;
     const resume = this.#backlog.pause(client);
@@ -307,7 +309,7 @@ export class Committer {
   }
 }
 
-/** Options for a request that others wait for, so that it must not wait behind the other requests of its group. */
+/** Gives a request its own group, so that it skips the backlog of its client. For requests that others wait for. */
 export function aheadOfBacklog(options: CallOptions): CallOptions {
   const { client } = options;
   if (!client) return options;

@@ -11,9 +11,7 @@ import type { Writer } from './writer.ts';
 
 /** Revisions removed in one step. */
 const STEP_REVISIONS = 5_000;
-/**
- * Compaction starts when there are this many times more revisions than to keep, and not with every commit.
- */
+/** Compaction waits until the log exceeds `retainRevisions` by this factor, so that not every commit starts one. */
 const REVISIONS_SLACK = 1.25;
 /** If the log is too large, compaction shrinks it to this part of the limit. */
 const BYTES_KEPT = 0.875;
@@ -115,12 +113,12 @@ function moveBound(writer: Writer, wanted: Revision): boolean {
   return true;
 }
 
-/** How many revisions the log holds after this one. They cannot be subtracted, because there are gaps. */
+/** How many revisions the log holds after `revision`. Subtraction would be wrong, because revisions have gaps. */
 function countAfter(table: TableReader, revision: Revision): number {
   return table.count(logKey(revision + 1), LOG_END);
 }
 
-/** The newest revision after which the log holds this many. */
+/** The newest revision after which the log still holds `revisions` records. */
 function boundKeeping(table: TableReader, state: State, revisions: number): Revision {
   let [low, high] = [state.compactRevision, state.revision];
   while (low < high) {

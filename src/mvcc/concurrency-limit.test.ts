@@ -1,4 +1,4 @@
-/** Requests that are small but take much memory run a few at a time, and the others wait without any. */
+/** Small requests that need much memory run a few at a time. Waiting requests hold none of that memory. */
 import { expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { type Clock, ManualClock } from '../base/clock.ts';
@@ -34,7 +34,7 @@ class CountingStore extends MemoryStore {
   }
 }
 
-/** Each look at it takes so long that every step of a read is followed by a turn of the event loop. */
+/** Each reading of this clock takes so long that the event loop runs after every step of a read. */
 function slowClock(): Clock {
   let nowMs = 0;
   return { now: () => nowMs++, wall: () => 0, uptime: () => 0, wakeAt: () => () => {} };

@@ -5,7 +5,7 @@
  */
 import type { Clock } from '../base/clock.ts';
 
-/** Under continuous calls, the event loop runs at least about every second interval. */
+/** Under continuous calls, the event loop runs at least about once in two intervals. */
 const INTERVAL_MS = 5;
 /** Only one of this many calls reads the clock, because that takes a noticeable part of a short read. */
 const CALLS_PER_CHECK = 8;
@@ -18,7 +18,7 @@ export interface EventLoopYielderOptions {
 
 export class EventLoopYielder {
   readonly #options: EventLoopYielderOptions;
-  /** The next turn of the event loop, once calls must wait for it. */
+  /** Set while calls must wait. Resolves at the next turn of the event loop. */
   #overdue: Promise<void> | undefined;
   #next: Promise<void> | undefined;
   #checkAtMs = Number.NEGATIVE_INFINITY;

@@ -1,6 +1,6 @@
 /**
- * Decides whether a transaction that writes also reads much, so that it must wait for its turn. The commit asks
- * this after it has chosen the branch and before it changes anything.
+ * Decides whether a writing transaction is also a large read, which must be scheduled through `CallOptions.inTurn`. The
+ * commit checks this after it has chosen the branch and before it changes anything.
  */
 import { interval, isEmptyInterval, isSingle } from '../model/range.ts';
 import { keysVisited, type PlainOperation, type RangeOperation } from '../model/transaction.ts';
@@ -21,10 +21,10 @@ export interface Branch {
   )[];
 }
 
-/** Thrown for a transaction that must wait for its turn, because it reads much. */
+/** Thrown for a transaction that reads so much that it must be scheduled through `inTurn` first. */
 export const LARGE_READ: Error = new Error('the transaction reads much');
 
-/** Counted for each range, because many short ones take as long as a long one. */
+/** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;
 
 /** Subtracts what a branch reads from `room`. Stops when the result is negative. */

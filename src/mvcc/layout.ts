@@ -101,9 +101,7 @@ export function leaseOfKey(stored: Bytes): LeaseId {
   return getInt64(stored, 1);
 }
 
-/**
- * The length of the prefix of an attachment, which is the longest one. It limits the length of users' keys.
- */
+/** The length of an attachment's key prefix. As the longest prefix, it limits the length of users' keys. */
 export const ATTACHMENT_HEAD = 9;
 
 export function attachmentKey(id: LeaseId, key: Bytes): Bytes {
@@ -154,7 +152,7 @@ export function addToHash(hash: number, kv: KeyValue): number {
   return hashVersion(hash, kv.key, encodeVersion(kv));
 }
 
-/** The same for a version that is encoded already. */
+/** Like `addToHash`, for a version that is already encoded. */
 export function hashVersion(hash: number, key: Bytes, record: Bytes): number {
   return crc32c(record, crc32c(key, hash));
 }
@@ -202,12 +200,10 @@ export interface LoggedChange {
   readonly before: Bytes | undefined;
 }
 
-/**
- * A change has three lengths, the key, and the two versions. A length of 0 means that there is no version.
- */
+/** An encoded change starts with three lengths: key, `after` and `before`. A missing version has length 0. */
 const CHANGE_HEAD = 12;
 
-/** The memory for short log records. They are copied into a table at once, so one buffer serves all. */
+/** One buffer serves all short log records, because each is copied into a table before the next is encoded. */
 const shortLog = new ArrayBuffer(65_536);
 
 /** The result is valid until the next call. */
@@ -310,7 +306,7 @@ export interface State {
   readonly era: number;
   /** Puts are refused: the last one found no space, or an administrator set the alarm. */
   readonly noSpace: boolean;
-  /** An administrator set the alarm, so it does not end by itself. */
+  /** An administrator set the alarm, so it is not cleared automatically. */
   readonly isNoSpaceArmed: boolean;
   readonly corrupt: boolean;
 }
@@ -325,7 +321,7 @@ export const FRESH_STATE: State = {
   corrupt: false,
 };
 
-/** Without a spread, which takes several microseconds for each commit. */
+/** Avoids object spread, which would cost several microseconds for each commit. */
 export function withRevision(state: State, revision: Revision): State {
   const { compactRevision, era, noSpace, isNoSpaceArmed, corrupt } = state;
   return { revision, compactRevision, era, noSpace, isNoSpaceArmed, corrupt };

@@ -1,4 +1,4 @@
-/** After a pause of the authority, it reads the waiting renewals before it ends leases. */
+/** After a pause, the authority reads the waiting renewals before it ends leases. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
@@ -104,7 +104,7 @@ it('many leases that end together do not look like a pause', async () => {
 
 it('a lease with many keys ends completely although the caller of its revocation gives up', async () => {
   const id = await grant();
-  // More than one revision deletes.
+  // More keys than a single revision can delete.
   const keys = Array.from({ length: 10_100 }, (_, i) => utf8(`k/${i}`));
   for (let i = 0; i < keys.length; i += 100) {
     const puts = keys.slice(i, i + 100).map((key) => ({ type: 'put', key, lease: id }) as const);
@@ -204,7 +204,7 @@ it('leases that are stored late after a restart do not end early after the next'
     LocalEngine.open({ ...embeddedOptions({ clock }, 1_000), store, term: 1n });
   const ttlMs = 60_000;
   const first = await open();
-  // More than are stored in one commit.
+  // More leases than one commit stores.
   const ids = Array.from({ length: 1_500 }, (_, i) => BigInt(i + 1));
   await Promise.all(ids.map((id) => first.grantLease({ id, ttlMs })));
   const gate = deferred<void>();

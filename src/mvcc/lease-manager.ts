@@ -28,14 +28,15 @@ import { type Lease, LeaseTable } from './lease-table.ts';
 import type { TableReader } from './table.ts';
 import { leaseNotFound, type RevisionChanges, type Writer } from './writer.ts';
 
-/** The most leases that are ended at once. The event loop runs before the next ones. */
+/** The most leases that one sweep ends. The event loop runs before the next sweep. */
 const SWEEP_LEASES = 1_000;
 /**
  * If a timer is later than this, the process was stopped or blocked, and renewals may not have been read yet.
  */
 const LATE_MS = 20;
 /**
- * Then leases end later by the delay of the timer, within these bounds, so that the renewals are read first.
+ * After a late timer, expiry is postponed by the timer's delay, within these bounds, so that waiting renewals are read
+ * first.
  */
 const GRACE_MS_MIN = 100;
 const GRACE_MS_MAX = 1_000;
@@ -54,7 +55,7 @@ export class LeaseManager {
   readonly #committer: () => Committer;
   #armed: { readonly atMs: number; readonly cancel: () => void } | undefined;
   #sweeping: Promise<void> | undefined;
-  /** Ends the rest of leases whose keys take more than one revision. */
+  /** The work that remains for expired leases whose keys cannot be deleted in one revision. */
   #endingRest: Promise<unknown> = Promise.resolve();
   #closed = false;
 
@@ -63,7 +64,7 @@ export class LeaseManager {
     this.#committer = committer;
   }
 
-  /** Loads the stored leases with their remaining time, and stores the time from which it counts. */
+  /** Loads the stored leases with their remaining time. Stores a countdown for each lease that has no valid one. */
   async load(table: TableReader): Promise<void> {
     const { clock } = this.#options;
     const [now, reading] = [clock.now(), readClock(clock)];
@@ -104,7 +105,7 @@ export class LeaseManager {
     }
   }
 
-  /** Stores what is left of each lease, unless it was renewed meanwhile. */
+  /** Stores the remaining time of each lease, unless the lease was renewed meanwhile. */
   async #storeExpiry(leases: readonly Lease[]): Promise<void> {
     const { clock } = this.#options;
     await this.#committer().submit((writer) => {
@@ -157,7 +158,7 @@ export class LeaseManager {
     return lease;
   }
 
-  /** Renews a lease at once; `undefined` if that needs a commit, or the lease is ending. */
+  /** Renews a lease synchronously. Returns `undefined` if that needs a commit, or if the lease is ending. */
   renewSync(id: LeaseId): Lease | undefined {
     const lease = this.leases.get(id);
     if (!lease || !lives(lease) || lease.mustStoreRenewal || lease.ttlMs === 0) return undefined;
@@ -341,12 +342,13 @@ function readClock(clock: Clock): ClockReading {
   return { uptimeMs: Math.floor(clock.uptime()), wallMs: Math.floor(clock.wall()), boot };
 }
 
-/** After another boot the store may be on another machine, whose wall clock may be ahead by this much. */
+/** After a reboot the store may be on another machine, whose wall clock may be ahead by this much. */
 const SKEW_MS_MAX = 300_000;
 
 /**
- * The shortest time that can have passed, because the wall clock may have been set. But only the wall clock shows how
- * long a machine was off, and a detached lease, such as the cooldown of a daily job, must count that time.
+ * Returns the shortest time that can have passed, because the wall clock may have been changed. A detached lease, such
+ * as the cooldown of a daily job, is the exception: it must count the time that the machine was off, which only the
+ * wall clock shows.
  */
 function elapsedMs(since: ClockReading, now: ClockReading, isDetached: boolean): number {
   const isSameBoot = now.boot === since.boot && now.uptimeMs >= since.uptimeMs;

@@ -1,5 +1,5 @@
 /**
- * The leases in memory, with a timer queue for their deadlines. The time is an argument.
+ * The leases in memory, with a timer queue for their deadlines. The caller passes the current time.
  *
  * A renewal normally changes only memory, so after a restart a lease has its full TTL again. If the store has a
  * countdown for the lease (`mustStoreRenewal`), the renewal must first replace it there. Countdowns are stored at a
@@ -16,9 +16,9 @@ export interface Lease {
   deadlineMs: number;
   /** The remaining time in the store, which a restart would use. */
   storedMs: number;
-  /** The store counts the lease down since some time, which a renewal must replace first. */
+  /** The store has a countdown for this lease, which a renewal must replace first. */
   mustStoreRenewal: boolean;
-  /** Its time also passes while the store is closed, so each renewal stores a countdown. */
+  /** The lease also counts down while the store is closed, so each renewal stores a countdown. */
   isDetached: boolean;
   /** The grant is durable. Before that, no answer shows the lease. */
   durable: boolean;
@@ -38,7 +38,7 @@ interface Timer {
 const LEASE_BYTES = 320;
 /** A shorter remaining time is not stored. */
 const REMAINDER_MS_MIN = 1_000;
-/** The most timers of removed leases. If there are more, all of them are removed. */
+/** Timers of removed leases are purged when they outnumber the leases by this many. */
 const STALE_MAX = 1_000;
 
 export class LeaseTable {
@@ -49,7 +49,7 @@ export class LeaseTable {
     return this.#leases.size;
   }
 
-  /** About what all of them take in memory. */
+  /** The approximate memory of all leases. */
   get bytes(): number {
     return this.#leases.size * LEASE_BYTES;
   }

@@ -3,7 +3,6 @@
  *
  * Writes go through the group commit in `committer.ts`. Most renewals change only memory. Reads take data and
  * revision from the same view of the committed table, so they are consistent and see durable data only.
- *
  * After a failed commit only ranges, read-only transactions, checksums and backups work.
  */
 import { getInt64 } from '../base/bytes.ts';
@@ -72,7 +71,7 @@ export interface LocalEngineOptions extends Retention {
 const CATCH_UP_MS_MAX = 1_000;
 /** The memory that tables of earlier revisions may use if the history has no limit. */
 const PAST_BYTES_MAX = 256 * 1024 * 1024;
-/** Requests that go back to earlier revisions at a time: each may take memory for all that has changed since. */
+/** The most concurrent reads of earlier revisions. Each may take memory for all changes since its revision. */
 const PAST_READS_MAX = 2;
 
 const NO_OPTIONS: TxnOptions = {};
@@ -104,8 +103,8 @@ export class LocalEngine {
   #failure: HoldfastError | undefined;
 
   /**
-   * Opens the engine on a store. A new store gets its identity. If all files of a store were overwritten in place
-   * with an older copy, nothing shows it. So each start raises its revision to the clock.
+   * Opens the engine on a store. A new store gets its identity. Each later start raises the revision to
+   * `revisionByClock`, because a store whose files were all overwritten in place with an older copy cannot detect that.
    */
   static async open(options: LocalEngineOptions): Promise<LocalEngine> {
     const { store, random, clock } = options;
@@ -172,7 +171,7 @@ export class LocalEngine {
     return this.#reader.rangeInSlices(request, request.revision ? this.#limited(call) : call);
   }
 
-  /** The options of a call that goes back to earlier revisions. */
+  /** Subjects a call to the concurrency limit for reads of earlier revisions. */
   #limited<T extends CallOptions>(call: T): T {
     return { ...call, inTurn: withinLimit(this.#pastReads, call) };
   }
@@ -206,7 +205,7 @@ export class LocalEngine {
     }
   }
 
-  /** `onGrowth` is given when a transaction that reads much has its turn. */
+  /** `onGrowth` is set on the second attempt of a large read, after `inTurn` has admitted it. */
   #submit(write: WriteTxn, onGrowth?: OnGrowth): Promise<TxnResult> {
     const { call, counts } = write;
     const { inTurn, onEvaluated } = call;
@@ -228,7 +227,7 @@ export class LocalEngine {
     );
   }
 
-  /** Throws `LARGE_READ` if the transaction must wait for its turn first. */
+  /** Throws `LARGE_READ` if the transaction must be scheduled through `inTurn` first. */
   #write(
     { request, counts, call }: WriteTxn,
     writer: Writer,
@@ -441,13 +440,13 @@ export class LocalEngine {
     this.#ensureOpen(signal);
   }
 
-  /** For answers from memory, which do not check otherwise that this process still owns the store. */
+  /** Checks that this process still owns the store. Answers from memory would not notice a loss otherwise. */
   #ensureOwner(signal: AbortSignal | undefined): void {
     this.#ensureWritable(signal);
     this.#store.ensureReadable();
   }
 
-  /** Reads go on after a failed commit. */
+  /** Ignores `#failure`, because reads still work after a failed commit. */
   #ensureOpen(signal: AbortSignal | undefined): void {
     if (this.#closing) throw engineClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
@@ -493,7 +492,7 @@ export class LocalEngine {
   }
 }
 
-/** If a commit fails, the promise in its answer is not used, and a rejection must not be reported. */
+/** Suppresses an unhandled rejection: if the commit fails, the caller never gets this promise. */
 function mayBeUnused<T>(answer: Promise<T>): Promise<T> {
   answer.catch(() => {});
   return answer;

@@ -1,4 +1,4 @@
-/** Ranges at earlier revisions, against a copy of all keys for each revision: the model. */
+/** Compares ranges at earlier revisions with a model: a copy of all keys for each revision. */
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';

@@ -53,7 +53,7 @@ export class PastTable {
     const replaced: (readonly [Bytes, Bytes])[] = [];
     const isUnfinished = this.#cursor.advance(this.#snapshot, undefined, ({ key, before }) => {
       if (!before) created.push(liveKey(key));
-      // Later changes of the same key replaced versions that are newer than the revision.
+      // Only the first change of a key counts. Later ones replaced versions that are newer than the revision.
       else if (modRevisionOf(before) <= this.revision)
         replaced.push([liveKey(key), copyBytes(before)]);
       return CHANGE_WORK;
@@ -99,7 +99,7 @@ export class PastTables {
     this.#heldBytesMax = heldBytesMax;
   }
 
-  /** Whether the table of this revision is there, so that reading it costs no more than the present. */
+  /** Whether the table of this revision is ready, so that reading it costs no more than reading the newest. */
   has(revision: Revision): boolean {
     return this.#tables.some((table) => table.revision === revision && table.isReady);
   }
@@ -123,7 +123,7 @@ export class PastTables {
     let bytes = 0;
     for (const { changes } of revisions) {
       for (const { key, after, before } of changes) {
-        // The key is in the former record, in the log, and at its lease.
+        // The key is held three times: with the former record, in the log, and in the attachment to its lease.
         bytes += 3 * key.length + (after?.length ?? 0) + 2 * (before?.length ?? 0);
       }
     }

@@ -23,7 +23,7 @@ const KEYS = 300_000;
 const REVISIONS = 60_000;
 const LEASE = 7n;
 const ALL = { key: utf8('k'), end: utf8('l') };
-/** The aim is 5 ms; a collection of garbage may come in between. */
+/** The aim is 5 ms; the rest allows for a garbage collection. */
 const PAUSE_MS_MAX = 25;
 
 const store = new MemoryStore();
@@ -65,8 +65,8 @@ function open(yieldToEventLoop?: () => Promise<void>): Promise<LocalEngine> {
 }
 
 /**
- * The longest time without a turn of the event loop while `work` runs. Processor time of this process:
- * other processes on the machine do not count.
+ * The longest time without a turn of the event loop while `work` runs. It is measured in processor time of this
+ * process, so other processes on the machine do not count.
  */
 async function longestPause(work: () => Promise<unknown>): Promise<number> {
   let isOver = false;

@@ -93,7 +93,7 @@ function join<T extends Ranged>(left: Tree<T>, item: T, right: Tree<T>): Node<T>
   return { item, left, right, size: sizeOf(left) + 1 + sizeOf(right), latestEnd };
 }
 
-/** Joins two subtrees of which one has gained or lost an item. */
+/** Joins two subtrees, and restores the balance after one of them has gained or lost an item. */
 function balance<T extends Ranged>(left: Tree<T>, item: T, right: Tree<T>): Node<T> {
   const [leftSize, rightSize] = [sizeOf(left), sizeOf(right)];
   if (leftSize + rightSize > 1) {

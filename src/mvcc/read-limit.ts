@@ -11,7 +11,7 @@ const READ_BYTES_MAX = 64 * 1024 * 1024;
 export const PAIR_BYTES = 256;
 /** Counted for each visited key. A million of them take about 70 ms. */
 export const VISIT_BYTES = 64;
-/** Counted for each step of a read at an earlier revision, because the way back may be long. */
+/** Counted for each step of a read at an earlier revision, because the rollback may be long. */
 export const PAST_STEP_BYTES: number = STEP_RECORDS * VISIT_BYTES;
 
 export class ReadLimit {
@@ -23,7 +23,7 @@ export class ReadLimit {
     this.#largest = 0;
   }
 
-  /** Counts one range. The largest one is not limited, as a range outside of a transaction is not, either. */
+  /** Counts one range. The largest range is exempt, because a range outside a transaction has no limit either. */
   add(bytes: number): void {
     this.#total += bytes;
     if (bytes > this.#largest) this.#largest = bytes;

@@ -32,7 +32,7 @@ export function readTxn(
   return new TxnReader(table, read).run(request);
 }
 
-/** Counted toward a step for each comparison and operation, also if it reads nothing. */
+/** Counted toward a step for each comparison and operation, even if it reads nothing. */
 const OPERATION_BYTES = 256;
 
 class TxnReader {

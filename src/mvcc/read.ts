@@ -47,8 +47,8 @@ export function readRevision(request: RangeRequest, state: State): Revision {
 }
 
 /**
- * The same in a transaction. As in etcd, a revision below 0 then counts as compacted, and not as the newest. The
- * exception is -1 before the first compaction, because that is etcd's compact revision until then.
+ * Like `readRevision`, within a transaction. As in etcd, a revision below 0 then counts as compacted, and not as the
+ * newest. The exception is -1 before the first compaction, because that is etcd's compact revision until then.
  */
 export function readRevisionInTxn(request: RangeRequest, state: State): Revision {
   const { revision = 0 } = request;
@@ -156,7 +156,7 @@ function* readByNumber(table: TableReader, request: RangeRequest, range: Interva
   const add = (stored: Bytes, record: Bytes): boolean => {
     passing++;
     if (sign * storedField(record) >= last) return true;
-    // Most keys are in a page only for a time, so their values are read at the end.
+    // With a small limit, most candidates are displaced later, so values are read only at the end.
     all.push(decode(stored, record, keysOnly || cuts));
     if (!cuts || all.length < 2 * limit + SMALL_PAGE) return true;
     all.sort(order).length = limit;
@@ -185,7 +185,7 @@ function* readValues(table: TableReader, keys: readonly KeyValue[]): Steps<KeyVa
   return kvs;
 }
 
-/** The same order, by value. Long values take long to compare, so they are sorted between the steps of the scan. */
+/** Like `readByNumber`, but by value. Comparing long values is slow, so sorting happens between steps of the scan. */
 function* readByValue(table: TableReader, request: RangeRequest, range: Interval): Steps<Page> {
   const { limit = 0, keysOnly, sortOrder } = request;
   const sign = sortOrder === 'descend' ? -1 : 1;

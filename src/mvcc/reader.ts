@@ -40,7 +40,7 @@ import type { StepRunner } from './step-runner.ts';
 import { countGrowth, finishSync, STEP_HEADERS, type Steps, scanInSteps } from './steps.ts';
 import type { Store, TableReader } from './table.ts';
 
-/** Lists of the keys of a lease that are made at a time: a small request can ask for a long one. */
+/** The most concurrent listings of a lease's keys. A small request can ask for a long list. */
 const KEY_LISTS_MAX = 2;
 const UNKNOWN_CLIENT: QueueKey = { group: 'unknown client', member: {} };
 const EVERY_KEY = prefixRange(new Uint8Array(0));
@@ -52,8 +52,8 @@ type Read<T> = (table: TableReader, state: State) => Steps<T>;
 const AT_ONCE: InTurn = (read) => read(() => {});
 
 /**
- * Combines a limit with the caller's own scheduling. The caller's comes first, so that a read that waits there takes no
- * place in the limit.
+ * Combines a concurrency limit with the caller's own scheduling (`inTurn`). `inTurn` applies first, so that a read that
+ * waits for it does not occupy a slot of the limit.
  */
 export function withinLimit(
   limit: ConcurrencyLimit,
@@ -98,7 +98,7 @@ export class Reader {
 
   /** Whether a range cannot be read in one step, so that an attempt would waste the time of others. */
   #isLong(request: RangeRequest, revision: Revision, state: State): boolean {
-    // The way back to an earlier revision takes long, even if it leads to few keys.
+    // A rollback to an earlier revision takes long, even if the range has few keys.
     if (revision < state.revision) return !this.#past.has(revision);
     const { start, end } = interval(request);
     const count = this.#store.committed.count(liveKey(start), liveEnd(end));
@@ -138,7 +138,7 @@ export class Reader {
 
   async #run<T>(read: Read<T>, call: CallOptions): Promise<T> {
     const { signal, client = UNKNOWN_CLIENT } = call;
-    // A short read does not wait for its turn among long ones, even if it cannot run at once.
+    // A short read is never queued among long reads, even if it cannot run immediately.
     const short = this.#runner.isBusy
       ? await this.#runner.runShort(this.#tryFirstStep(read, call), client, signal)
       : this.#runner.runSync(this.#onCommitted(read));
@@ -203,7 +203,7 @@ export class Reader {
   }
 
   *#readTxn(table: TableReader, state: State, request: TxnRequest): Steps<TxnResult> {
-    // Also for single keys, so that many of them at one earlier revision need only one rollback.
+    // Single keys use the rolled-back table, too, so that many of them at one revision need only one rollback.
     const read = (range: RangeRequest) =>
       this.#rangeAt(readRevisionInTxn(range, state), table, state, range);
     return { header: headerOf(state), ...(yield* readTxn(table, request, read)) };

@@ -132,7 +132,7 @@ it('a transaction that writes compares long values in ranges only until many byt
 
 it('one request deletes only so many keys that others wait half a second, also in several ranges', () => {
   const writer = new Writer(new OrderedTable(), FRESH_STATE, { has: () => false });
-  // One more than are allowed.
+  // Creates one key more than a request may change.
   for (let i = 0; i < 100; i++) {
     writer.txn({ success: times(1_000, () => put(`${i < 50 ? 'a' : 'b'}/${made++}`)) });
   }
@@ -174,7 +174,7 @@ it.each([
 it('an engine tells how long others waited for a transaction, also if it is refused', async () => {
   let nowMs = 0;
   const clock = new ManualClock();
-  // Each look at the clock takes a millisecond.
+  // Each reading of the clock takes a millisecond.
   clock.now = () => ++nowMs;
   const engine = await openMemoryEngine({ clock });
   const told: number[] = [];

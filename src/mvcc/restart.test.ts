@@ -1,4 +1,4 @@
-/** After a restart revisions go on from the clock. Their numbers have a gap, and the history has none. */
+/** After a restart, revisions continue from the clock. Their numbers have a gap, but no history is missing. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { inBackground, ManualClock } from '../base/clock.ts';
@@ -46,7 +46,7 @@ test('the first write goes on from the clock, and a read alone changes nothing',
 
 test('as much history is kept as without the restart', async () => {
   const revisions = [2, 3, 4, 5];
-  // Two more than `RETAINED` may gather before the oldest are removed.
+  // The log may exceed `RETAINED` by two revisions before the oldest are removed.
   for (let i = 0; i < RETAINED - 1; i++) revisions.push(await put('later'));
   const oldest = async (): Promise<Revision> => (await engine.status()).compactRevision;
   await expect.poll(oldest).toBe(revisions.at(-RETAINED - 1));

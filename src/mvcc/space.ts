@@ -27,12 +27,12 @@ export class Space {
   }
 
   /**
-   * Throws if there is no space for more data. Sets the alarm then, and ends it when there is space again. A
-   * server may still write its own records, so that an operator can stop the clients that fill the store.
+   * Throws and sets the alarm if there is no space for more data. Clears the alarm when there is space again. A server
+   * may still write its own records, so that an operator can stop the clients that fill the store.
    */
   require(writer: Writer, request?: TxnRequest): void {
     const { noSpace, isNoSpaceArmed } = writer.alarm;
-    const isRefused = isNoSpaceArmed || this.#isOut(writer);
+    const isRefused = isNoSpaceArmed || this.#isOutOfSpace(writer);
     if (isRefused !== noSpace) writer.amend({ noSpace: isRefused });
     if (!isRefused || (request && putsOnlyServerKeys(request) && this.#hasReserve(writer))) return;
     throw new HoldfastError(
@@ -43,14 +43,17 @@ export class Space {
     );
   }
 
-  /** Removes old history if the disk is nearly full. The log may grow by more than a delete or a revocation frees. */
+  /** Removes old history if the disk is nearly full. A delete or revocation may add more to the log than it frees. */
   trim(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
     // Stops before the newest revision, so that a request to compact up to there is not refused.
     if (store.isSpaceLow) removeOldest(writer, 4 * requestBytesMax, writer.state.revision - 1);
   }
 
-  /** Removes old history on a full disk. The newest revision counts, too: its record holds all values that it deleted. */
+  /**
+   * Removes old history on a full disk. May also remove the newest revision, whose log record holds all values that it
+   * deleted.
+   */
   #makeRoom(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
     removeOldest(writer, 4 * requestBytesMax);
@@ -62,7 +65,7 @@ export class Space {
   }
 
   /** Whether there is no space for more data, even after old history has been removed. */
-  #isOut(writer: Writer): boolean {
+  #isOutOfSpace(writer: Writer): boolean {
     if (this.#options.store.isSpaceLow) this.#makeRoom(writer);
     if (this.#options.store.isDiskFull) return true;
     const surplus = this.#surplus(writer);

@@ -15,7 +15,7 @@ import type { Steps } from './steps.ts';
 const ALL = { key: utf8('k/'), end: utf8('k0') };
 const READS = 100;
 
-/** An engine with 100 keys, for which each look at the clock takes 0.1 ms. */
+/** An engine with 100 keys, for which each reading of the clock takes 0.1 ms. */
 async function open(): Promise<{ engine: LocalEngine; endTurn: () => Promise<void> }> {
   let nowMs = 0;
   let endTurn = (): void => {};

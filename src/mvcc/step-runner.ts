@@ -1,7 +1,8 @@
 /**
- * Runs several long computations concurrently in slices of half a millisecond. The event loop runs between
- * two slices, however many computations are waiting. Short computations run at once, but together not longer
- * than a slice before the event loop runs again. Those that must wait get every second slice, in which their clients take turns.
+ * Runs several long computations concurrently in slices of half a millisecond. The event loop runs between two slices,
+ * however many computations are waiting. Short computations run immediately, with a total budget of one slice per turn
+ * of the event loop. Short computations beyond that budget are queued. The queue has priority in every second slice and
+ * serves clients round-robin.
  */
 import { type QueueKey, RoundRobin } from '../base/round-robin.ts';
 import type { OnGrowth } from '../engine/contract.ts';
@@ -33,7 +34,7 @@ export class StepRunner {
   #isWorking = false;
   /** Until this time, the event loop must run before the next slice. */
   #restUntilMs = Number.NEGATIVE_INFINITY;
-  /** Time that computations at once have used in this turn of the event loop; `undefined` if there was none. */
+  /** Time that `runSync` has used in this turn of the event loop; `undefined` if it was not called. */
   #syncMs: number | undefined;
   #refusal: HoldfastError | undefined;
 
@@ -104,7 +105,7 @@ export class StepRunner {
       // One task gets the whole slice. If it ends earlier, the next one gets the rest.
       do this.#advance(this.#nextTask(isShortFirst), untilMs);
       while (this.#hasTasks && this.#options.now() < untilMs);
-      // From the end of the slice: its last step may have taken longer than the rest.
+      // Measured from the end of the slice, because its last step may have taken longer than `REST_MS`.
       this.#restUntilMs = this.#options.now() + REST_MS;
     }
     this.#isWorking = false;

@@ -59,7 +59,7 @@ export interface Table extends TableReader {
 export interface Store {
   /** The table with all durable commits, and nothing else. */
   readonly committed: TableReader;
-  /** Changes whenever `committed` shows something new. No two stores of a process share one. */
+  /** Changes whenever `committed` shows something new. No two stores of a process have the same value. */
   readonly dataVersion: number;
   /** Throws if `committed` may be out of date. Reading `committed` does the same. */
   ensureReadable(): void;
@@ -89,7 +89,7 @@ export interface Store {
 let lastDataVersion = 0;
 
 /**
- * The next `Store.dataVersion`. One counter serves all stores, so that a cache notices another store, too.
+ * The next `Store.dataVersion`. One counter serves all stores, so that a cache also notices when its store is replaced.
  */
 export function nextDataVersion(): number {
   lastDataVersion++;

@@ -17,8 +17,8 @@ import { Watcher, type WatchSource } from './watcher.ts';
 import type { RevisionChanges } from './writer.ts';
 
 /**
- * How often the changes of one commit may match a further watched range. With more, the watches of these
- * ranges read the events from the log, because all requests wait for `publish`.
+ * Limits the matches of one commit with watched ranges, not counting the first match of each change. Watches of ranges
+ * that match beyond the limit read their events from the log, because all requests wait for `publish`.
  */
 const MATCHES_MAX = 32_768;
 /** Watches that get the events of a commit in `publish`. The others get them later, in slices. */
@@ -26,8 +26,8 @@ const SERVED_MAX = 1_024;
 /** Watches that get events in one step of a slice. */
 const STEP_WATCHES = 64;
 /**
- * Watches that are behind by at most this do not wait for those that read a longer history. Among them are
- * the watches of waiting locks, and most of those that resume after a lost connection.
+ * Watches at most this far behind do not wait for watches that read a longer history. This covers the watches of
+ * waiting locks, and most watches that resume after a lost connection.
  */
 const RECENT_REVISIONS = 1_000;
 
@@ -35,8 +35,8 @@ export class WatchHub implements WatchSource {
   readonly memory: QueueMemory = new QueueMemory();
   #state: State;
   /**
-   * The first commit after a start skips the revisions between these two. A watch that asks for one comes from a lost
-   * history.
+   * The first commit after a start skips the revisions between `from` and `to`. A watch that starts at a skipped
+   * revision comes from a lost history.
    */
   readonly #gap: { readonly from: Revision; readonly to: Revision };
   readonly #store: Pick<Store, 'committed'>;
@@ -139,10 +139,10 @@ export class WatchHub implements WatchSource {
   }
 
   *#tickInSteps(): Steps<void> {
-    let told = 0;
+    let visited = 0;
     for (const watcher of this.#notified) {
       watcher.tick();
-      if (++told % STEP_WATCHES === 0) yield;
+      if (++visited % STEP_WATCHES === 0) yield;
     }
   }
 
@@ -235,7 +235,7 @@ export class WatchHub implements WatchSource {
     }
   }
 
-  /** The changes that live watches report, all of them and those in the range of each group. */
+  /** Finds the changes that live watches report: `all` of them, and those in the range of each group. */
   #match(revisions: readonly RevisionChanges[]): Matching {
     const all: ChangeEvent[] = [];
     const byGroup = new Map<WatchGroup, ChangeEvent[]>();

@@ -12,14 +12,17 @@ export interface WatchGroup {
   readonly range: Interval;
   readonly watchers: Set<Watcher>;
   isIndexed: boolean;
-  /** If the watches get the events of a commit later: its first revision. The group is in no index then. */
+  /** The first revision of a commit whose delivery is deferred. While this is set, the group is in no index. */
   firstUndeliveredRevision: Revision | undefined;
 }
 
-/** V8 hashes very long strings by their length alone, so a client could make every lookup compare all of its keys. */
+/**
+ * Longer keys go into the tree. V8 hashes very long strings by their length alone, so a client could make every lookup
+ * compare all of its keys.
+ */
 const LOOKUP_BYTES_MAX = 4_096;
 
-/** An estimate: deleting one range from the tree costs as much as building it again for this many. */
+/** An estimate: deleting one range from the tree costs as much as rebuilding a tree of this many ranges. */
 const DELETE_COST = 32;
 
 /** Comparing this many bytes of keys takes about as long as the rest of the work for one watch. */
@@ -36,7 +39,7 @@ function isLookedUp({ single, start }: Interval): boolean {
 
 export class WatchIndex {
   readonly #keys = new Map<string, WatchGroup>();
-  /** How many of these keys have each length. Most changes then need no lookup, which would make a string. */
+  /** Counts the keys in `#keys` by length. So most changes can skip the lookup, which would allocate a string. */
   readonly #lengths = new Map<number, number>();
   readonly #ranges = new RangeTree<WatchGroup>();
   #size = 0;
@@ -62,7 +65,7 @@ export class WatchIndex {
     if (group.watchers.size === 0) this.deleteGroups([group]);
   }
 
-  /** Removes groups with their watches, however many there are, at once. */
+  /** Removes whole groups. The cost does not depend on the number of their watches. */
   deleteGroups(groups: readonly WatchGroup[]): void {
     const ranges: Interval[] = [];
     for (const group of groups) {

@@ -60,9 +60,9 @@ import type { Table } from './table.ts';
 
 /** A lease with more keys ends in several revisions, so that other requests wait for at most about 50 ms. */
 const REVOKED_KEYS_MAX = 10_000;
-/** Keys that the comparisons of one request may visit in ranges, because all other requests wait (about 1 ms). */
+/** The most keys in ranges that one request may compare, because all other requests wait (about 1 ms). */
 const COMPARED_KEYS_MAX = 10_000;
-/** Bytes that these comparisons may read of values (about 5 ms). */
+/** The most bytes of values that these comparisons may read (about 5 ms). */
 const COMPARED_BYTES_MAX = 16 * 1024 * 1024;
 
 /** A compared record up to this size is copied. */
@@ -103,7 +103,7 @@ export class Writer implements LeaseKeys {
   readonly #limit: ChangeLimit;
   /** The changes of this commit so far. */
   readonly revisions: RevisionChanges[] = [];
-  /** Updates of the state in memory, for when this commit is durable. They run even if its callers have given up. */
+  /** Updates of in-memory state that run when this commit is durable, even if its callers have given up. */
   readonly afterCommit: (() => void)[] = [];
   /** Its `revision` may be old; `#revision` is the current one. */
   #state: State;
@@ -262,7 +262,7 @@ export class Writer implements LeaseKeys {
     return satisfies(compare, undefined);
   }
 
-  /** Keeps a copy of a short record for the write that often follows. Of a long one it returns a view. */
+  /** Caches a copy of a short record for the write that often follows. A long record is not cached, only borrowed. */
   #recordToCompare(key: Bytes): Bytes | undefined {
     const cached = this.#cached(key);
     if (cached) {
