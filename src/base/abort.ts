@@ -49,7 +49,7 @@ export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined):
   });
 }
 
-/** A call that ends. It may create its `signal` only when that is read. */
+/** A call whose end can be observed without reading its `signal`, which may be created lazily. */
 export interface Ending {
   /**
    * Calls `listener` when the call ends, or at once if it has ended. Returns a function that removes
@@ -58,7 +58,7 @@ export interface Ending {
   onEnd(listener: () => void): () => void;
 }
 
-/** The end of a call that has only a signal. */
+/** Makes an `Ending` for a call that has only a signal. */
 export function endOf(call: { readonly signal: AbortSignal }): Ending {
   return {
     onEnd(listener) {

@@ -1,9 +1,9 @@
 /**
  * A slab allocator for short byte arrays, such as keys and records.
  *
- * A `Uint8Array` with memory of its own is expensive to create and to collect: above 64 bytes always, below
- * that as soon as a view of it is taken. So short arrays are pieces of a slab. Each piece is handed out once.
- * A slab stays in memory as long as any of its pieces.
+ * A `Uint8Array` with its own buffer is expensive to create and to collect. Up to 64 bytes, that cost arises only when
+ * a view of the array is taken. So short arrays are pieces of a slab. Each piece is handed out once. A slab stays in
+ * memory as long as any of its pieces.
  *
  * A piece shares its `buffer` with others. Pass on the array, never `array.buffer`, and transfer neither.
  */
@@ -45,6 +45,6 @@ export function writeBytes(target: Bytes, at: number, source: Bytes): number {
   return at + length;
 }
 
-/** Up to these lengths a loop is faster than native calls. `copyBytes` needs two of them: one makes a view. */
+/** Up to these lengths a loop is faster than native calls. `copyBytes` would need two calls: `subarray` and `set`. */
 const WRITTEN_IN_LOOP_MAX = 16;
 const COPIED_IN_LOOP_MAX = 64;

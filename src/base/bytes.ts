@@ -96,15 +96,15 @@ export function fromBinaryString(binary: string): Bytes {
   return bytes;
 }
 
-/** The value of each character of both alphabets, and -1 for the others. */
+/** The value of each character in base64 and base64url, and -1 for all other characters. */
 const BASE64_VALUES = Int8Array.from({ length: 128 }, (_, code) => {
   const character = String.fromCharCode(code).replace('-', '+').replace('_', '/');
   return 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/'.indexOf(character);
 });
 
 /**
- * Accepts base64 with or without padding, in both alphabets. Returns undefined for anything else. Not with `atob`:
- * it knows one alphabet, and replacing the other in a few megabytes takes a second.
+ * Accepts base64 and base64url, with or without padding. Returns `undefined` for anything else. `atob` is not used: it
+ * knows only base64, and converting a few megabytes of base64url takes a second.
  */
 export function decodeBase64(value: string): Bytes | undefined {
   let { length } = value;

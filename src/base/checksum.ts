@@ -4,7 +4,7 @@
  */
 import type { Bytes } from './bytes.ts';
 
-/** Eight tables of 256 entries. Table `n` has the effect of a byte that `n` more bytes follow. */
+/** Eight tables of 256 entries. Table `n` holds the contribution of a byte that is followed by `n` more bytes. */
 const TABLES = new Int32Array(8 * 256);
 for (let i = 0; i < 256; i++) {
   let crc = i;

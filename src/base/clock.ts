@@ -22,7 +22,7 @@ export interface Clock {
   wakeAt(atMs: number, wake: () => void, background?: boolean): () => void;
 }
 
-/** The same clock, whose timers do not keep the process running. */
+/** Wraps a clock so that its timers do not keep the process running. */
 export function inBackground(clock: Clock): Clock {
   return {
     now: () => clock.now(),
@@ -152,8 +152,8 @@ export class ManualClock implements Clock {
   }
 
   /**
-   * Moves time forward without firing alarms. This is what a process sees that was stopped and continued: all
-   * its timers are late. They fire at the next `advance`.
+   * Moves time forward without firing alarms, as if the process had been stopped and continued: all its timers are
+   * late. They fire at the next `advance`.
    */
   skip(ms: number): void {
     this.#nowMs += ms;
@@ -214,8 +214,8 @@ interface Reading {
  * another, which must not end a lease. How far the wall clock moved does not matter, because it is often
  * corrected after a sleep.
  *
- * The thread of the watchdog runs the source text of this function. So it uses nothing from outside, and
- * contains no other function, to which a bundler could add a helper.
+ * The watchdog's thread runs the source text of this function. So it must not refer to anything outside itself. It must
+ * not contain another function either, because a bundler could wrap that in a helper.
  */
 export function readClocks(clocks: Clocks, before?: Reading): Reading {
   for (;;) {

@@ -18,7 +18,7 @@ import { open } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** The path of a place that is named by a path, `file:./path`, or a `file://` URL, which is decoded. */
+/** Converts a path, `file:./path` or a `file://` URL to a path. Only the URL is percent-decoded. */
 export function toPath(place: string | URL): string {
   if (typeof place === 'string' && !/^file:\/\//i.test(place)) return place.replace(/^file:/i, '');
   const url = new URL(place);
@@ -34,8 +34,8 @@ export interface PinnedDirectory {
 }
 
 /**
- * Returns a path that keeps leading to this directory when it is moved or deleted, and never to another one that takes
- * its place. This needs the `/proc` of Linux. Elsewhere it is the same path.
+ * Returns a path that still leads to this directory after a move or deletion, and never to a directory that takes its
+ * place. This needs the `/proc` of Linux. Other systems get `path` unchanged.
  */
 export function pinDirectory(path: string): PinnedDirectory {
   if (process.platform !== 'linux' || !existsSync('/proc/self/fd'))
@@ -119,9 +119,10 @@ function makeOne(path: string, mode: number): void {
 }
 
 /**
- * Returns advice if another user controls a directory: where every user may create entries, as in `/tmp`, that user has
- * made it or one of its parents first, and can replace what is in it. Trusted are root, and an owner who lets a group of
- * this process write. Elsewhere the administrator has chosen the owner, as with a volume of a container.
+ * Returns advice if another user controls a directory and can replace its contents. That user owns the directory, or an
+ * ancestor, whose parent is world-writable like `/tmp`. Root is trusted, and so is an owner who lets a group of this
+ * process write. If the parent is not world-writable, the administrator has chosen the owner, as with a volume of a
+ * container.
  */
 export function foreignOwnerAdvice(path: string): string | undefined {
   if (process.platform === 'win32') return undefined;
@@ -161,10 +162,14 @@ function setGroup(file: number | string, gid: number): void {
   }
 }
 
-/** Whether it is proven that the owner of a file can open what other users share in its directory; see `setPermissions`. */
+/**
+ * Whether the owner of a file is certainly in the group that shares its directory, and so can open the files of other
+ * members. See `setPermissions`.
+ */
 export function isOwnerInGroup(file: Stats, directory: Stats): boolean {
   if ((directory.mode & 0o020) === 0 || file.gid !== directory.gid) return false;
-  // With the setgid bit, the files of all users get the group. Then only the permission to write shows a member.
+  // With the setgid bit, the files of all users get the group. Then the owner is certainly a member only if creating
+  // the file needed the group's write permission.
   const inheritsGroup = (directory.mode & 0o2000) !== 0;
   return !inheritsGroup || (file.uid !== directory.uid && (directory.mode & 0o002) === 0);
 }

@@ -1,6 +1,6 @@
 /**
- * Recognizes file systems that several machines can use at the same time, and those whose files do not last. On the first, a
- * local socket proves nothing about the processes of other machines.
+ * Recognizes shared file systems, which several machines can use at the same time, and temporary file systems. On a
+ * shared file system, a local socket proves nothing about the processes of other machines.
  */
 import { type BigIntStats, statfsSync, statSync } from 'node:fs';
 
@@ -68,7 +68,7 @@ const TEMPORARY_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
 export interface SharedFileSystem {
   /** The name of the file system, if it is made for several machines. */
   readonly shared?: string;
-  /** Its name, if it may be local or shared. */
+  /** The name of the file system, if it is unknown whether it is local or shared. */
   readonly doubtful?: string;
 }
 
@@ -85,7 +85,7 @@ export function sharedFileSystem(
   return { doubtful: `an unknown file system (type 0x${magic.toString(16)})` };
 }
 
-/** Returns the name of a file system whose files do not last, and when they are lost. */
+/** For a temporary file system, returns a text that names it and says when its files are lost. */
 export function temporaryFileSystem(
   path: string,
   type: number = statfsSync(path).type,
@@ -100,8 +100,8 @@ export function fileIdentity({ ino, birthtimeNs }: BigIntStats): string {
 }
 
 /**
- * Without the system call `statx`, Node.js reports the time of the last change instead, even for `/proc`, which has no
- * creation time.
+ * Without the system call `statx`, Node.js reports the time of the last change as the creation time. `/proc` reveals
+ * this, because it has no real creation time.
  */
 function hasCreationTimes(): boolean {
   if (process.platform !== 'linux') return true;

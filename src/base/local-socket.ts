@@ -116,7 +116,7 @@ function listening(server: Server, path: string): Promise<void> {
 }
 
 /**
- * Whether a process listens on a socket. `refused` proves that it is gone. `missing`: there is no such file.
+ * Whether a process listens on a socket. `refused` proves that the process is gone. `missing`: there is no such file.
  * Timeouts and all other errors count as `alive`, because two owners are worse than none.
  */
 export type Liveness = 'alive' | 'refused' | 'missing';

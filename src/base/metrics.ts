@@ -60,7 +60,7 @@ export class Metrics {
     this.#add(name, help, 'gauge', () => readings(name, read()));
   }
 
-  /** Several names publish the same values, for dashboards that expect the names of another program. */
+  /** With several names, each has the same values. This serves dashboards that expect another program's names. */
   histogram(names: string | readonly string[], help: string): Histogram {
     const all = new Map<string, Buckets>();
     for (const name of typeof names === 'string' ? [names] : names) {

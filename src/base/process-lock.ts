@@ -80,7 +80,7 @@ export class ProcessLock {
   #isHeld = false;
   #isSwept = false;
   #sockets = 0;
-  /** The last socket of this object. As a holder it is certainly gone. */
+  /** The socket that this object closed last. If it is the newest holder, the lock is certainly free. */
   #former = NONE;
   /** Connections of processes that wait for this one to release the lock. */
   readonly #waiting = new Set<Socket>();
@@ -123,7 +123,7 @@ export class ProcessLock {
       await this.#acquire(signal);
       return await work();
     } finally {
-      // Before the caller continues: it may compute for a long time, in which this process could do nothing for others.
+      // Releases first: the caller may go on to block the event loop, and other processes would have to wait.
       this.#release();
     }
   }
@@ -146,7 +146,7 @@ export class ProcessLock {
       if (await this.#isGone(holder)) await this.#follow(holder);
       else if (!connection) await sleep(this.#clock, RETRY_MS, signal);
     } finally {
-      // Until then the former holder does not compete for the lock.
+      // The former holder waits up to `YIELD_MS` for this connection to close before it competes for the lock again.
       connection?.destroy();
     }
   }
@@ -210,11 +210,11 @@ export class ProcessLock {
     if (!this.#isHeld && !this.#isNamed(name)) removeSocket(this.#directory, name);
     this.#isHeld = false;
     this.#onStep('released');
-    // Unlike `end`, this reaches the others without another turn of the event loop.
+    // Unlike `end`, `write` reaches the waiting processes without another turn of the event loop.
     for (const waiting of this.#waiting) waiting.write(RELEASED);
   }
 
-  /** Whether the links may lead to the socket. Then it must stay, and refuse connections. */
+  /** Whether the links may lead to the socket. If so, its file must stay and refuse connections. */
   #isNamed(socket: string): boolean {
     try {
       return this.#newest() === socket;
@@ -299,7 +299,7 @@ function originOf(directory: string): string {
 }
 
 function readLink(path: string): string | undefined {
-  // Catching the error of a missing link takes many times as long.
+  // Checks first, because catching the error for a missing link takes many times as long.
   if (!lstatSync(path, { throwIfNoEntry: false })) return undefined;
   return unlessMissing(() => readlinkSync(path));
 }

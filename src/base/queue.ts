@@ -8,7 +8,7 @@ import { type Deferred, deferred } from './deferred.ts';
 export class AsyncQueue<T> implements AsyncIterable<T> {
   #items: (T | undefined)[] = [];
   #head = 0;
-  /** Not computed from `#items`: an event for thousands of watches would load as many arrays into the cache. */
+  /** Not computed from `#items`: an event for thousands of watches would load all their arrays into the CPU cache. */
   #size = 0;
   #waiter: Deferred<IteratorResult<T>> | undefined;
   /** The result of `next` after the last item; `undefined` while the queue is open. */

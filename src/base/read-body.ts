@@ -3,8 +3,8 @@ import { abortable } from './abort.ts';
 import type { Bytes } from './bytes.ts';
 
 /**
- * Returns `undefined` if the body is longer than `bytesMax`. The signal of the request is not enough: Node.js links it
- * weakly, so after a garbage collection it may no longer end the reading.
+ * Returns `undefined` if the body is longer than `bytesMax`. Passing `signal` to `fetch` is not enough: Node.js links
+ * it weakly, so after a garbage collection it may no longer abort the read.
  */
 export async function readBody(
   { body }: Response,

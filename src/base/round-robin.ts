@@ -6,13 +6,13 @@
 
 /** Selects the queue that an item joins. */
 export interface QueueKey {
-  /** What the group belongs to, the largest first. These take turns, too, however many groups each has. */
+  /** The levels above the group, outermost first. Divisions are served in turn, too, however many groups each has. */
   readonly divisions?: readonly string[] | undefined;
   readonly group: string;
   readonly member: object;
 }
 
-/** With this key alone, a `RoundRobin` is a plain queue that items can leave. */
+/** If all items use this key, a `RoundRobin` is a plain FIFO queue that also supports removal. */
 export const IN_ORDER: QueueKey = { group: '', member: {} };
 
 /** An item that waits. */
@@ -31,7 +31,7 @@ interface Branch {
 }
 
 interface Parent {
-  /** The next one stands first. */
+  /** In serving order: the first branch is served next. */
   readonly branches: Map<unknown, Branch>;
 }
 
@@ -53,7 +53,10 @@ export class RoundRobin<Item> {
     return this.#root.branches.size === 0;
   }
 
-  /** `next` skips the items of the group, also later ones, until the returned function is called. One pause at a time. */
+  /**
+   * `next` skips the items of the group, including those added later, until the returned function is called. The group
+   * must not be paused already.
+   */
   pause({ divisions = [], group }: QueueKey): () => void {
     const aside: Parent = { branches: new Map() };
     const name = `group ${group}`;
@@ -138,7 +141,7 @@ function createPath(root: Parent, names: readonly string[]): Parent {
   return parent;
 }
 
-/** Removes a branch, and the branches above it that have no other. */
+/** Removes a branch, and each ancestor that becomes empty. */
 function detach(first: Branch): void {
   for (let branch: Branch | Parent = first; 'parent' in branch; branch = branch.parent) {
     branch.parent.branches.delete(branch.name);
@@ -178,7 +181,7 @@ function unlink<Item>(entry: Entry<Item>, queue: MemberQueue<Item>): void {
   entry.next = undefined;
 }
 
-/** Serves queues in turn: `queues` is changed so that the next one stands first. */
+/** Serves queues in turn. Rotates `queues`, so that the next call starts with the following queue. */
 export function nextOfAll<Item>(queues: RoundRobin<Item>[]): Item | undefined {
   for (const queue of [...queues]) {
     queues.push(queues.shift()!);

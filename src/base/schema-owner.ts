@@ -1,17 +1,17 @@
 /**
- * Keeps a PostgreSQL session from running code of other roles with its own rights: in schemas of the search path, and in a
- * schema that another role has created first.
+ * Keeps a PostgreSQL session from running other roles' code with the session's rights. Such code could be in a schema
+ * of the search path, or in a schema that another role has created first.
  */
 
 /**
- * The search path of all statements. An operator in another schema is preferred if its types match more closely: with
- * `||(text, bigint)` in `public`, any role could decide what `'a' || 1::bigint` is.
+ * The search path of all statements. It has no other schemas, because PostgreSQL prefers the operator whose types match
+ * best: with `||(text, bigint)` in `public`, any role could decide what `'a' || 1::bigint` is.
  */
 export const SEARCH_PATH = 'pg_catalog, pg_temp';
 
 /**
- * An SQL expression: the name of the schema's owner if the current role should not run its code, otherwise null. Trusted
- * are the role itself and superusers, and for other roles than superusers the owner of the database.
+ * An SQL expression: the name of the schema's owner if the current role should not run its code, otherwise null. A role
+ * trusts itself and superusers. A role that is not a superuser also trusts the owner of the database.
  */
 export function untrustedOwner(schema: string): string {
   return `(select o.rolname::text
@@ -25,7 +25,7 @@ export function untrustedOwner(schema: string): string {
       and (me.rolsuper or o.oid <> d.datdba))`;
 }
 
-/** What the operator can do about it. */
+/** Tells the operator what to do about an untrusted owner. */
 export function ownerAdvice(schema: string, owner: string): string {
   const advice = `connect as ${owner} or, if this role is no superuser, make ${owner} the owner of the database`;
   return `the schema ${schema} belongs to the role ${owner}, whose code would run with the rights of this one: ${advice}. If you have not created the schema, drop it`;

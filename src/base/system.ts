@@ -2,7 +2,8 @@
  * The clock and the random numbers of the machine. Folders that must be deterministic never import this file;
  * they get a `Clock` and a `Random` as arguments.
  *
- * `node:crypto` and `node:fs` are loaded at their first use: importing them takes a third of the time of `import 'holdfast'`.
+ * `node:crypto` and `node:fs` are loaded at their first use: importing them takes a third of the time of
+ * `import 'holdfast'`.
  */
 import { uptime } from 'node:os';
 import { type Clock, inBackground, sleepAwareClock } from './clock.ts';
@@ -37,13 +38,13 @@ export function bootId(): string {
   return knownBootId;
 }
 
-/** The same clock, whose timers do not keep the process running. */
+/** Like `systemClock`, but its timers do not keep the process running. */
 export const backgroundClock: Clock = inBackground(systemClock);
 
 const pending = setInterval(() => {}, 2 ** 30).unref();
 let refs = 0;
 
-/** Keeps the process running until `unrefProcess` was called as often. For waits without a timer or socket. */
+/** Keeps the process running until the matching call of `unrefProcess`. For waits without a timer or socket. */
 export function refProcess(): void {
   if (refs++ === 0) pending.ref();
 }

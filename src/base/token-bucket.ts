@@ -32,7 +32,7 @@ export class TokenBucket {
     return true;
   }
 
-  /** Adds tokens, up to the burst. A negative number takes them, and may leave less than none. */
+  /** Adds tokens, up to the burst. A negative count removes tokens, and may leave a negative balance. */
   add(count: number): void {
     this.#left = Math.min(this.#rate.burst, this.#left + count);
   }

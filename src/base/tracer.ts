@@ -1,6 +1,6 @@
 /**
- * The tracing interface of this package. Without a tracer, nothing is recorded and nothing is paid for it. Methods of
- * tracers and spans must not throw, because the traced work would fail.
+ * The tracing interface of this package. Without a tracer, tracing costs nothing. Methods of tracers and spans must not
+ * throw, because the traced work would fail.
  *
  * The interface is small and our own, so that no other file depends on a tracing library.
  * `holdfast/opentelemetry` implements it with the OpenTelemetry API.
