@@ -9,7 +9,7 @@
 import { toHex } from '../base/bytes.ts';
 import { type AuditEntry, canonical, ERA_ACT, NO_HASH, PRUNE_ACT, type Sha256 } from './audit.ts';
 
-/** An entry's number and hash. Store it where those who can change the log cannot change it. */
+/** An entry's number and hash. Store it out of the reach of users who can change the log. */
 export interface Anchor {
   readonly seq: number;
   readonly hash: string;
@@ -55,12 +55,12 @@ const ANCHOR_MISMATCH =
 export class ChainCheck {
   readonly #sha256: Sha256;
   readonly #expected: readonly Anchor[];
-  readonly #met = new Set<Anchor>();
+  readonly #matchedAnchors = new Set<Anchor>();
   readonly #forks: Fork[] = [];
   #fault: AuditFault | undefined;
   #first: AuditEntry | undefined;
   #last: AuditEntry | undefined;
-  /** An entry records the pruning of everything before the first entry. */
+  /** Whether some entry records that everything before the first entry was pruned. */
   #isPruneRecorded = false;
 
   /** `expected`: entries that the log must contain with these hashes. */
@@ -147,7 +147,7 @@ export class ChainCheck {
     for (const anchor of this.#expected) {
       if (anchor.seq !== seq) continue;
       if (anchor.hash !== hash) return ANCHOR_MISMATCH;
-      this.#met.add(anchor);
+      this.#matchedAnchors.add(anchor);
     }
     return undefined;
   }
@@ -159,7 +159,7 @@ export class ChainCheck {
   }
 
   #verifyAnchor(anchor: Anchor): void {
-    if (this.#met.has(anchor)) return;
+    if (this.#matchedAnchors.has(anchor)) return;
     const first = this.#first?.seq ?? 1;
     const { seq, hash } = anchor;
     if (seq === first - 1) {

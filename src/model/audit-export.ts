@@ -54,7 +54,7 @@ export function writeExport(entries: readonly AuditEntry[], head: SignedHead): s
 
 export interface CheckOptions {
   readonly sha256: Sha256;
-  /** Verifies an Ed25519 signature. Returns false also if `key` is not a key. */
+  /** Verifies an Ed25519 signature. Returns false if the signature is wrong or `key` is malformed. */
   readonly verify: (key: string, signed: Bytes, signature: Bytes) => boolean;
   /** The known keys of the authority. If absent, any key is accepted, and the signature proves no origin. */
   readonly keys?: readonly PublicSealKey[] | undefined;
@@ -114,8 +114,8 @@ export function keyIdOf({ key }: SignedHead): string {
 }
 
 /** Parses `SEQ:HASH`; `undefined` for anything else. */
-export function readAnchor(said: string): Anchor | undefined {
-  const [, seq, hash] = /^(\d{1,15}):([0-9a-f]{64})$/.exec(said) ?? [];
+export function readAnchor(input: string): Anchor | undefined {
+  const [, seq, hash] = /^(\d{1,15}):([0-9a-f]{64})$/.exec(input) ?? [];
   return seq !== undefined && hash !== undefined ? { seq: Number(seq), hash } : undefined;
 }
 

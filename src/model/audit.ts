@@ -122,8 +122,8 @@ const NAME_LENGTH_MAX = 128;
 const TEXT_LENGTH_MAX = 512;
 
 /**
- * Returns a copy, which keeps no memory of a longer text. Also replaces half surrogate pairs: they have no
- * UTF-8, so different texts would have the same hash.
+ * Truncates a text. Returns a copy, so that the longer text does not stay in memory. Also replaces lone surrogates:
+ * UTF-8 cannot encode them, so different texts would have the same hash.
  */
 export function short(value: string, lengthMax: number = TEXT_LENGTH_MAX): string {
   const cut = value.length <= lengthMax ? value : `${value.slice(0, lengthMax - 1)}…`;

@@ -10,7 +10,7 @@ export class ConcurrencyLimit {
   /** A change takes effect with the next call of `enter` or `leave`. */
   max: number;
   #running = 0;
-  /** Created when it is used: most limits are never reached. */
+  /** Created lazily, because most limits are never reached. */
   #waiting: RoundRobin<() => void> | undefined;
 
   constructor(max: number) {
@@ -22,8 +22,8 @@ export class ConcurrencyLimit {
   }
 
   /**
-   * Rejects at once if the signal aborts while the task waits. A task that has begun must check the signal itself. It needs
-   * one free place to begin, and then counts as `weight` tasks.
+   * Rejects immediately if the signal aborts while the task waits. A running task must check the signal itself. A task
+   * needs one free slot to begin, and then counts as `weight` tasks.
    */
   async run<T>(task: () => Promise<T>, signal?: AbortSignal, weight = 1): Promise<T> {
     const place = this.enter(
@@ -38,7 +38,7 @@ export class ConcurrencyLimit {
     }
   }
 
-  /** Takes a place, or returns a promise that resolves when it has taken one. Call `leave` to give it up. */
+  /** Takes a slot. If none is free, returns a promise that resolves when a slot is taken. `leave` frees the slot. */
   enter(onCancel?: OnCancel, weight = 1): Promise<void> | undefined {
     if (this.#running >= this.max) return this.#wait(onCancel, weight);
     this.#running += weight;

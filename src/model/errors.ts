@@ -81,7 +81,7 @@ export interface ErrorDetails {
   readonly reason?: LossReason;
   /** With `deadlock`: the names in the cycle, in order. */
   readonly cycle?: readonly string[];
-  /** With `not-acquired`: the present holder, and since when, in milliseconds since 1970. */
+  /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. */
   readonly holder?: string | undefined;
   readonly sinceMs?: number | undefined;
   /** With `internal`: the fault has stopped the embedded store, which must be opened again. */
@@ -132,7 +132,7 @@ export class HoldfastError extends Error {
     this.details = details;
   }
 
-  /** For logs. `JSON.stringify` would drop the message and refuse a token. */
+  /** For logs. Without this, `JSON.stringify` would drop the message, and throw on a token (a `bigint`). */
   toJSON(): Record<string, unknown> {
     const { name, code, outcome, message, cause } = this;
     const details = Object.entries(this.details).map(([key, value]) => [

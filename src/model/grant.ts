@@ -10,8 +10,8 @@ import { parseToken, type Token } from './token.ts';
 export const AUTHORITY_NAME_LENGTH_MAX = 64;
 
 /**
- * A grant may pass from process to process. The orders of its second holder begin with a multiple of this, those of the third
- * one with a higher multiple, and so on. So guards refuse operations of earlier holders. A holder's own numbers are added.
+ * A grant may pass from process to process. Each holder after the first gets a higher multiple of this as the base of
+ * its orders, and adds its own operation numbers. So guards refuse the operations of earlier holders.
  */
 export const ORDERS_PER_HOLDER: number = 2 ** 32;
 
@@ -34,7 +34,7 @@ export interface GrantData {
   readonly holder?: string | undefined;
   /** A number below 2^32 that rises with each write of one grant, so that guards refuse a delayed older write. */
   readonly order?: number | undefined;
-  /** `false` if the grant had already ended when this was made of it. */
+  /** `false` if the grant had already ended when it was converted to this data. */
   readonly held?: boolean | undefined;
 }
 
@@ -91,7 +91,7 @@ export function readGrant(
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
   const { token, authorityName, mode } = grant as HeldGrant;
-  // A grant itself checks that it is held. Its text contains whether it was.
+  // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? refuseEnded : undefined } =
     grant as HeldGrant;
   const { holder = grant.holder } = more;
@@ -100,10 +100,10 @@ export function readGrant(
   const isText = (value: unknown): boolean => value === undefined || typeof value === 'string';
   const isCount = (value: unknown, least: number): boolean =>
     Number.isSafeInteger(value) && (value as number) >= least;
-  const isWell =
+  const isValid =
     Array.isArray(locks) &&
     locks.length > 0 &&
-    // The authority takes several ill-formed names for one.
+    // Different names with lone surrogates can be the same name to the authority.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
     [holder, authorityName, kind, seal].every(isText) &&
     (authorityName?.length ?? 0) <= AUTHORITY_NAME_LENGTH_MAX &&
@@ -111,7 +111,7 @@ export function readGrant(
     (ensureHeld === undefined || typeof ensureHeld === 'function') &&
     (kind === 'semaphore' ? isCount(slot, 0) : slot === undefined) &&
     (order === undefined || isCount(order, 1));
-  if (!isWell) throw invalid(grant);
+  if (!isValid) throw invalid(grant);
   if (kind === 'read-write-lock' && mode === undefined) throw withoutMode();
   return {
     locks,
@@ -121,7 +121,7 @@ export function readGrant(
     slot,
     order,
     holder,
-    // Other languages send an empty text for a missing one. As a name, it would replace that of the real authority.
+    // Clients in other languages send '' for a missing name. It must not replace the name of the real authority.
     authorityName: authorityName || undefined,
     mode,
     ensureHeld,
@@ -129,8 +129,9 @@ export function readGrant(
 }
 
 /**
- * Adds a holder's own number to the order with which the holder begins. A larger one, such as a time in ms, would be that of a
- * later holder, and guards would refuse the real one. Errors: `token-invalid`.
+ * Adds a holder's own operation number to its base order. The number must be below `ORDERS_PER_HOLDER`. A larger
+ * number, such as a time in ms, would look like the order of a later holder, and guards would refuse the real holder.
+ * Errors: `token-invalid`.
  */
 function addOrders(first: number | undefined, own: number | undefined): number | undefined {
   for (const order of [first, own]) {
@@ -155,15 +156,15 @@ export function orderOfHolder(order = 0): number | undefined {
 }
 
 /**
- * The order to compare with the highest one under the same token. `undefined` if the operation has no number of its own, and the
- * same holder has sent both.
+ * Returns the order to compare with `highest`, the highest order seen under the same token. Returns `undefined` if the
+ * operation has no number of its own and both orders belong to the same holder.
  */
 export function comparableOrder(order = 0, highest = 0): number | undefined {
   const hasNumber = order % ORDERS_PER_HOLDER !== 0;
   return hasNumber || orderOfHolder(order) !== orderOfHolder(highest) ? order : undefined;
 }
 
-/** Whether an operation comes after one with a higher order under the same token. */
+/** Whether an operation with a higher order was already seen under the same token. */
 export function isOutdated(order: number | undefined, highest = 0): boolean {
   return (comparableOrder(order, highest) ?? highest) < highest;
 }

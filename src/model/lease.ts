@@ -33,12 +33,12 @@ export interface LeaseInfo {
   readonly keys?: readonly Bytes[];
 }
 
-/** Which keys `leaseInfo` answers. */
+/** Selects the keys that `leaseInfo` returns. */
 export interface LeaseKeysRequest {
   readonly keys?: boolean;
   /**
-   * Only the first key in each of these ranges is wanted, which costs the same however many the lease has. An
-   * engine that cannot do so answers all keys.
+   * Asks for only the first key in each of these ranges, so the cost does not depend on how many keys the lease has. An
+   * engine that does not support this returns all keys.
    */
   readonly firstIn?: readonly KeyRange[];
 }

@@ -2,9 +2,9 @@
  * Chooses revision and era for a restored store, so that its tokens are above all that were granted before.
  *
  * It is unknown how far tokens have risen since the backup, and the same backup may have been restored elsewhere. So
- * the clock decides. The new revision is the number of 10-microsecond steps since 2020. A store is ahead of it only
- * while it has written more than 100,000 revisions a second since its start. The new era is at least the number of
- * days since then.
+ * the clock decides. The new revision is the number of 10-microsecond steps since 2020. A store is ahead of that number
+ * only if it has averaged more than 100,000 revisions a second since its start. The new era is at least the number of
+ * days since 2020.
  */
 import { REVISION_MAX } from './token.ts';
 

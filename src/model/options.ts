@@ -14,7 +14,10 @@ type CheckOf<V> = [V] extends [number]
         ? 'string'
         : true;
 
-/** Callers pass settings that may be missing, such as `process.env.TTL`, also with `exactOptionalPropertyTypes`. */
+/**
+ * Whether an option accepts an explicit `undefined`. Callers pass settings that may be missing, such as
+ * `process.env.TTL`, and that must compile with `exactOptionalPropertyTypes`.
+ */
 type AllowsUndefined<T, K extends keyof T> =
   Pick<T, K> extends Required<Pick<T, K>>
     ? true
@@ -57,7 +60,7 @@ function refusal(problem: string, names: Readonly<Record<string, OptionCheck>>):
   return new HoldfastError('invalid-argument', `${problem}; the options are: ${known}`);
 }
 
-/** Without type checks, an option such as `ttl` would be ignored. */
+/** Refuses options for a recipe that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
 export function refuseOptions(recipe: string, extra: readonly unknown[]): void {
   if (extra.every((argument) => argument === undefined)) return;
   const text = `hf.${recipe}() takes no options: pass them to its calls, or to connect()`;

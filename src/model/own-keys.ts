@@ -23,7 +23,7 @@ export const SIGNER_KEY: Bytes = utf8('\0signer');
 export const DETACHED_LEASES: Bytes = utf8('\0limit/');
 
 /**
- * Backups leave these out: a client could take one while access control is off, and forge logins and sealed
+ * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and sealed
  * tokens later. A restored store makes new keys; a restored witness or log no longer signs.
  */
 export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY, SIGNER_KEY];

@@ -49,7 +49,7 @@ export function contains(range: Interval, key: Bytes): boolean {
   );
 }
 
-/** The same for the range of a request. Quick for single keys. */
+/** Like `contains`, for a `KeyRange`. Fast for single keys. */
 export function includesKey(range: KeyRange, key: Bytes): boolean {
   return isSingle(range) ? equalBytes(range.key, key) : contains(interval(range), key);
 }

@@ -66,8 +66,8 @@ export interface Sealer {
     options?: { readonly signal?: AbortSignal | undefined },
   ): Promise<SealedToken>;
   /**
-   * Signs with the next key from now on, which is already published. With `discard` the old keys are
-   * withdrawn, and guards reject their seals as soon as they fetch the keys again.
+   * Switches signing to the next key, which is already published. With `discard` the old keys are withdrawn, and guards
+   * reject their seals as soon as they fetch the keys again.
    */
   rotate(options?: { readonly discard?: boolean | undefined }): Promise<{
     readonly keyId: string;

@@ -3,8 +3,8 @@ import type { Bytes } from '../base/bytes.ts';
 import type { KeyRange } from './range.ts';
 
 /**
- * The number of a change in the history of the store. It stays below 2^48 (see `token.ts`), so a number is
- * exact.
+ * The number of a change in the history of the store. It stays below 2^48 (see `token.ts`), so a JavaScript `number`
+ * holds it exactly.
  */
 export type Revision = number;
 
@@ -48,7 +48,7 @@ export interface RangeRequest extends KeyRange {
   readonly maxCreateRevision?: Revision;
 }
 
-/** Whether keys of the range may be left out for their revisions. */
+/** Whether the request filters keys by their create or mod revision. */
 export function hasFilter(request: RangeRequest): boolean {
   return Boolean(
     request.minModRevision ||

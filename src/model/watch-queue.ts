@@ -28,7 +28,7 @@ export interface WatchProducer {
 
 const QUEUED_BYTES_MAX = 32 * 2 ** 20;
 
-/** The memory of all events that wait for slow readers. Each queue may use as much as it leaves free. */
+/** The memory of all events that wait for slow readers. A queue may not grow larger than the memory still free. */
 export class QueueMemory {
   readonly bytesMax: number;
   usedBytes = 0;

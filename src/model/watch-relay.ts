@@ -10,7 +10,7 @@ export interface RelayOptions {
   readonly onEnd?: () => void;
 }
 
-/** A watch with the converted batches of `source`, which it closes at its end. */
+/** A watch with the converted batches of `source`. When it ends, it closes `source`. */
 export function relayWatch(source: Watch, options: RelayOptions): Watch {
   const { convert = (batch) => [batch], onEnd } = options;
   const inner = supportListener(source);

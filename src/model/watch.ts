@@ -79,7 +79,7 @@ export interface ListenedWatch extends Watch {
 /** The memory that an event takes besides its key and values. */
 const EVENT_BYTES = 200;
 
-/** The weights of long lists, because thousands of watches may share one. */
+/** Caches the weights of long lists, because thousands of watches may share one list. */
 const WEIGHTS = new WeakMap<readonly Event[], number>();
 const LONG_LIST_EVENTS = 64;
 
