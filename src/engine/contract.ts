@@ -38,7 +38,7 @@ export type { EngineMetricsSnapshot, Status };
  */
 export type OnGrowth = (bytes: number) => void;
 
-/** Receives the failure of each attempt to reach the authority that is followed by another one. */
+/** Receives the error of each failed attempt to reach the authority, if the attempt will be retried. */
 export type OnRetry = (error: HoldfastError) => void;
 
 /** Runs a long read when its turn has come. */
@@ -48,8 +48,8 @@ export interface CallOptions {
   /** An abort ends the wait. A write in progress may still happen (`outcome: 'unknown'`). */
   readonly signal?: AbortSignal | undefined;
   /**
-   * The client for which a server sends the request. While more writes wait than an embedded engine can commit
-   * at once, clients take turns. On etcd, each group has its own stream for watches.
+   * The client for which a server sends the request. If more writes are queued than an embedded engine can
+   * commit in one batch, it serves clients round-robin. On etcd, each group has its own stream for watches.
    */
   readonly client?: QueueKey | undefined;
   /**
@@ -66,7 +66,7 @@ export interface CallOptions {
 
 /** The keys of leases at the moment of a write. */
 export interface LeaseKeys {
-  /** Returns the first key of the lease in each of these ranges in which it has any. */
+  /** Returns the lease's first key in each range. Skips ranges in which the lease has no key. */
   firstKeys(lease: LeaseId, ranges: readonly KeyRange[]): readonly Bytes[];
 }
 
@@ -78,13 +78,14 @@ export interface TxnOptions extends CallOptions {
    */
   readonly shareRevision?: boolean | undefined;
   /**
-   * The era in which the revisions were read that the transaction compares. An engine whose revisions can repeat after a restore
-   * refuses it with `compacted` in a later era. Only for transactions that attach a lease, and not with `shareRevision`.
+   * The era in which the caller read the revisions that the transaction compares. If the era has risen
+   * since, an engine whose revisions can repeat after a restore refuses the transaction with `compacted`.
+   * Only for transactions that attach a lease, and not with `shareRevision`.
    */
   readonly readInEra?: number | undefined;
   /**
-   * Called with the milliseconds for which all other requests had to wait for this one, also if it is refused.
-   * Embedded engines call it when they evaluate a transaction that writes.
+   * Called with the milliseconds for which this request blocked all others, even if it is refused. Embedded
+   * engines call it when they evaluate a transaction that writes.
    */
   readonly onEvaluated?: ((ms: number) => void) | undefined;
 }
@@ -110,7 +111,10 @@ export interface Capabilities {
 export interface Engine extends AsyncDisposable {
   readonly capabilities: Capabilities;
 
-  /** Reads a range. The era of the header may be an earlier one; `txn` returns the current one. Errors: `key-empty`, `compacted`, `future-revision`. */
+  /**
+   * Reads a range. The era in the header may be stale; `txn` returns the current era. Errors: `key-empty`,
+   * `compacted`, `future-revision`.
+   */
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResult>;
 
   /**
@@ -127,7 +131,7 @@ export interface Engine extends AsyncDisposable {
   /** Grants a lease. Errors: `lease-exists`, `lease-ttl-too-large`, `no-space`. */
   grantLease(request: LeaseGrantRequest, options?: CallOptions): Promise<LeaseGrant>;
 
-  /** Renews a lease to its full TTL. Errors: `lease-not-found`, also while the lease is ending. */
+  /** Renews a lease to its full TTL. Errors: `lease-not-found` if the lease does not exist or is ending. */
   keepAlive(id: LeaseId, options?: CallOptions): Promise<LeaseRenewal>;
 
   /** Ends a lease and deletes its keys, in one revision unless they are very many. Errors: `lease-not-found`. */
@@ -172,10 +176,10 @@ export interface Engine extends AsyncDisposable {
   /** Ends a lease as soon as this process has ended. Absent if the authority cannot detect that. */
   readonly bindLease?: (id: LeaseId) => Promise<void>;
 
-  /** Lets the time of a lease pass also while no process uses the store. Absent if the authority always runs. */
+  /** Makes a lease count down even while no process uses the store. Absent if the authority always runs. */
   readonly detachLease?: (id: LeaseId) => Promise<void>;
 
-  /** Whether another process has the store for the moment, so that `synchronous` answers nothing. */
+  /** Whether another process currently owns the store. If so, the `synchronous` operations return `undefined`. */
   readonly isForwarding?: () => boolean;
 
   /** Does work that makes the next start faster, while calls go on. `close` need not wait for it. Never fails. */
@@ -189,13 +193,12 @@ export interface Engine extends AsyncDisposable {
 }
 
 /**
- * Synchronous operations, for servers that answer many requests in one turn of the event loop. Results and
- * errors are those of the asynchronous operation of the same name. `undefined` means that the answer would
- * take too long, or that others have used up the time before the next turn of the event loop; call the
- * asynchronous operation instead.
+ * Synchronous operations, for servers that answer many requests in one turn of the event loop. Results and errors are
+ * those of the asynchronous operation of the same name. `undefined` means that the answer would take too long, or
+ * that other requests have used up the time budget of this turn; call the asynchronous operation instead.
  */
 export interface SynchronousEngine {
-  /** Takes at most a fraction of a millisecond. At the newest revision, a single key and a count always have an answer. */
+  /** Takes at most a fraction of a millisecond. Always answers a single-key read or a count at the newest revision. */
   range(request: RangeRequest): RangeResult | undefined;
   /** Changes with every change of the data. While it is the same, every `range` has the same result. */
   dataVersion(): number | undefined;

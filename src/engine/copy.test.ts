@@ -77,7 +77,7 @@ describe('copy', () => {
       );
       await from!.txn({ success: [{ type: 'put', key: utf8('k') }] });
       await from!.raiseEra(4);
-      // The key of its own era is no content.
+      // The target's era key does not count as content.
       await to!.raiseEra(2);
       expect(await copy(from!, to!)).toMatchObject({ keys: 1, target: { era: 5 } });
       const newcomer = await openEtcd(`etcd://127.0.0.1:${servers[1]!.port}`);

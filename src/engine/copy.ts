@@ -2,10 +2,9 @@
  * Copies all data from one engine to another. The queue of each lock keeps its order, and all later tokens
  * are above all earlier ones.
  *
- * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids
- * and start with their full TTL. Versions and revisions start anew. First the era of the target is raised
- * above that of the source. A grant of the source is not held at the target, but its claim keeps its place in
- * the queue.
+ * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
+ * with their full TTL. Versions and revisions start anew. First the era of the target is raised above that of the
+ * source. A grant from the source is not valid at the target, but its claim keeps its place in the queue.
  *
  * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
  * before the next attempt.
@@ -153,7 +152,7 @@ function* splitByLimits(
   if (part.length > 0) yield part;
 }
 
-/** Fails if the lease of the key has ended meanwhile: without it, the key would stay for ever. */
+/** Fails if the key's lease has ended meanwhile, because a key without its lease would never expire. */
 function toPut(kv: KeyValue, leases: IdMap<LeaseId, true>): Operation {
   const { key, value, lease } = kv;
   if (lease === 0n) return { type: 'put', key, value };

@@ -14,7 +14,8 @@ export function pathOf(url: string): string {
       `${url} looks like the address of a server; write etcd://${url}, or ./${url} for a directory`,
     );
   }
-  // Each machine would use a directory of its own. The message leaves the text out, because it may have a password.
+  // Treated as a path, such a URL would give each machine its own store. The message omits the URL, because
+  // it may contain a password.
   if (!/^file:/i.test(url) && /^["'\s]|:\/\//.test(url)) {
     throw new HoldfastError(
       'invalid-argument',

@@ -45,9 +45,7 @@ export const VERSION = '0.1.0';
 const QUOTA_BYTES = 8 * 2 ** 30;
 /** A table can address 32 GiB. Snapshots and fragmentation take a part of that. */
 const QUOTA_BYTES_MAX = 16 * 2 ** 30;
-/**
- * All changes of one request, including the former values, may take four times as much (`mvcc/change-limit.ts`).
- */
+/** The changes of one request, including the former values, may be four times this size (`mvcc/change-limit.ts`). */
 const REQUEST_BYTES_MAX = 16 * 2 ** 20;
 const RETAIN_BYTES_MIN = 16 * 2 ** 20;
 const RETAIN_BYTES_MAX = 64 * 2 ** 20;

@@ -53,7 +53,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => stalled!.signal('SIGCONT'));
     await stalled!.stopProcess();
     const from = performance.now();
-    // A read may be repeated at another member, also if the stalled one was the leader.
+    // A read may be retried at another member, even if the stalled member was the leader.
     await engine.range({ key: utf8('x') });
     const other = await opened(`etcd://${new URL(cluster.urls[1]!).host}`);
     await put(other, 'seen');
@@ -133,7 +133,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => cluster.stop());
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
     const engine = await opened(url, { attemptMs: 300 });
-    // All members are stalled, so a repetition at another one would show at the end.
+    // All members are stalled, so a retry at another member would be visible in the final state.
     const goOn = (): void => {
       for (const member of cluster.members) member.signal('SIGCONT');
     };

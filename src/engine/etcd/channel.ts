@@ -37,14 +37,14 @@ interface Login {
   readonly done: Promise<void>;
 }
 
-/** A token of this age cannot have expired. */
+/** A token younger than this cannot have expired. */
 const TOKEN_FRESH_MS = 1_000;
 const DEFAULT_ATTEMPT_MS = 2_000;
 const DEFAULT_CALL_MS = 8_000;
 const CONNECT_TIMEOUT_MS = 1_500;
 /** How long a connection with open calls may be silent before a ping. */
 const KEEPALIVE_MS = 5_000;
-/** How long a ping may be unanswered at least before the connection counts as dead. */
+/** The minimum time to wait for the answer to a ping before the connection counts as dead. */
 const KEEPALIVE_TIMEOUT_MS_MIN = 2_000;
 /** The pause after all members have refused a call. */
 const ROUND_PAUSE_MS = 100;
@@ -137,7 +137,7 @@ export class Channel {
     this.#current++;
     this.#client = this.#connection();
     this.#updateMetadata();
-    // Calls on it may still be answered.
+    // Open calls on the old connection may still be answered.
     void left
       .close()
       .catch(() => {})
@@ -184,7 +184,7 @@ export class Channel {
     return client;
   }
 
-  /** How long to wait for one member. With a single one, another connection would not answer sooner. */
+  /** How long to wait for one member. Unlimited if there is only one member: reconnecting would not be faster. */
   get #patienceMs(): number {
     return this.#endpoints.length === 1 ? Number.POSITIVE_INFINITY : this.attemptMs;
   }
@@ -205,8 +205,8 @@ export class Channel {
   }
 
   /**
-   * Call this when a stream was refused, because etcd does not report whether the login had expired. If the login is
-   * old, forgets it and returns true: the stream can then be opened again, with a new login.
+   * Drops the login and returns true if it is old enough to have expired. The caller can then reopen its stream with
+   * a new login. Call this after a stream was refused: etcd does not report whether an expired login was the cause.
    */
   forgetOldLogin(): boolean {
     const login = this.#login;
@@ -233,7 +233,7 @@ export class Channel {
     return this.#login.done;
   }
 
-  /** Drops the token, unless there is a newer login. Old versions of etcd refuse a login with an expired one. */
+  /** Drops the token, unless there is a newer login. Old etcd versions refuse a login that carries an expired token. */
   #forget(login: Login | undefined): void {
     if (login !== this.#login) return;
     this.#login = undefined;
@@ -298,7 +298,7 @@ function withReason(failure: HoldfastError, refusal: HoldfastError | undefined):
   return new HoldfastError('unavailable', refusal.message, { cause: refusal, outcome });
 }
 
-/** The name is empty if access control was turned on after the login, which then gave no token. */
+/** "user name is empty" means that access control was enabled after the login, so the login returned no token. */
 function needsLogin({ code, message }: HoldfastError): boolean {
   return (
     code === 'unauthenticated' && /auth token|auth store is old|user name is empty/.test(message)

@@ -32,7 +32,10 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
   }
 }
 
-/** Saves the wait for a watch that is never cancelled. Only for etcd: a Holdfast server would undo its whole history for it. */
+/**
+ * Whether revision 1 is still readable. If so, the caller can skip `findCompactRevision`, which would wait
+ * for its timeout. Only for etcd: a Holdfast server would undo its whole history to answer this read.
+ */
 export function hasFirstRevision(channel: Channel): Promise<boolean> {
   return channel.unary(KVService.Range, { key: ERA_KEY, revision: 1 }, { effect: 'read' }).then(
     () => true,

@@ -30,14 +30,14 @@ export interface EtcdOptions {
   readonly callTimeoutMs?: number | undefined;
   /** Report the first failure of a member instead of trying another one. */
   readonly failFast?: boolean | undefined;
-  /** Called when a connection has ended, also if there was no open call. */
+  /** Called when a connection has ended, even if it had no open call. */
   readonly onDisconnect?: (() => void) | undefined;
   /**
    * Set by a Holdfast server that serves this engine. The members must be etcd: Holdfast servers refuse its
    * requests.
    */
   readonly isForServer?: boolean | undefined;
-  /** Adds the context of the active span to requests. A batch of several requests gets that of the first. */
+  /** Adds the context of the active span to requests. A batch gets the context of its first request. */
   readonly tracer?: Tracer | undefined;
   /**
    * Called if the release of the cluster has known faults, and when its space will soon be used up.
@@ -98,8 +98,8 @@ export interface EtcdConfig extends EtcdOptions {
 const DEFAULT_PORT = 2379;
 
 /**
- * Parses `etcd://user:secret@a:2379,b,c:2381`, `etcds://` with TLS, and `etcd+unix:/path` for a socket. A URL without the
- * password takes it from HOLDFAST_PASSWORD, so that it does not appear in arguments.
+ * Parses `etcd://user:secret@a:2379,b,c:2381`, `etcds://` with TLS, and `etcd+unix:/path` for a socket. If the
+ * URL has a user but no password, HOLDFAST_PASSWORD is used, which keeps the password out of command lines.
  */
 export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig {
   if (url.startsWith('etcd+unix:')) {

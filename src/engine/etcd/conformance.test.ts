@@ -1,6 +1,6 @@
 /**
- * The conformance suite on real etcd: all cases on one member, and on three those that several members could
- * break.
+ * The conformance suite on real etcd. All cases run on one member. Cases that replication could break also
+ * run on three members.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';

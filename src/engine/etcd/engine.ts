@@ -179,7 +179,7 @@ export class EtcdEngine implements Engine {
     }
   }
 
-  /** The same as in `status`, which takes several requests. */
+  /** The cluster id that `status` reports, without the several requests that `status` sends. */
   get clusterId(): bigint {
     return this.#history.clusterId;
   }
@@ -199,7 +199,7 @@ export class EtcdEngine implements Engine {
     return { ...rangeResultToModel(response), header };
   }
 
-  /** Not `async`, like `#sendOne` and `#txn`, because every write would pay for the promises. */
+  /** This method, `#sendOne` and `#txn` are not `async`, because the extra promises would slow down every write. */
   txn(request: TxnRequest, options: TxnOptions = {}): Promise<TxnResult> {
     const { signal, shareRevision, readInEra } = options;
     try {
@@ -220,7 +220,7 @@ export class EtcdEngine implements Engine {
     return this.#watches.open(request, client?.group).queue.failOnAbort(signal);
   }
 
-  /** Learns with one request how far all watches have come. */
+  /** Requests a progress notification for all watches, with one request for each stream. */
   requestProgress(): void {
     for (const watches of this.#watches.all) watches.requestProgress();
   }
@@ -258,7 +258,7 @@ export class EtcdEngine implements Engine {
       const renewing = renewLease(this.#channel, options);
       const { header, TTL } = await abortable(renewing, signal);
       this.#renewalLimits.set(id, ttlToModel(TTL));
-      // Otherwise a client that only renews would not notice that the era was raised or the cluster restored.
+      // Reads the era, so that a client that only renews still notices a raised era or a restored cluster.
       if (!this.#history.keepsEra) await abortable(this.#eras.readEnd(), signal);
       return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
@@ -343,7 +343,7 @@ export class EtcdEngine implements Engine {
     };
   }
 
-  /** Streams a snapshot of the server without its final digest. `restore` reads that of a Holdfast server. */
+  /** Streams a snapshot of the server without its final digest. `restore` accepts snapshots of Holdfast servers. */
   async *snapshot(): AsyncGenerator<Uint8Array> {
     refProcess();
     try {
@@ -430,7 +430,8 @@ export class EtcdEngine implements Engine {
           return txnResultToModel(response, header);
         },
         (error) => {
-          // The write that fills the quota is applied, and etcd answers it with the same error as those after it.
+          // etcd applies the write that fills the quota, but answers it with the same error as the writes
+          // that it refuses.
           const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
           if (mayBeApplied && !this.#history.keepsEra) throw withOutcome(error, 'unknown');
           throw nameRefusedKeys(error, request, this.#history.keepsEra);

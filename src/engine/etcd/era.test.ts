@@ -118,7 +118,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     onTestFinished(() => reset.stop());
     const regressed = { code: 'era-regressed' };
     await expect(engine.range({ key: utf8('x') })).rejects.toMatchObject(regressed);
-    // It stays refused, also when the revision has risen as far again.
+    // Calls stay refused, even after the revision has caught up.
     const fresh = await engineAt(reset.port);
     for (let i = 0; i < 10; i++) await fresh.txn({ success: [{ type: 'put', key: utf8('x') }] });
     await expect(grant(engine, id)).rejects.toMatchObject(regressed);

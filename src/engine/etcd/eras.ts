@@ -20,7 +20,7 @@ import { eraOf, type History, type StoredEra } from './history.ts';
 /** How often a request is sent again because another client raised the era meanwhile. */
 const ATTEMPTS = 8;
 
-/** The result of a request that failed because the era was raised. It has the current value of the key. */
+/** The result of a request that failed because the era was raised, with the current value of the era key. */
 export interface EraRaised {
   readonly raisedEra: KeyValue | undefined;
 }
@@ -57,7 +57,7 @@ export class Eras {
     const { header, stored } = await this.#read(signal);
     const { revision, era } = headerToModel(header);
     const present = history.keepsEra ? era : eraOf(stored);
-    // Another request may have adopted the new era meanwhile, but `seen` is from the former one.
+    // Compares with `start.era`: another request may have adopted the new era meanwhile, but `seen` predates it.
     const isRestored = present > start.era && present >= history.era && revision < start.seen;
     if (history.regressed ? present >= history.eraWanted : isRestored) {
       this.#accept(header, stored);
@@ -69,8 +69,8 @@ export class Eras {
   }
 
   /**
-   * Checks in the background whether calls may continue (`History`). Meanwhile they are refused. Asks the next member, because only
-   * the present one may have a wrong history.
+   * Checks in the background whether calls may continue (`History`). They are refused until then. Switches
+   * to the next member, because the wrong history may be limited to the current member.
    */
   recheck(): void {
     if (this.#isChecking) return;
@@ -165,7 +165,7 @@ export class Eras {
     this.#onReplaced();
   }
 
-  /** Another client has raised the era, probably after a restore. */
+  /** Adopts the stored era. If it is higher, another client has raised it, probably after a restore. */
   #adopt(kv: StoredEra | undefined): void {
     const { era } = this.#history;
     this.#history.adoptEra(kv);

@@ -22,7 +22,7 @@ import {
 } from '../../model/txn-contents.ts';
 
 export interface Footprint {
-  /** The keys that it compares or reads. Sorted and without overlaps, as `written`. */
+  /** The keys that the transaction compares or reads. Sorted and without overlaps, like `written`. */
   readonly read: readonly Interval[];
   readonly written: readonly Interval[];
   /** An estimate of the encoded size. */
@@ -36,7 +36,10 @@ export interface Footprint {
 
 /** The encoded size of an operation without its keys and values. */
 const FRAME_BYTES = 48;
-/** In a longer list, duplicates are only removed at the end, because a search for each key would take too long. */
+/**
+ * Duplicates are searched for only in lists up to this length, because the search is slow. The final merge
+ * removes the rest.
+ */
 const SEARCHED_RANGES_MAX = 16;
 
 export function footprint(request: TxnRequest): Footprint {
@@ -88,7 +91,7 @@ function endsBefore(a: Interval, b: Interval): boolean {
   return a.end !== undefined && (b.end === undefined || compareBytes(a.end, b.end) < 0);
 }
 
-/** A set with more ranges takes no others, because each addition costs as much as the set is large. */
+/** A set with more ranges than this is full, because the cost of each insertion grows with the size of the set. */
 const BATCH_RANGES_MAX = 1_024;
 
 /** The keys of the transactions in one batch. */

@@ -6,8 +6,8 @@
  * sent. Then all calls fail until this client or another one raises the era. See `era-guard.ts` for how the
  * era is stored.
  *
- * Another cluster id can also mean that a wrong server was started at the address. So calls also continue when the
- * cluster with the known id answers again, unless it has gone back itself.
+ * Another cluster id can also mean that a wrong server was started at the address. So calls also continue
+ * when the cluster with the known id answers again, unless its own revision has decreased.
  */
 import { type Bytes, text } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -41,9 +41,9 @@ export class History {
   #seen: Revision = 0;
   #era = 0;
   #storedEra: Bytes | undefined;
-  /** Set when the known cluster has gone back. Only a higher era ends this. */
+  /** Set when the revision of the known cluster has decreased. Only a higher era clears it. */
   #regressed: HoldfastError | undefined;
-  /** Set while another cluster answers, or a server that lacks a later era. */
+  /** Set while the answers come from another cluster, or from a server with an older era than the client has seen. */
   #replaced: HoldfastError | undefined;
   #accepted = 0;
 
@@ -84,7 +84,7 @@ export class History {
   /** Converts and checks the header of a linearizable answer to a request that was sent at `start`. */
   confirm(header: ResponseHeader | undefined, start: RequestStart): Header {
     const own = this.header(header);
-    // What the client had seen, or this answer, belongs to the history that was replaced meanwhile.
+    // A new history was accepted meanwhile. `start` or this answer belongs to the old one, so the checks are skipped.
     if (start.accepted !== this.#accepted) return own;
     const clusterId = header?.clusterId ?? 0n;
     this.#clusterId ??= clusterId;
@@ -113,7 +113,7 @@ export class History {
   header(header: ResponseHeader | undefined): Header {
     const own = headerToModel(header);
     if (!this.keepsEra) return { revision: own.revision, era: this.#era };
-    // The era of a history that replaces the known one is taken by `accept`. Before that, it would raise `eraWanted`.
+    // Only `accept` adopts the era of a replacement history. Adopting it earlier would raise `eraWanted`.
     if (own.era > this.#era && this.#continuesWith(header)) this.#era = own.era;
     return own;
   }
@@ -129,7 +129,10 @@ export class History {
     this.#era = Math.max(this.#era, eraOf(kv));
   }
 
-  /** A comparison that fails if the era was raised since this client read it. After a restore, its revision may be the same. */
+  /**
+   * A comparison that fails if the era was raised since this client read it. It compares the value, because
+   * the key's revision may repeat after a restore.
+   */
   eraUnchanged(): Compare {
     const value = this.#storedEra;
     if (value) return { key: ERA_KEY, target: 'value', result: '=', value };

@@ -246,7 +246,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
       ...['done', 'lease-not-found rejected', 'key-not-found rejected'],
       ...['compacted rejected', 'future-revision rejected', 'done'],
     ]);
-    // Each of the others was applied once, and nothing of the refused ones.
+    // Each accepted transaction was applied once, and the refused ones changed nothing.
     await put(engine, 'last');
     const told: string[] = [];
     for await (const { events } of watch) {
@@ -454,7 +454,7 @@ function inOrder(results: readonly PromiseSettledResult<TxnResult>[]): number[] 
   return [...results.keys()].sort((a, b) => place(a) - place(b));
 }
 
-/** The values of these transactions that are still there have the revision that the transactions got. */
+/** Checks that each remaining value of these transactions has the revision that its transaction reported. */
 async function expectWritten(
   engine: Engine,
   names: ReadonlySet<string>,

@@ -10,7 +10,7 @@ import type { OpenFixture, RecipeCase } from '../../testing/recipes/world.ts';
 import { open } from './open.ts';
 import { RECIPE_SKIPS } from './skips.ts';
 
-/** The shortest that etcd grants is two seconds. */
+/** The shortest TTL that etcd grants is two seconds. */
 const TTL_MS = 3_000;
 let fixtures = 0;
 
@@ -77,7 +77,7 @@ function register(
   cases: readonly RecipeCase[],
   open: (one: RecipeCase) => OpenFixture,
 ): void {
-  // The cases wait for leases in real time, so they wait together.
+  // The cases wait for leases in real time, so they run concurrently.
   describe.concurrent(`recipes on ${name}`, () => {
     for (const one of cases) {
       const reason = RECIPE_SKIPS[one.name];

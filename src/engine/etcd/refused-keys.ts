@@ -10,8 +10,9 @@ const PLACE = /^.*?\.holdfast\/((attempt|read-write|semaphore)\/|[^/]+(\/[^/]+\/
 const ATTEMPT_KEY = /\.holdfast\/attempt\/[^/]+\/\d+$/;
 
 /**
- * Returns other errors unchanged. `ownsAttempts`: the server permits each user the attempt keys of its own leases.
- * A permission for those of all users would be dangerous, so the error must not ask for it.
+ * Adds the required key prefixes to a `permission-denied` error, and returns other errors unchanged.
+ * `ownsAttempts` means that the server lets each user access the attempt keys of its own leases. The
+ * message then omits those keys, because access to the attempt keys of all users would be dangerous.
  */
 export function nameRefusedKeys(
   error: unknown,
@@ -32,9 +33,9 @@ export function nameRefusedKeys(
 }
 
 /**
- * The prefix to permit: the claims of a lock are below its name, those of a read-write lock or a semaphore below
- * `<name>.holdfast/<kind>/`, and those of most other recipes below `.holdfast/<kind>/<name>/`. The keys of attempts
- * begin with the lease, which is another one for each session.
+ * The prefix to permit: the claims of a lock are below its name, those of a read-write lock or a semaphore
+ * below `<name>.holdfast/<kind>/`, and those of most other recipes below `.holdfast/<kind>/<name>/`. The
+ * keys of attempts begin with the lease, which differs for each session.
  */
 function placeOf(key: Bytes): string {
   const [place] = PLACE.exec(text(key))!;

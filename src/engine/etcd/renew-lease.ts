@@ -1,4 +1,4 @@
-/** Renews a lease of etcd, which has no other method for that than a stream. */
+/** Renews a lease through a stream, because etcd has no unary method for renewals. */
 
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -47,7 +47,7 @@ export async function renewLease(
 
 /** The number of leases whose limits are kept. The oldest one is forgotten first. */
 const LIMITS_MAX = 1_000;
-/** A session does not wait longer for an answer. */
+/** A session waits at most this long for an answer, so a higher limit would be useless. */
 const ANSWER_MS_MAX = 5_000;
 
 /**

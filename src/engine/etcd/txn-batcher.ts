@@ -195,9 +195,7 @@ export class TxnBatcher {
     }
   }
 
-  /**
-   * The remaining time of a transaction. In a batch the first one, which has waited longest, counts for all.
-   */
+  /** The remaining time of a transaction. A batch uses the time of its first transaction, which has waited longest. */
   #leftMs({ sinceMs }: Item): number {
     const { clock, callTimeoutMs } = this.#options;
     return Math.max(1, callTimeoutMs - (clock.now() - sinceMs));
@@ -211,8 +209,8 @@ function newBatch(own: Footprint): Batch {
 }
 
 /**
- * Adds a transaction to a batch. Returns false if the batch is full, or if a key conflicts. A full store still
- * deletes, so transactions without puts do not join those with puts.
+ * Adds a transaction to a batch. Returns false if the batch is full, or if a key conflicts. A full store
+ * still accepts deletes, so transactions without puts do not join those with puts.
  */
 function joinBatch(batch: Batch, own: Footprint, operationsMax: number, bytesMax: number): boolean {
   if ((own.put === undefined) !== (batch.footprints[0]?.put === undefined)) return false;

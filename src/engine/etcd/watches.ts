@@ -57,9 +57,12 @@ const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 1_000;
 /** etcd ignores requests for progress while a watch is behind, so they are repeated. */
 const PROGRESS_AGAIN_MS = 250;
-const CONFIRMED_AT_ONCE = 8;
+const CONFIRM_CONCURRENCY = 8;
 
-/** A request that is too long for the server ends the stream of all watches. Every server accepts twice this. */
+/**
+ * Limits the range of a watch, because an oversized request ends the stream that all watches share. Every
+ * server accepts twice this size.
+ */
 const KEY_BYTES_MAX = 256 * 1024;
 
 export class Watches {
@@ -248,7 +251,10 @@ export class Watches {
     else for (const watch of waiting) watch.progress(header);
   }
 
-  /** Each confirmation is a request, so few run at a time. Watches that come meanwhile ask again (`#askProgress`). */
+  /**
+   * Each confirmation is a request, so few run at a time. A call during a running round does nothing; its
+   * watches ask again (`#askProgress`).
+   */
   async #confirmAll(watches: readonly EtcdWatch[]): Promise<void> {
     if (this.#isConfirming) return;
     this.#isConfirming = true;
@@ -256,7 +262,7 @@ export class Watches {
     const confirmNext = async (): Promise<void> => {
       for (const watch of remaining) await this.#confirm(watch);
     };
-    await Promise.all(Array.from({ length: CONFIRMED_AT_ONCE }, confirmNext));
+    await Promise.all(Array.from({ length: CONFIRM_CONCURRENCY }, confirmNext));
     this.#isConfirming = false;
   }
 

@@ -3,8 +3,9 @@
  *
  *   kind (1 byte) · length of the key (3) · length of the value (4) · key · value
  *
- * The table has the live keys, and a log record for each revision (see `mvcc/layout.ts`). A log record lists the
- * changes of live keys in its revision. The replay has just applied them, so the journal stores only how many there are.
+ * The table has the live keys, and a log record for each revision (see `mvcc/layout.ts`). A log record
+ * lists the changes of live keys in its revision. The journal stores only the number of these changes,
+ * because the replay has just applied them and can rebuild the record.
  */
 import { writeBytes } from '../../base/allocate.ts';
 import { type Bytes, getUint32, putUint32 } from '../../base/bytes.ts';
@@ -26,7 +27,7 @@ const REMOVE = 2;
 /** Removes a range of keys. The value is the end of the range. */
 const REMOVE_RANGE = 3;
 /**
- * A log record. The replay builds it from the preceding changes of live keys. How many there are is stored in
+ * A log record. The replay builds it from the preceding changes of live keys. Their count is stored in
  * place of the length of the value.
  */
 const LOG = 4;

@@ -27,7 +27,7 @@ const VERSION = 1;
 const HEAD_BYTES = 43;
 const HEAD_SUM_AT = HEAD_BYTES - 4;
 const CHUNK_HEAD = 8;
-/** Synced after so many bytes, so that the sync of a journal batch never waits for the whole checkpoint. */
+/** The file is synced at this interval, so that the sync of a journal batch never waits for the whole checkpoint. */
 const SYNC_BYTES = 2 ** 22;
 
 export interface CheckpointHead extends JournalStart {
@@ -100,7 +100,8 @@ export async function writeCheckpoint(
     putUint32(chunk, 0, chunk.length - CHUNK_HEAD);
     sum = crc32(chunk.subarray(CHUNK_HEAD), sum);
     putUint32(chunk, 4, sum);
-    // Each wait lets another batch of commits in, so a checkpoint that is behind waits only for its syncs.
+    // Each `await` lets another batch of commits run. So a checkpoint that is behind writes synchronously,
+    // and yields only for its syncs.
     if (isBehind) writeFileSync(file.fd, chunk);
     else await file.writeFile(chunk).then(() => endOfTurn());
     written += chunk.length - CHUNK_HEAD;

@@ -70,8 +70,8 @@ export class Checkpoints {
   }
 
   /**
-   * Reserves disk space for a table of this size, by adding zeros to the ends of both files. So it need not wait
-   * for a checkpoint that is being written. Throws `ENOSPC`.
+   * Reserves disk space for a table of this size, by adding zeros to the ends of both files. This is safe
+   * while a checkpoint is being written. Throws `ENOSPC`.
    */
   reserve(recordBytes: number): Promise<void> {
     return this.#resizing.next(() => this.#reserve(recordBytes));
@@ -83,7 +83,8 @@ export class Checkpoints {
     const files = [spare];
     try {
       files.push(await open(this.#newestPath(), 'r+'));
-      // With both files open, our draft exists. It tells a successor not to reuse the checkpoint; see `#recycle`.
+      // While the spare file is open, it has its draft name. That tells a successor not to reuse the
+      // checkpoint, which is open too; see `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);
@@ -135,7 +136,10 @@ export class Checkpoints {
     });
   }
 
-  /** With room for a whole checkpoint, so that `reserve` may extend the file while that is written. */
+  /**
+   * Opens the spare file and extends it to hold the whole checkpoint. `reserve` can then append to the file
+   * while the checkpoint is written.
+   */
   async #openSpare(bytes: number): Promise<FileHandle> {
     const file = await this.#spare.open();
     try {

@@ -46,7 +46,7 @@ export function prepareDirectory(
   if (!create) throw notFound(path);
 }
 
-/** Root could take over the store of another user, who could not open the new files afterwards. */
+/** Refuses to let root take over the store of another user, who could not open the new files afterwards. */
 export function refuseRoot(path: string): void {
   if (process.geteuid?.() !== 0) return;
   const file = statSync(join(path, ERA_FILE), { throwIfNoEntry: false });

@@ -18,7 +18,10 @@ const GROWTH_STEP_BYTES = 2 ** 25;
 const OVERHEAD_BYTES = 2 ** 16;
 /** How often the store tries again to reserve space on a full disk, or without free file descriptors. */
 const RETRY_MS = 100;
-/** Without file descriptors for another segment, the current one may grow by this much. The next start reads it whole. */
+/**
+ * How far the current segment may grow while no file descriptor is free for a new one. The limit exists
+ * because the next start reads the whole segment into memory.
+ */
 const SEGMENT_GROWTH_MAX = 2 ** 29;
 
 export interface DiskReserveOptions {
@@ -64,7 +67,7 @@ export class DiskReserve {
   /** Reserves space for a batch. If the disk is full, waits for `checkpointing`, which removes old segments. */
   async extend(checkpointing: Promise<void> | undefined): Promise<void> {
     const { journal, clock } = this.#options;
-    // The table must not take the space that the next owner needs.
+    // Reserves the next owner's segment first, so that the checkpoint files cannot take its space.
     const isCovered =
       this.#covers(this.#batchBytesMax) ||
       ((await this.#succeeds(journal.reserve())) && (await this.#extendCheckpoints()));
@@ -79,11 +82,11 @@ export class DiskReserve {
   }
 
   get #isBackingOff(): boolean {
-    // Every put asks, and the clock takes longer than the rest.
+    // Every put calls this, so it avoids reading the clock, which is the slowest part.
     return this.#retryAtMs > 0 && this.#options.clock.now() < this.#retryAtMs;
   }
 
-  /** Whether the next checkpoint has space for the table after so many bytes of changes. */
+  /** Whether the next checkpoint has space for the table after `changedBytes` of changes. */
   #covers(changedBytes: number): boolean {
     const { checkpoints, table } = this.#options;
     const hasRoom = (tableBytes: number): boolean =>

@@ -59,12 +59,12 @@ export async function openFileEngine(
     engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
     const known = readEraFile(path) ?? NO_RECORD;
     const revision = revisionByClock((options.clock ?? systemClock).wall());
-    // A restore may have ended after it recorded its era, and before it replaced the data. Use that era, or the next one
-    // if the clock is behind the recorded revision.
+    // A restore may have been interrupted after it recorded its era and before it replaced the data. Use
+    // the recorded era, or the next era if the clock is behind the recorded revision.
     const nextEra = known.era + (revision <= known.revision ? 1 : 0);
     const { header } = await engine.status();
     const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;
-    // The first write raises the revision to the clock, and the process may end directly after it.
+    // Recorded in advance: the first write raises the revision to the clock, and the process may end right after it.
     store.record({ era, revision });
   } catch (error) {
     await (engine ?? store).close().catch(() => {});
@@ -89,7 +89,7 @@ export async function openFileEngine(
   };
 }
 
-/** This comes before an era is used, because a restore must know every one that was. */
+/** Call this before an era is used, because a restore must know every era that was in use. */
 function recordEra(store: OpenedStore['store'], era: number): void {
   try {
     store.ensureReadable();

@@ -2,12 +2,13 @@
  * The file `era` records how far the store has come, separately from its data. Data that is behind this record
  * comes from an older copy, which would grant tokens a second time.
  *
- * The highest numbers count. The last five owners have a line each, so a former owner that continues cannot
- * undo the records of its next four successors.
+ * Each of the last five owners has its own line, and readers take the highest value of each field. So a
+ * former owner that resumes cannot undo the records of its next four successors.
  *
- * One more line identifies the file itself by its inode, so that a copied directory is noticed. It is written
- * last, after the data of a new, copied or restored store is durable. If it is missing or wrong, the data may be
- * stale, and the next start begins a new history. Checkpoints have the same id, so that one from elsewhere is noticed.
+ * One more line identifies the file itself by its inode, so that a copied directory is noticed. It is
+ * written last, after the data of a new, copied or restored store is durable. If it is missing or wrong,
+ * the data may be stale, and the next start begins a new history. Checkpoints store the same id, so that a
+ * checkpoint from another directory is detected.
  */
 import { fdatasyncSync, linkSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
@@ -38,7 +39,10 @@ export interface EraRecord {
   readonly term: number;
   /** Number of an acknowledged batch; up to about a second behind. */
   readonly sequence: number;
-  /** The highest revision, likewise. It may be ahead of the clock, from which a restored store takes its own. */
+  /**
+   * The highest revision; it lags like `sequence`. It may be ahead of the clock, from which a restored
+   * store derives its first revision.
+   */
   readonly revision: number;
 }
 
@@ -57,7 +61,7 @@ function readLines(directory: string): string[] | undefined {
   return text?.split('\n').filter((line) => line.trim() !== '');
 }
 
-/** Whether this directory is not a copy. False also if the inode line was never written. */
+/** Whether the inode line matches this directory. False for a copy, or if the line was never written. */
 export function isOriginal(directory: string): boolean {
   const line = readLines(directory)?.find((one) => INODE_LINE.test(one));
   return line?.trimEnd() === inodeLine(directory).trimEnd();
@@ -76,13 +80,19 @@ function inodeLine(directory: string): string {
   return `${`file ${readDirectoryId(directory)}`.padEnd(INODE_LINE_LENGTH - 1)}\n`;
 }
 
-/** 0 without the file. That of a copy has another inode, or at least another creation time, which no program can set. */
+/**
+ * Derives an id from the file `era`; 0 if it is missing. A copy gets another id, because its file has
+ * another inode, or at least another creation time, which no program can set.
+ */
 export function readDirectoryId(directory: string): number {
   const stats = statSync(join(directory, ERA_FILE), { bigint: true, throwIfNoEntry: false });
   return stats ? crc32c(utf8(fileIdentity(stats))) : 0;
 }
 
-/** An overlay file system copies a file when it is first opened for writing, which changes the id of the directory. */
+/**
+ * Opens the file `era` for writing, so that the directory id is stable afterwards. An overlay file system
+ * copies a file when it is first opened for writing, which changes the id.
+ */
 export function settleDirectoryId(directory: string): void {
   unlessMissing(() => withFile(join(directory, ERA_FILE), 'r+', () => {}));
 }
@@ -120,9 +130,9 @@ function formatLine({ era, term, sequence, revision }: EraRecord): string {
 }
 
 /**
- * Records that the store has reached at least this. Numbers never go down. `term` is this process's own, and
- * selects the line to write. The file is overwritten in place, because a full disk has no room for another one.
- * Without `sync` a power cut may undo the record.
+ * Raises the recorded numbers to at least `reached`; never lowers them. `term` is the term of this process,
+ * and selects the line to write. The file is overwritten in place, because a full disk has no room for
+ * another one. Without `sync` a power cut may undo the record.
  */
 export function raiseEraFile(
   directory: string,
@@ -159,8 +169,8 @@ export function removeEraFile(directory: string): void {
 }
 
 /**
- * Creates the file with space for the inode line, which is written later. Returns false if it exists. Each owner has
- * a draft of its own, so one that was stopped and continues does not overwrite the file of its successor.
+ * Creates the file with space for the inode line, which is written later. Returns false if it exists. Each
+ * owner has its own draft, so a stopped owner that resumes does not overwrite the file of its successor.
  */
 function create(directory: string, term: number, line: string, at: number): boolean {
   const blank = `${' '.repeat(LINE_LENGTH - 1)}\n`.repeat(LINES);

@@ -37,7 +37,7 @@ test('an owner that closes a large store ends its checkpoint early and writes no
   for (let i = 0; i < 6; i++) await put(first, `k${i}`, 1_000_000);
   await first.close();
   const before = checkpointsIn(directory);
-  // The journal is longer than the least table that counts as large, so a checkpoint starts at once.
+  // With this threshold the table counts as large, and a checkpoint is due immediately.
   const { store, socket } = await openStore(directory, { ...SIZES, checkpointEveryBytes: 1 });
   await store.close();
   await socket.close();

@@ -106,9 +106,9 @@ export function decodeBatch(file: Bytes, at: number): JournalBatch | undefined {
 }
 
 /**
- * Whether the journal ends at `at`, with nothing or with a batch that a crash has torn. `salt` is that of the
- * batches before. Without a salt this is the owner's first batch: one sector, which is written completely or not
- * at all. So the file must be blank.
+ * Whether the journal ends at `at`, either cleanly or with a batch that a crash has torn. `salt` is the
+ * salt of the preceding batches. Without it, `at` is the place of the owner's first batch. That batch is
+ * one sector and cannot be torn, so the rest of the file must be blank.
  */
 export function isTornEnd(file: Bytes, at: number, salt?: number): boolean {
   if (salt === undefined) return isBlank(file, at);
@@ -140,6 +140,7 @@ function countBlank(bytes: Bytes, from: number, to: number): number {
 export function isBlank(bytes: Bytes, from = 0, to: number = bytes.length): boolean {
   const end = Math.min(to, bytes.length);
   if (from >= end || bytes[from] !== 0) return from >= end;
-  // Each byte equals the next one. A loop would take 14 ms of a takeover for each blank segment.
+  // The first byte is zero, so all are zero if each equals the next. A loop would delay a takeover by 14 ms
+  // for each blank segment.
   return Buffer.compare(bytes.subarray(from, end - 1), bytes.subarray(from + 1, end)) === 0;
 }

@@ -90,7 +90,10 @@ export class Journal {
     return journal;
   }
 
-  /** Whether another program has deleted or replaced the current segment, or moved the directory away. Not during `restart`. */
+  /**
+   * Whether another program has deleted or replaced the current segment, or moved the directory away. Do
+   * not call this during `restart`.
+   */
   get isDeleted(): boolean {
     const { ino, dev } = this.#segment;
     const path = join(this.#options.path, segmentFile(this.#segment));
@@ -137,14 +140,14 @@ export class Journal {
   async makeRoom(bytes: number): Promise<void> {
     if (this.roomBytes >= bytes) return;
     await this.#prepare();
-    // Otherwise the file that was opened may belong to another store.
+    // After a takeover, the file that was just opened may belong to another store.
     this.#options.ownership.ensureOwned();
     const next = this.#next!;
     try {
       this.#writeEmpty(true);
       this.#begin(next);
     } catch (error) {
-      // This holds for `ENOSPC`, too: the journal may already point to the next segment, so it cannot stay here.
+      // Even `ENOSPC` is fatal here: the journal may already point to the next segment, so this one cannot be used.
       throw storageFailed(error);
     }
   }
@@ -196,8 +199,9 @@ export class Journal {
   }
 
   /**
-   * Removes the segments that a checkpoint has made superfluous. If the disk had no space to reserve a segment for the
-   * next owner, one of them becomes that. It must wait if a former owner may still write to it.
+   * Removes the segments that a checkpoint has made superfluous. If no segment could be reserved for the
+   * next owner, the newest superfluous segment is reused for that. That segment stays untouched while a
+   * former owner may still write to it.
    */
   async removeBefore(first: SegmentName): Promise<void> {
     const { directory, ownership, isShared, areFormerOwnersGone } = this.#options;

@@ -84,7 +84,7 @@ test('an owner whose directory was moved away leaves a new store at its path alo
   renameSync(path, join(directory, 'moved'));
   const successor = await openFileEngine(path);
   for (let key = 1; key <= 5; key++) await successor.txn(put(key));
-  // This is enough to prepare the next segment, which the successor uses already.
+  // This write makes the former owner prepare its next segment, whose name the successor already uses.
   await expect(former.txn(put(9))).rejects.toThrow();
   await former.close();
   await successor.close();
@@ -220,7 +220,7 @@ test('after an owner that has ended, damage is reported at once', async () => {
 
 test('a superfluous segment that is listed and then removed does not matter', async () => {
   await (await openFileEngine(directory)).close();
-  // It is listed, and cannot be found.
+  // A dangling link appears in the listing, but cannot be opened.
   symlinkSync('removed', join(directory, segmentFile({ term: 0, number: 1 })));
   await (await openFileEngine(directory)).close();
 });

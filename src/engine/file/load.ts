@@ -8,10 +8,13 @@ import { missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn } from './files.ts';
 import { type Recovered, recover } from './recovery.ts';
 
-/** Data without history may exceed the quota by this much when a store is opened: one at its quota must open again. */
+/** At opening, the data without history may exceed the quota by this much, so that a full store can be reopened. */
 const QUOTA_SLACK = 1.25;
 const QUOTA_SLACK_BYTES = 2 ** 25;
-/** The newest changes are in the history whatever its limit is, with all values before and after them. */
+/**
+ * The allowance for history at opening. The history always keeps the newest changes with their old and new
+ * values, even beyond its limit.
+ */
 const HISTORY_BYTES_MAX = 2 ** 28;
 
 export interface Loaded extends Recovered {

@@ -44,8 +44,8 @@ export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs
 }
 
 /**
- * Lets all leases run out. Their locks may have been released or passed on in the lost history, and the era does not
- * show that after a second restore on the same day.
+ * Makes all leases non-renewable, so that they expire. Their locks may have been released or passed on in the
+ * lost history. The era does not always reveal that, because a second restore on the same day keeps the era.
  */
 function forbidRenewals(table: OrderedTable): void {
   const records: [key: Bytes, record: Bytes][] = [];

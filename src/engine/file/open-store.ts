@@ -51,7 +51,7 @@ export interface OpenedStore {
   readonly socket: LocalSocket;
 }
 
-/** If so many owners have left segments, the next one writes a checkpoint at its start. */
+/** If this many owners have left segments, the next one writes a checkpoint at its start. */
 const OWNERS_MAX = 8;
 
 export async function openStore(path: string, options: OpenStoreOptions): Promise<OpenedStore> {
@@ -84,8 +84,8 @@ async function openOwned(
     await checkpoints.adoptSpare();
     removeLeftovers(directory, ownership.term);
   };
-  // This comes before the files are read, so that a stopped former owner cannot publish a checkpoint later. Without
-  // such an owner, a store that is refused stays as it is.
+  // Takes the leftovers before the files are read, so that a stopped former owner cannot publish a checkpoint later.
+  // If all former owners have ended, this is postponed, so that a store that fails to load stays unchanged.
   if (!(await areFormerOwnersGone())) await takeLeftovers();
   if (!hasStore(directory)) {
     const start = startWithoutJournal(ownership.term, START);
@@ -125,8 +125,8 @@ async function openOwned(
 }
 
 /**
- * Loads the store. If a former owner may live, a failed attempt is repeated: that owner may write one more batch,
- * which can look like damage, or replace files by a checkpoint that it has just finished.
+ * Loads the store. Retries once if a former owner may still be running: that owner may write one more
+ * batch, which can look like damage, or replace files by a checkpoint that it has just finished.
  */
 async function load(
   { path, areFormerOwnersGone }: OwnedDirectory,

@@ -3,10 +3,10 @@
  * The symbolic link `owner-<term>` with the highest term names the owner: its socket, process id and host.
  * Creating a link is atomic, fails if it exists, and needs no disk space.
  *
- * A process that takes over renames the link of the former owner, and reads the journal after that. An owner
- * checks its link after each sync, and acknowledges the batch only if the link is still there. So every
- * acknowledged batch is read by the successor, which never has to wait for a stopped owner. With the lock of
- * `base/process-lock.ts` it would have to.
+ * A process that takes over renames the link of the former owner, and reads the journal after that. An
+ * owner checks its link after each sync, and acknowledges the batch only if the link is still there. So
+ * every acknowledged batch is read by the successor, which never has to wait for a stopped owner. The lock
+ * of `base/process-lock.ts` would make it wait.
  */
 
 import { randomInt } from 'node:crypto';
@@ -60,8 +60,8 @@ export function ownerOf(directory: string): Owner | undefined {
 }
 
 /**
- * Removes the links of former owners that have ended. Returns true if none with a term from `sinceTerm` on remains. If the
- * socket of an owner is missing, its link stays until no file of that term or an earlier one is left.
+ * Removes the links of former owners that have ended. Returns true if no link with a term of `sinceTerm` or higher
+ * remains. If the socket of an owner is missing, its link stays until no file of that term or an earlier one is left.
  */
 export async function forgetEndedOwners(directory: string, sinceTerm = 0): Promise<boolean> {
   for (const [term, random] of formerOwnersIn(directory)) {
@@ -112,11 +112,11 @@ export class Ownership {
       rmSync(ownership.#path, { force: true });
       throw ownedElsewhere();
     }
-    // A listing is not atomic, so a late process may miss the link of a successor. Successors rename the oldest link
-    // first, so its own is gone by then, and `ensureOwned` fails.
+    // A directory listing is not atomic, so a late process may miss the link of a successor. But successors rename
+    // the oldest link first. So the link of the late process is gone by then, and its `ensureOwned` fails.
     for (const older of others)
       unlessMissing(() => renameSync(recordPath(directory, older), formerPath(directory, older)));
-    // Without an earlier link, the socket of the former owner is unknown. It may still live.
+    // Without an earlier link, the socket of the former owner is unknown. That owner may still be running.
     if (others.length === 0 && term > 1) writeRecord(formerPath(directory, term - 1), NO_SOCKET);
     syncDirectorySync(directory);
     return ownership;
@@ -140,7 +140,7 @@ export class Ownership {
     }
   }
 
-  /** The same for reads, with a result that is cached for `OWNERSHIP_CACHE_MS`. */
+  /** Like `ensureOwned`, for reads: the result is cached for `OWNERSHIP_CACHE_MS`. */
   ensureReadable(): void {
     if (this.#clock.now() >= this.#trustedUntilMs) this.ensureOwned();
   }
@@ -159,7 +159,7 @@ function recordPath(directory: string, term: number): string {
   return join(directory, `owner-${term}`);
 }
 
-/** A late process may leave a second link with the same term, which must not replace the first. */
+/** The name has a random part, because a late process's link with the same term must not replace the first link. */
 function formerPath(directory: string, term: number, random = randomInt(2 ** 47)): string {
   return join(directory, `former-${term}-${random}`);
 }
@@ -187,8 +187,8 @@ export function nextTerm(directory: string): number {
 }
 
 /**
- * The term of the newest owner that has left data. A backup program may copy the directory without its links, and
- * before a restore the file `era` may be the only one left.
+ * The term of the newest owner that has left data. A backup program may copy the directory without its
+ * links, and before a restore the file `era` may be the only file left.
  */
 function newestTermOfData(directory: string): number {
   const segment = segmentsIn(directory).at(-1)?.term ?? 0;

@@ -256,7 +256,7 @@ test('a journal that continues from a later owner is refused', async () => {
 
 describe('a lease that is not renewed', () => {
   const TTL_MS = 10_000;
-  /** Moves the clocks of a machine one by one. */
+  /** A machine whose uptime and wall clock can be changed independently. */
   class Machine extends ManualClock {
     restartedAtMs = 0;
     setByMs = 0;
@@ -353,7 +353,7 @@ test('one backup that is restored on two machines grants no token twice', async 
     return makeToken(header.era, header.revision);
   };
   const first = await grantAfterRestore('first');
-  // The control has a clock that does not move.
+  // Control: while the clock stands still, another restore grants the same token.
   expect(await grantAfterRestore('copy')).toBe(first);
   clock.advance(1_000);
   expect(await grantAfterRestore('second')).toBeGreaterThan(first);

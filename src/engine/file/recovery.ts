@@ -21,7 +21,7 @@ import {
   roundToSectors,
 } from './journal-format.ts';
 
-/** The event loop may run after so many bytes. */
+/** The replay yields to the event loop after this many bytes. */
 const SLICE_BYTES = 2 ** 16;
 
 /** The place in the journal where a checkpoint ends. */
@@ -217,7 +217,7 @@ class Recovery {
     this.#last = { segment, at, bytes };
   }
 
-  /** The result is valid until the next call. New memory for each segment would cost more than the reading. */
+  /** The result is valid until the next call. The buffer is reused, because allocating it costs more than the read. */
   #read(name: SegmentName): Bytes {
     this.#last &&= { ...this.#last, bytes: this.#last.bytes.slice() };
     return withFile(join(this.#directory, segmentFile(name)), 'r', (fd) => {

@@ -54,7 +54,7 @@ async function put(engine: FileEngine, name: string, bytes = 1): Promise<void> {
   await engine.txn({ success: [{ type: 'put', key: utf8(name), value }] });
 }
 
-/** A store whose checkpoint and whose journals of two owners are all needed. */
+/** Creates a store that needs its checkpoint and the journals of two owners to load. */
 async function makeStore(): Promise<void> {
   const first = await openFileEngine(path, SIZES);
   for (let i = 0; i < 50; i++) await put(first, `first/${i}`, 100);
@@ -230,7 +230,7 @@ describe('a file that is', () => {
     cpSync(path, copy, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
     const seen: bigint[] = [];
     for (let round = 0; round < 3; round++) {
-      // Its grants are still there when it is opened again.
+      // Opens the store twice, to check that its grants survive reopening.
       for (let opening = 0; opening < 2; opening++) {
         const engine = await openFileEngine(path, SIZES);
         for (let i = 0; i < 20; i++) await put(engine, `third/${i}`, 100);

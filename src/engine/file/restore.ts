@@ -2,8 +2,8 @@
  * Restores a store from a backup. The whole backup is read and verified first. One rename then replaces the old
  * store by the new one.
  *
- * The new era is at least that of the backup, the highest that was in use in this directory, the one that
- * follows from the clock, and the one that the operator asks for. It is recorded before the rename.
+ * The new era is at least as high as each of these: the era of the backup, the highest era used in this
+ * directory, the era derived from the clock, and `eraAtLeast`. It is recorded before the rename.
  */
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -40,7 +40,7 @@ export interface Restored {
   readonly records: number;
 }
 
-/** Restores the backup at `path`, where there is nothing, or a store that no process uses. */
+/** Restores the backup to `path`, which must be missing, empty, or a store that no process uses. */
 export async function restore(
   backup: AsyncIterable<Bytes> | Iterable<Bytes>,
   path: string,

@@ -12,8 +12,8 @@ import { isBlank, SECTOR_BYTES } from './journal-format.ts';
 import type { OwnerCheck } from './owner.ts';
 
 /**
- * Linux keeps a file in memory in pieces as large as the writes that created it, and each later write and sync looks
- * through its whole piece. With 1 MiB that takes 11 µs more for each batch.
+ * The size of the writes that zero a segment. Linux caches a file in pieces as large as the writes that created
+ * it, and each later write and sync scans its whole piece. Pieces of 1 MiB would add 11 µs to each batch.
  */
 const SEGMENT_PIECE_BYTES = 2 ** 16;
 /** Bytes written between two syncs. Shorter steps take more time in total, and longer ones delay the sync of a batch. */
@@ -47,8 +47,8 @@ export async function createSegment(
 }
 
 /**
- * Creates a closed, empty segment for the next owner. On a full disk that owner cannot reuse the other files, because
- * this process may only be stopped and write to them later.
+ * Creates a closed, empty segment for the next owner. On a full disk that owner cannot reuse the other
+ * files, because this process may merely be paused, and may write to them later.
  */
 export async function reserveSegment(owner: SegmentOwner, bytes: number): Promise<void> {
   if (hasReservedSegment(owner.directory)) return;
@@ -136,7 +136,7 @@ async function publish(directory: string, path: string, name: SegmentName): Prom
 export interface ZerosOptions {
   /** Each step is synced, so that the sync of a batch never waits for all of them. */
   readonly synced?: boolean;
-  /** The length of each write. Long ones take a quarter of the processor time. */
+  /** The length of each write. Long writes need only a quarter of the CPU time of short ones. */
   readonly pieceBytes?: number;
   readonly signal?: AbortSignal;
 }
@@ -150,7 +150,7 @@ export async function writeZeros(
   for (let at = from; at < to; ) {
     signal?.throwIfAborted();
     const end = Math.min(at - (at % STEP_BYTES) + STEP_BYTES, to);
-    // All pieces of a step at once, because each may wait behind the application's work in the thread pool.
+    // Starts all writes of a step together, because each may queue behind the application's work in the thread pool.
     const writes: Promise<void>[] = [];
     for (; at < end; at += pieceBytes)
       writes.push(writePiece(file, at, Math.min(at + pieceBytes, end)));
@@ -167,7 +167,8 @@ async function writePiece(file: FileHandle, from: number, to: number): Promise<v
 /** Throws `ENOSPC` before anything is written, which leaves the rest of the disk to other programs. */
 export async function ensureFree(directory: string, bytes: number): Promise<void> {
   const { bavail, bfree, bsize } = await statfs(directory);
-  // Root may use the reserved blocks. If it got no new segment, the current one would grow into them without a limit.
+  // For root, the file system's reserved blocks count as free. Otherwise root would get no new segment, and
+  // the current one would grow into those blocks without a limit.
   if (bytes <= (process.geteuid?.() === 0 ? bfree : bavail) * bsize) return;
   throw Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' });
 }

@@ -1,7 +1,6 @@
 /**
- * Reserved disk space for the next checkpoint. While its process has the file open, it has the name of a draft.
- * So a successor knows which file is closed, and can reuse it, even if that process is only stopped and continues
- * later.
+ * Reserved disk space for the next checkpoint. The file has a draft name for as long as its process has it open. So a
+ * successor can tell when it is closed and safe to reuse, even if that process is merely paused and resumes later.
  */
 import { constants, existsSync, readdirSync, statSync } from 'node:fs';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
@@ -35,8 +34,8 @@ export class SpareFile {
   }
 
   /**
-   * Takes over the files of former owners, and keeps the largest. One that may be open is renamed, so that its owner
-   * cannot publish a checkpoint, and is kept until that owner has ended.
+   * Takes over the files of former owners, and keeps the largest. A file that may still be open is renamed,
+   * so that its owner cannot publish a checkpoint, and is kept until that owner has ended.
    */
   async adopt(): Promise<void> {
     const areClosed = await this.#areFormerOwnersGone();
@@ -48,7 +47,7 @@ export class SpareFile {
     }
   }
 
-  /** Whether a former owner that may live has its spare file open. */
+  /** Whether a former owner may still be running with its spare file open. */
   async isOpenElsewhere(): Promise<boolean> {
     const mayBeOpen = this.#formerFiles().some((file) => file.mayBeOpen);
     return mayBeOpen && !(await this.#areFormerOwnersGone());

@@ -34,15 +34,18 @@ import type { OwnedDirectory } from './take-directory.ts';
 
 /** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
 const CHECKPOINT_BYTES = 2 ** 25;
-/** A longer journal of small changes would replay more slowly than the table loads. */
+/** A fraction of the table's size. A longer journal of small changes would replay more slowly than the table loads. */
 const CHECKPOINT_PART = 1 / 8;
-/** Before the store closes, a checkpoint is due after this part of the usual distance. */
+/** Before the store closes, a checkpoint is due after this fraction of the usual journal growth. */
 const CLOSING_PART = 1 / 8;
-/** A checkpoint hurries so that the journal grows only by this part meanwhile, because a restart replays it. */
+/**
+ * While a checkpoint is written, the journal should grow by at most this fraction of `#checkpointDistance`,
+ * because a restart replays that part. Otherwise the checkpoint speeds up.
+ */
 const OVERLAP_PART = 1 / 4;
 /**
- * A checkpoint keeps removed records in memory. So the table may grow by a sixteenth of its quota at once, and by another
- * quarter as the checkpoint progresses. Faster commits wait.
+ * A checkpoint keeps removed records in memory. So the table's growth is limited meanwhile: a sixteenth of its quota
+ * from the start, and another quarter in proportion to the checkpoint's progress. Commits beyond that wait.
  */
 const GROWTH_AT_ONCE = 1 / 16;
 const GROWTH_IN_PROPORTION = 1 / 4;
@@ -50,7 +53,7 @@ const GROWTH_IN_PROPORTION = 1 / 4;
 const TURN_MS = 1;
 /** How far the file `era` may be behind the journal. */
 const ERA_FILE_LAG_MS = 1_000;
-/** How often at most the store checks that its journal still exists. Replacing the directory by a copy takes longer. */
+/** The minimum time between checks that the journal still exists. Replacing the directory by a copy takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions extends OwnedDirectory {
@@ -87,7 +90,7 @@ export class FileStore implements Store {
   #reserving: Promise<void> | undefined;
   #checkpointing: Promise<void> | undefined;
   #checkpointedBytes: number;
-  /** With more memory in use, commits wait for the next chunk of the checkpoint. */
+  /** While the table uses more memory than this, commits wait for the next chunk of the checkpoint. */
   #usedBytesMax = Number.POSITIVE_INFINITY;
   #dataVersion = nextDataVersion();
   #failure: HoldfastError | undefined;
@@ -236,7 +239,7 @@ export class FileStore implements Store {
     this.#planNextTurn(startMs);
   }
 
-  /** Callers that write again after their answer need not wait for the event loop, unless it has not run for long. */
+  /** Lets callers write again after their answer without waiting for the event loop, for up to `TURN_MS`. */
   #planNextTurn(startMs: number): void {
     if (!this.#hadTurn) {
       this.#hadTurn = true;
@@ -261,7 +264,8 @@ export class FileStore implements Store {
     this.#waiting = undefined;
     this.#open ??= new Batch(table, this.#spareBuffer);
     this.#spareBuffer = undefined;
-    // Readers run while the pool syncs, and the state for them is cheapest before the first change.
+    // Readers run while the pool syncs, and need the state before this batch. It is cheapest to materialize
+    // before the first change.
     if (this.#inFlight || !this.#syncsOnMain) this.#open.before.materialize();
     this.#open.commits.push(commit);
     this.#isEvaluating = true;
@@ -373,7 +377,7 @@ export class FileStore implements Store {
   /** No batch may be in flight, because the position of the journal must be that of the durable table. */
   #checkpointIfDue(): void {
     const { journal } = this.#options;
-    // A checkpoint would wait until the spare file is filled, and keep removed records in memory for that time.
+    // Postponed while the spare file is being filled: the checkpoint would wait, and keep removed records in memory.
     const mustWait = this.#options.checkpoints.isFilling && !this.#closing;
     if (this.#checkpointing || mustWait) return;
     const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
@@ -392,7 +396,7 @@ export class FileStore implements Store {
     return Math.max(checkpointEveryBytes, table.usedBytes * CHECKPOINT_PART);
   }
 
-  /** The journal has all changes. The next attempt comes when it has grown again. */
+  /** A failed checkpoint loses nothing, because the journal has all changes. It is retried after further growth. */
   #warnOfCheckpoint(error: NodeJS.ErrnoException): void {
     if (!error.syscall || this.#closing || this.#failure) return;
     const text = `a checkpoint of ${this.#options.path} failed, so its journal grows: ${error.message}`;
@@ -423,7 +427,7 @@ export class FileStore implements Store {
     await journal.removeBefore(start.isSegmentPending ? journal.segment : start.segment);
   }
 
-  /** A copy of the directory that took its place names the same owner, but has another journal. */
+  /** Detects that a copy has replaced the directory. The copy names the same owner, but has another journal file. */
   #ensureJournalExists(): void {
     const { clock, journal, ownership } = this.#options;
     const nowMs = clock.now();
@@ -443,8 +447,8 @@ export class FileStore implements Store {
   }
 
   /**
-   * Records the number of a batch that was synced while this process owned the directory. It shows the next
-   * owner if the files are older, and batches are missing.
+   * Records the number of a batch that was synced while this process owned the directory. With it, the next
+   * owner can detect older files that lack batches.
    */
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
     try {

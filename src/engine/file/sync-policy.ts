@@ -7,7 +7,7 @@ import type { Clock } from '../../base/clock.ts';
 
 /** The main thread syncs while the usual time is below this, which is about the cost of a call to the pool. */
 const SHORT_MS = 1;
-/** After a single sync that took longer, the pool takes over. */
+/** After a single sync that takes longer than this, the pool takes over. */
 const LONG_MS = 8;
 /** How many syncs the pool does before the main thread tries one again. */
 const POOL_SYNCS_MIN = 32;
@@ -19,11 +19,11 @@ export type SyncThread = 'main' | 'pool';
 export class SyncPolicy {
   readonly #clock: Clock;
   readonly #always: SyncThread | undefined;
-  /** Falls to a shorter sync at once, and rises slowly. */
+  /** The usual duration of a sync. Drops immediately to a lower sample, and rises slowly. */
   #usualMs = 0;
   /** Syncs that the pool does before the main thread tries one again. */
   #poolSyncsLeft = 0;
-  /** The number for the next time. It doubles as long as the main thread is too slow. */
+  /** The next value of `#poolSyncsLeft`. It doubles as long as the main thread is too slow. */
   #nextPoolSyncs = POOL_SYNCS_MIN;
   #shortSyncs = 0;
 

@@ -30,15 +30,15 @@ import {
 } from './owner.ts';
 
 /**
- * Whether it is proven that all former owners since a term have ended, so that their files can be reused. One that is only stopped
- * may continue, and write to any file that it has open, also to those of the owners before it.
- * Asking also removes the links and sockets of those that have ended.
+ * Whether all former owners from `sinceTerm` on have provably ended, so that their files can be reused. A
+ * stopped owner may resume and write to any file that it has open, including files of earlier owners. The
+ * call also removes the links and sockets of owners that have ended.
  */
 export type AreFormerOwnersGone = (sinceTerm?: number) => Promise<boolean>;
 
 /** A directory that this process owns. */
 export interface OwnedDirectory {
-  /** As the user has named it. Another store may take this place, whose files have the same names. */
+  /** The path as the user gave it. It may later lead to another store, whose files have the same names. */
   readonly path: string;
   /** The path for all changes of files; see `pinDirectory`. */
   readonly directory: string;
@@ -107,7 +107,7 @@ async function ensureReplaceable(
       const text = `cannot ask whether ${ownerText(owner)} still uses ${directory}: ${diskAdvice(cause)}`;
       throw new HoldfastError('storage-failed', text, { cause });
     }
-    // The owner has ended in this moment, or the system keeps sockets elsewhere; see `socketAddress`.
+    // The owner has just ended, or the system keeps sockets elsewhere; see `socketAddress`.
     if ((await probeSocket(directory, owner.socket)) !== 'alive') return;
   }
   throw storeInUse(directory, owner);
@@ -121,7 +121,7 @@ async function takeOver(directory: string, term: number, role: string): Promise<
   try {
     const sockets = readdirSync(directory).filter((one) => SOCKET.test(one) && one !== name);
     ownership = Ownership.take(directory, term, { socket: name, clock: systemClock });
-    // Until then the former owner may answer reads from memory.
+    // Until this wait ends, the former owner may still answer reads from memory.
     await sleep(systemClock, TAKEOVER_WAIT_MS);
     const areFormerOwnersGone: AreFormerOwnersGone = (since) => forgetEndedOwners(directory, since);
     // Other sockets are those of processes that ended while they tried to take over.

@@ -1,6 +1,6 @@
 /**
- * The conformance suite on a real PostgreSQL: all cases on the server itself, and through PgBouncer those that
- * other connections or polling could break (all with HOLDFAST_TEST_LONG=1).
+ * The conformance suite on a real PostgreSQL. All cases run on the server itself. Cases that other
+ * connections or polling could break also run through PgBouncer (all cases with HOLDFAST_TEST_LONG=1).
  */
 import pg from 'pg';
 import { afterAll, beforeAll, describe, it } from 'vitest';
@@ -55,7 +55,10 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
   let server: Postgres;
   let bouncer: PgBouncer;
   let direct: pg.Pool;
-  /** Separate, because the end of a listener closes its connection, and a new one compiles all functions again. */
+  /**
+   * A separate pool, because a listener closes its connection when it ends, and a new connection recompiles
+   * all functions.
+   */
   let listeners: pg.Pool;
   let pooled: pg.Pool;
 

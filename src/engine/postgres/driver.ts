@@ -215,7 +215,7 @@ export function endsConnection(error: unknown): boolean {
   return severityOf(error) === 'FATAL' || isPanic(error);
 }
 
-/** Whether the whole server stops after this error. Some languages of the server spell it with a K. */
+/** Whether the whole server stops after this error. Some server locales spell the severity PANIC with a K. */
 export function isPanic(error: unknown): boolean {
   return severityOf(error).startsWith('PANI');
 }

@@ -54,7 +54,7 @@ export function unhex(text: string): Bytes {
   return new Uint8Array(from.buffer, from.byteOffset, from.byteLength);
 }
 
-/** A longer start or end of a range selects the same keys as its beginning, and would only make the message long. */
+/** Truncates a bound to one byte more than the longest key. It selects the same keys, and keeps the message short. */
 export function boundToHex(bound: Bytes | undefined): string {
   return bound === undefined ? BEYOND_KEYS : hex(bound.subarray(0, KEY_BYTES_MAX + 1));
 }

@@ -94,7 +94,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     pool = new pg.Pool({ connectionString: server.url, max: 20, connectionTimeoutMillis: 10_000 });
   });
 
-  // An open engine continues to read.
+  // Closes all engines, because an open engine keeps sending reads.
   afterEach(async () => {
     await Promise.all(opened.splice(0).map((engine) => engine.close()));
   });
@@ -150,7 +150,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
       });
     }
     await planter.end();
-    // It belongs to the owner of the database, who is a superuser here.
+    // The schema `public` belongs to the owner of the database, who is a superuser here.
     await open({ schema: 'public' });
   });
 

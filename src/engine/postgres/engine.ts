@@ -57,8 +57,8 @@ export interface PostgresEngineOptions {
 }
 
 /**
- * The time between two polls while notifications work. It is short enough to save the requests of the
- * sweeper.
+ * The time between two polls while notifications work. It is short enough that the sweeper need not send
+ * requests of its own.
  */
 const NOTIFIED_POLL_MS = 450;
 const LISTEN_AGAIN_MS = 1_000;

@@ -27,7 +27,7 @@ export interface Answer {
   readonly compacted: number;
   /** Milliseconds until the next lease expires; `null` if there is none. */
   readonly due: number | null;
-  /** One answer for each request of the batch. Writes at its end may have none: they have not run. */
+  /** One answer for each request of the batch. Writes at the end of the batch have no answer if they did not run. */
   readonly a: readonly unknown[];
 }
 
@@ -55,11 +55,11 @@ interface Seen {
   readonly era: number;
   readonly revision: number;
   readonly loss: number;
-  /** No answer had this position. Only a new history can have it. */
+  /** The client requires this position, but has not seen it in an answer. Only a new history can reach it. */
   readonly isOnlyRequired?: boolean;
 }
 
-/** For the rest of a message, which is one transaction. */
+/** Sets the search path for the rest of the message, which is one transaction. */
 const LOCAL_PATH = `set local search_path = ${SEARCH_PATH}; `;
 
 export interface ExchangeOptions {
@@ -70,8 +70,8 @@ export interface ExchangeOptions {
   readonly attemptMs: number;
 }
 
-/** The next request needs another connection, because an address or a proxy may lead to another server by now. */
-function isOfFormerPrimary(result: string | null): boolean {
+/** If true, the connection is closed: its address or proxy may by now lead a new connection to another server. */
+function isFromFormerPrimary(result: string | null): boolean {
   return result !== null && /^\{"(standby|regressed)"/.test(result);
 }
 
@@ -83,7 +83,10 @@ export class Exchange {
    */
   readonly #limitMs: number;
   #seen: Seen | undefined;
-  /** While another store answers: the position that it must have. `#seen` is kept, because the known store may come back. */
+  /**
+   * The position required of another store, while that store answers. `#seen` is kept, because the known
+   * store may come back.
+   */
   #foreign: Seen | undefined;
   #onAnswer: (answer: Answer) => void = () => {};
   #eraWanted = 0;
@@ -113,8 +116,8 @@ export class Exchange {
   }
 
   /**
-   * Call before this client raises the era. Its watches go on, because the store refuses it if it has lost changes.
-   * Returns a function to call if the request fails.
+   * Call before this client raises the era. The client's watches continue, because a store that has lost
+   * changes refuses the request. Returns a function to call if the request fails.
    */
   beforeRaise(era: number): () => void {
     const present = this.header.era;
@@ -141,13 +144,13 @@ export class Exchange {
       return this.ask(procedure, body, options);
     }
     const refusedBy = answer.regressed?.[0];
-    // The known store is back, and was asked for the position of the other one.
+    // The known store is back. It refused the request, which required the position of the other store.
     if (foreign && refusedBy !== foreign.cluster && refusedBy === this.#seen?.cluster) {
       this.#foreign = undefined;
       return this.ask(procedure, body, options);
     }
     const isUnchecked = options.blind && answer.c && this.#seen && answer.c !== this.#seen.cluster;
-    // Otherwise a request for the status would make this client accept another store.
+    // Does not check a blind answer from another store. Otherwise a status request would make this client accept it.
     if (!isUnchecked) this.#checkAnswer(answer);
     return answer;
   }
@@ -165,7 +168,7 @@ export class Exchange {
     const { driver, clock } = this.#options;
     const attempt = abortAfter(clock, attemptMs, undefined, signal);
     try {
-      return await driver.run(sql, attempt.signal, isOfFormerPrimary);
+      return await driver.run(sql, attempt.signal, isFromFormerPrimary);
     } catch (error) {
       const fault = faultOf(error);
       const hasVanished = this.#seen && concernsSchema(fault);
@@ -223,7 +226,8 @@ export class Exchange {
   #regressionError([cluster, era, revision, clockRevision]: Regression): ExchangeError {
     const seen = this.#seen!;
     this.#eraWanted ||= seen.era + 1;
-    // A former primary has a lower era, and cannot reach this one by continuing. The present one may answer the next request.
+    // A store with a lower era, such as a former primary, needs no new requirement: further writes cannot
+    // raise its era. The current primary may answer the next request.
     const isKnown = cluster === seen.cluster;
     const hasRequirement = isKnown ? seen.isOnlyRequired : cluster === this.#foreign?.cluster;
     if (era >= seen.era && !hasRequirement) {

@@ -19,7 +19,7 @@ import type { View } from '../../recipes/view.ts';
 import type { Engine } from '../contract.ts';
 import { openPostgresEngine, open as openUrl } from './open.ts';
 
-/** Creates keys and answers the tokens that locks on them would have. */
+/** Creates keys and returns the tokens that locks on them would have. */
 async function grant(engine: Engine, name: string, count: number): Promise<Token[]> {
   const tokens: Token[] = [];
   for (let i = 0; i < count; i++) {
@@ -40,7 +40,7 @@ async function eventually(holds: () => Promise<boolean>): Promise<void> {
 const available = installed(...postgresCommands, 'pg_basebackup');
 
 describe.skipIf(!available)('after a failover to a standby that lags', () => {
-  /** The second one works without the comparison under test. */
+  /** In the second schema, the comparison of the incarnation is disabled. */
   const schemas = ['compared', 'not_compared'] as const;
   const servers: Postgres[] = [];
   const engines: Engine[] = [];

@@ -50,7 +50,7 @@ describe.skipIf(!installed(...postgresCommands))('watches that are behind', () =
     const client = await pool.connect();
     for (let i = 0; i < WATCHES; i++) {
       revisions.push(await put('old'));
-      // So far apart that each watch reads the log by itself.
+      // Spreads the revisions so far apart that each watch reads the log separately.
       await client.query('update holdfast.meta set revision = revision + 1000');
     }
     client.release();

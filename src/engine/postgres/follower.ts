@@ -40,18 +40,18 @@ export interface FollowerOptions {
   readonly clock: Clock;
   /** The time between two polls without notifications. */
   readonly pollMs: number;
-  /** The time between two polls with notifications. One of them may be lost. */
+  /** The time between two polls with notifications. Polls are still needed, because a notification may be lost. */
   readonly notifiedPollMs: number;
 }
 
 /** With more ranges than this, the whole log is read and filtered in this process. */
 const RANGES_MAX = 50;
 const RETRY_MS = 100;
-/** Groups of watches that are behind and read the log before all others get their new events. */
+/** The most groups of lagging watches that read the log in one round, before the other watches get new events. */
 const BEHIND_MAX = 8;
 /** Watches whose positions differ by at most this catch up together. Each waiter of a lock starts a little behind. */
 const GROUP_REVISIONS = 1_000;
-/** Watches and their events between two turns of the event loop. */
+/** Delivery yields to the event loop after this many watches and events, counted together. */
 const WORK_PER_TURN = 4_096;
 
 export class Follower implements WatchFeed {
@@ -83,7 +83,7 @@ export class Follower implements WatchFeed {
     return this.#watchers.size;
   }
 
-  /** Sets whether notifications work. Then polls are rare. */
+  /** Sets whether notifications work. While they do, polls are rare. */
   setNotified(notified: boolean): void {
     this.#notified = notified;
     this.wake();
@@ -275,7 +275,7 @@ export class Follower implements WatchFeed {
     return answer;
   }
 
-  /** Fails the watches whose positions are older than a loss of changes. */
+  /** Fails the watches whose positions date from before the database may have lost changes. */
   #failOutdated(answer: Answer): void {
     const { compacted: compactRevision } = answer;
     const history = this.#options.exchange.historyOf(answer);

@@ -118,7 +118,7 @@ export async function open(
       connectionString,
       max,
       connectionTimeoutMillis: Math.ceil(callTimeoutMs / 2),
-      // A client mostly needs one connection, and a database supports few.
+      // Closes idle connections soon: a client usually needs only one, and a database supports few.
       idleTimeoutMillis: 3_000,
       allowExitOnIdle: true,
       keepAlive: true,
@@ -141,7 +141,7 @@ function checkUrl(Client: PgModule['Client'], connectionString: string): void {
   try {
     new Client({ connectionString });
   } catch (error) {
-    // Without the cause, which may contain the password.
+    // The error has no `cause`, because that may contain the password.
     const text = `cannot use the PostgreSQL URL (${(error as Error).message}): check the files that it names, and percent-encode / # ? and % in a password`;
     throw new HoldfastError('invalid-argument', text);
   }

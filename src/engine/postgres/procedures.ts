@@ -314,11 +314,11 @@ export const CLOCK_REVISION: string =
  * Begins a new history in `m`, because the latest changes may be lost. New tokens must be above all earlier
  * ones, including those of other histories that began with the same backup.
  *
- * The new revision comes from the clock. After a promotion the leases continue, and their keys may have lower
- * revisions than lost changes, so the era rises, too. A restored store may be older than many promotions. Its
- * leases end, and its new era is at least the number of days since 2020. This is above all lost eras, unless
- * the store had been restored before, and has had more promotions since then than days have passed. The dump
- * cannot show that, so the operator must raise the era.
+ * The new revision comes from the clock. After a promotion the leases continue, and their keys may have
+ * lower revisions than lost changes, so the era rises, too. A restored store may be older than many
+ * promotions. Its leases end, and its new era is at least the number of days since 2020. That is above all
+ * lost eras, with one exception: the store was restored before, and has since had more promotions than days
+ * have passed. The dump cannot show this case, so the operator must then raise the era.
  */
 const beginHistory = `
     restored := left(m.incarnation, -8) <> left(own, -8);
@@ -332,7 +332,7 @@ const beginHistory = `
     m.loss := clock_revision;
     m.incarnation := own;`;
 
-/** Evaluates a batch of writes, or its beginning. The row `meta` is locked until the commit. */
+/** Evaluates as many writes of a batch as fit into `BATCH_MS`. The row `meta` is locked until the commit. */
 const evaluate = (s: string): string => `
 create or replace function ${s}.evaluate_v4(batch jsonb) returns text
 language plpgsql volatile as $f$

@@ -6,9 +6,12 @@
  */
 import { CLOCK_REVISION, HEAD, newestRevision } from './procedures.ts';
 
-/** The most bytes of a revision for watches, with previous values. All watches of a process wait while it is read. */
+/**
+ * The size of the largest revision that watches can read, including previous values. It is limited because
+ * all watches of a process wait during the read.
+ */
 export const REVISION_BYTES_MAX: number = 16 * 2 ** 20;
-/** What an entry of the log counts besides its key and values. */
+/** The bytes counted for each log entry in addition to its key and values. */
 const ENTRY_BYTES = 100;
 
 /**
@@ -83,9 +86,9 @@ begin${enter(s)}
 end $f$;`;
 
 /**
- * Returns log entries after a revision, and in `upto` the last revision that is complete. The number of rows
- * that it reads and the size of the answer are limited. Of a revision that alone is too large, it returns only the
- * lowest and the highest key.
+ * Returns log entries after a revision, and in `upto` the last revision that is complete. The number of
+ * rows that it reads and the size of the answer are limited. If a single revision is too large, it returns
+ * only the lowest and the highest key of that revision.
  */
 const poll = (s: string): string => `
 create or replace function ${s}.poll_v4(request jsonb) returns text

@@ -36,9 +36,9 @@ function fixtureOn(engine: Engine, dispose: () => Promise<void>): Fixture {
 }
 
 function register(name: string, connection: () => PostgresConnection): void {
-  // The cases wait for leases in real time, so they wait together.
+  // The cases wait for leases in real time, so they run concurrently.
   describe.concurrent(`recipes on ${name}`, () => {
-    /** For most cases, because the connections of a new engine take longer than a case. */
+    /** Most cases share this engine, because connecting a new one takes longer than a case. */
     let shared: Engine;
     beforeAll(async () => {
       shared = await openPostgresEngine({ ...connection(), schema: 'shared' });
@@ -61,7 +61,10 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('on a real Postgre
   let server: Postgres;
   let bouncer: PgBouncer;
   let direct: pg.Pool;
-  /** Separate, because the end of a listener closes its connection, and a new one compiles all functions again. */
+  /**
+   * A separate pool, because a listener closes its connection when it ends, and a new connection recompiles
+   * all functions.
+   */
   let listeners: pg.Pool;
   let pooled: pg.Pool;
 

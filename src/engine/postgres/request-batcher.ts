@@ -40,7 +40,7 @@ export interface SubmitOptions {
   readonly bytes?: number;
   /** See `AskOptions`. */
   readonly blind?: boolean;
-  /** Goes before the requests that wait. */
+  /** The request is sent ahead of the queued ones. */
   readonly isUrgent?: boolean;
   /** The requests of different groups take turns. */
   readonly group?: string | undefined;
@@ -63,7 +63,7 @@ const ITEMS_MAX = 128;
 const BYTES_MAX = 4 * 2 ** 20;
 const BACKOFF_MS = 20;
 const BACKOFF_MS_MAX = 500;
-/** After this time, the next batch does not wait any longer. */
+/** After a batch has taken this long, the next one is sent without waiting for it. */
 const SLOW_MS = 1_000;
 
 export class RequestBatcher {
@@ -138,8 +138,8 @@ export class RequestBatcher {
 
   async #run(): Promise<void> {
     for (;;) {
-      // Callers that just got an answer often send their next request in this event-loop turn, so the batch waits for
-      // it.
+      // Callers that just got an answer often send their next request in this event-loop turn, so the batch
+      // waits until the turn ends.
       await nextTurn();
       const batch = this.#take();
       if (batch.length === 0) break;
@@ -253,7 +253,7 @@ export class RequestBatcher {
     });
   }
 
-  /** An idle engine has no timer, which would keep the process running. */
+  /** Cancels the timer, so that an idle engine does not keep the process running. */
   #disarmTimer(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;

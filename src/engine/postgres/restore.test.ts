@@ -76,7 +76,7 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     return token;
   };
 
-  /** Returns a function that restores it. A snapshot keeps the identity of the table, so only its content goes back. */
+  /** Returns a function that restores the snapshot. Only the content is rolled back; the table keeps its identity. */
   const takeSnapshot = async (): Promise<() => Promise<string>> => {
     const tables = ['meta', 'live', 'log', 'leases'];
     const forEach = (make: (table: string) => string): Promise<string> =>

@@ -66,7 +66,7 @@ export function presenceQuery(s: string): string {
   return `select (to_regclass('${s}.meta') is not null)::text as result`;
 }
 
-/** A query for the owner of the schema if its objects must not be used. */
+/** A query that returns the owner of the schema if that role is untrusted, and otherwise null. */
 export function ownerQuery(s: string): string {
   return `select ${untrustedOwner(s)} as result`;
 }

@@ -1,6 +1,6 @@
 /**
- * Limits how much one writing transaction reads and deletes. It runs under the lock that all writes and renewals need, and the
- * database goes on with it after its caller has given up.
+ * Limits how much one writing transaction reads and deletes. Such a transaction holds the lock that all
+ * writes and renewals need, and the database keeps running it after its caller has given up.
  */
 import { isSingle } from '../../model/range.ts';
 import type { PlainOperation, TxnRequest } from '../../model/transaction.ts';
@@ -8,9 +8,9 @@ import { flattenTxn } from '../../model/txn-contents.ts';
 
 /** Returning this much takes up to about two seconds on a busy machine. */
 export const TXN_BYTES_MAX: number = 8 * 2 ** 20;
-/** What a key counts besides its bytes. */
+/** The bytes counted for each key in addition to its own size. */
 const ROW_BYTES = 64;
-/** So many values of the usual maximum size are within the limit. */
+/** This many values of the usual maximum size are within the limit. */
 const UNWEIGHED_VALUES_MAX = 4;
 
 /** Whether a transaction may exceed the limit. Most cannot, and need not be weighed. */
@@ -27,7 +27,7 @@ function valuesAtMost(one: PlainOperation): number {
   return one.limit !== undefined && one.limit > 0 ? one.limit : Infinity;
 }
 
-/** The sum over the rows of `source` that an operation takes. Of a sorted range it assumes the largest ones. */
+/** Sums the bytes of the rows of `source` that an operation selects. For a sorted range it assumes the largest rows. */
 const sumOf = (source: string): string => `
       select least(sum(r.bytes), max(r.bytes)::numeric * most) into more from (
         select ${ROW_BYTES} + octet_length(h.key) + case when has_values then octet_length(h.value) else 0 end as bytes

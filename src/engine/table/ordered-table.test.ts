@@ -86,7 +86,7 @@ describe('the ordered table', () => {
           if (type === 'snapshot') {
             const [snapshot, then] = [table.snapshot(), plain.copy()];
             snapshots.push([snapshot, then]);
-            // Only the snapshot itself shows a change to it.
+            // A change to a snapshot is visible only in that snapshot.
             snapshot.remove(at);
             then.values.delete(binaryString(at));
             snapshot.put(Uint8Array.of(4, ...at), at);

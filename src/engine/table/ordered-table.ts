@@ -35,7 +35,7 @@ export class OrderedTable implements Table {
   /** Bytes of the records in this table, or in this snapshot. */
   get recordBytes(): number {
     let bytes = 0;
-    // Every write of a full store asks, and a loop is several times as fast as `reduce`.
+    // Every write to a full store calls this, and a loop is several times as fast as `reduce`.
     for (const index of this.#indexes) if (index) bytes += index.bytes;
     return bytes;
   }
@@ -104,7 +104,7 @@ export class OrderedTable implements Table {
     return this.#indexes[firstByte]?.bytes ?? 0;
   }
 
-  /** Also makes a snapshot of a snapshot. */
+  /** Can also be called on a snapshot. */
   snapshot(): OrderedTable & Snapshot {
     const pin = this.#records.pin(this.#pin);
     const indexes = this.#indexes.map((index) => index?.copy());
@@ -119,7 +119,7 @@ export class OrderedTable implements Table {
     return Object.assign(copy, { release });
   }
 
-  /** Not for snapshots. Only the newest savepoint gets the changes, so the one before is materialized. */
+  /** Not for snapshots. Only the newest savepoint records changes, so the previous one is materialized first. */
   savepoint(): Savepoint {
     if (this.#savepoint?.isRecording) this.#savepoint.materialize();
     this.#savepoint = new Savepoint(this, this.#records);

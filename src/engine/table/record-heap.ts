@@ -15,8 +15,8 @@
  *   release 2   B goes to the list of pin 1, which still shows it
  *   release 1   A and B are freed
  *
- * Replaced index blocks take the same way, and are then reused. But a block that was created after pin 1 is reused as
- * soon as pin 2 is released, because pin 1 does not show it.
+ * Replaced index blocks pass through the pins in the same way, and are then reused. But a block that was
+ * created after pin 1 is reused as soon as pin 2 is released, because pin 1 does not show it.
  *
  * A list of free slots is not searched when a chunk is freed. Instead the generation of the chunk rises, and slots of an
  * earlier generation are skipped.
@@ -41,7 +41,7 @@ const SPARE_CHUNKS = 16;
 const SPARE_BLOCKS = 8_192;
 /** Each new record frees this many records of released snapshots, so that no single call is slow. */
 const RECLAIMED_PER_RECORD = 8;
-/** Removed records in one list. A longer list goes from one pin to another as a whole. */
+/** The most records in one list. A list that is at least half full moves between pins as a whole. */
 const LIST_RECORDS = 1_024;
 
 /** With more generations, `generation · 2^32 + address` would not be an exact number. */
@@ -54,7 +54,7 @@ interface Chunk {
   used: number;
   /** Incremented when the chunk is emptied, which invalidates its entries in the free lists. */
   generation: number;
-  /** New slots are taken from it, so it stays even without records. */
+  /** New slots are taken from this chunk, so it is kept even when it is empty. */
   isCurrent: boolean;
   /** Its records are being moved to other chunks, so it takes no new ones. */
   isEvacuating: boolean;
@@ -190,7 +190,7 @@ export class RecordHeap {
     if (--pin.snapshots > 0) return;
     const index = this.#pins.lastIndexOf(pin);
     this.#pins.splice(index, 1);
-    // Reading the index -1 takes longer than the rest of this method.
+    // Avoids reading index -1, which would take longer than the rest of this method.
     const earlier = index > 0 ? this.#pins[index - 1] : undefined;
     for (const block of pin.blocks) {
       if (earlier && block.createdAfter < earlier.number) earlier.blocks.push(block);
@@ -325,8 +325,8 @@ export class RecordHeap {
   }
 
   /**
-   * Returns the addresses in the chunk with the fewest records. The caller moves these records, which frees
-   * the chunk. The addresses of removed records are included. Returns nothing while little memory is wasted.
+   * Returns the addresses in the chunk with the fewest bytes in use. The caller moves these records, which frees the
+   * chunk. The addresses of removed records are included. Returns nothing while little memory is wasted.
    */
   evacuateSparsest(): number[] {
     if (this.allocatedBytes <= 1.5 * this.usedBytes + SPARE_CHUNKS * CHUNK_BYTES) return [];
@@ -370,7 +370,7 @@ export class RecordHeap {
   }
 
   #newSlot(section: number, units: number): number {
-    // The rest of a usual chunk could stay unused.
+    // A large record gets its own chunk, because it could leave much of a standard chunk unused.
     if (units > CHUNK_UNITS / 2) {
       const number = this.#addChunk(new Uint8Array(units * UNIT_BYTES));
       this.#chunks[number]!.end = units;

@@ -1,6 +1,7 @@
 /**
- * An earlier state of a table that is probably never read. After a snapshot, each change copies a block of the index. A
- * savepoint only lists the records that were added and removed, and undoes these changes if it is read.
+ * An earlier state of a table, cheaper than a snapshot if it is never read. After a snapshot, each change
+ * copies a block of the index. A savepoint only lists the records that were added and removed, and undoes
+ * these changes if it is read.
  */
 import type { Snapshot } from '../../mvcc/table.ts';
 import type { OrderedTable } from './ordered-table.ts';
@@ -33,7 +34,9 @@ export class Savepoint {
     if (this.#pin) this.#removed.push(address);
   }
 
-  /** The table as it was, valid until `release`. The first call takes time for each change since then. */
+  /**
+   * The table at the savepoint, valid until `release`. The first call takes time in proportion to the changes since.
+   */
   materialize(): OrderedTable {
     this.#snapshot ??= this.#undoChanges();
     return this.#snapshot;

@@ -57,7 +57,7 @@ export class SortedIndex {
   #at = 0;
   #key: Bytes | undefined;
   #found = false;
-  /** A key that was not found has the common prefix of its block. */
+  /** Whether the key of the last search, if it was not found, has the common prefix of its block. */
   #hasPrefix = false;
   /** Bytes of all records in the index. */
   bytes: number;
@@ -139,8 +139,8 @@ export class SortedIndex {
       if (order < 0) low = middle + 1;
       else high = middle;
     }
-    // The search was right only if the key has the common prefix. This comes last, because a key that is found needs
-    // no further record.
+    // The search was right only if the key has the common prefix. This is checked last, because a
+    // successful search can then avoid reading another record.
     const start = records.comparePrefix(entries[0]!, key, prefixLength);
     this.#hasPrefix = start === 0;
     this.#at = start === 0 ? low : start < 0 ? count : 0;
@@ -201,7 +201,7 @@ export class SortedIndex {
     block.count++;
     // A key between two keys of the block has their common prefix, too.
     if (at === 0 || (at === count && !this.#hasPrefix)) this.#updatePrefixLength(block);
-    // The new first key of all may lack the common prefix of `#starts`.
+    // The new first key of the whole index may lack the common prefix of `#starts`.
     const isFirst = at === 0 && block === this.#blocks[0];
     if (isFirst && block.prefixLength < (this.#starts?.prefixLength ?? 0)) this.#starts = undefined;
     entries[KEYS + at] = this.#records.abbreviatedKeyAt(address, block.prefixLength);
@@ -244,7 +244,7 @@ export class SortedIndex {
   /** The positions of the first record of an interval, and of the first one after it. */
   interval(start: Bytes, end: Bytes | undefined): { readonly from: Cursor; readonly to: Cursor } {
     const from = this.position(start);
-    // Most intervals that writes compare are empty, and one comparison is cheaper than a second search.
+    // Most intervals in the comparisons of writes are empty. Checking one key is cheaper than a second search.
     return { from, to: this.#isAtEnd(from, end) ? from : this.position(end) };
   }
 
