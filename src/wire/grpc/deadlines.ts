@@ -1,7 +1,7 @@
 /**
- * The deadlines of many calls for a single timer. Deadlines close to each other share a slot, so
- * adding and removing a call usually allocates nothing. In exchange a deadline may expire late, by
- * 1/64 of its distance or 8 ms, whichever is more.
+ * Tracks the deadlines of many calls, so that a single timer can serve them. Deadlines close to each other share a
+ * slot, so adding and removing a call usually allocates nothing. In exchange a deadline may expire late, by 1/64 of its
+ * timeout or 8 ms, whichever is more.
  */
 
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
@@ -42,9 +42,7 @@ export class Deadlines {
     entry.deadlineSlot = undefined;
   }
 
-  /**
-   * Calls `onDeadline` of the due entries, one for each step. Entries added meanwhile wait for the next `expire`.
-   */
+  /** Calls `onDeadline` on one due entry per generator step. Entries added meanwhile wait for the next `expire`. */
   *expire(now: number): Generator<void> {
     const due: number[] = [];
     this.#earliest = Number.POSITIVE_INFINITY;
@@ -57,7 +55,7 @@ export class Deadlines {
     for (const atMs of due) this.#slots.delete(atMs);
     for (const slot of slots) {
       for (const entry of slot) {
-        // An entry before it may have removed this one.
+        // The `onDeadline` of an earlier entry may have removed this entry.
         if (entry.deadlineSlot !== slot) continue;
         this.remove(entry);
         entry.onDeadline();

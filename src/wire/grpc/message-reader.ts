@@ -30,10 +30,7 @@ export class MessageReader {
     this.#bytesMax = bytesMax;
   }
 
-  /**
-   * The chunk must not change until `next` returns undefined. Call `next` until then before the
-   * next push.
-   */
+  /** The chunk must not change until `next` returns undefined. Do not push another chunk before that. */
   push(chunk: Bytes): void {
     const left = this.#at < this.#chunk.length;
     this.#chunk = left ? concatBytes(this.#chunk.subarray(this.#at), chunk) : chunk;
@@ -50,7 +47,7 @@ export class MessageReader {
     if (this.#fault) throw this.#fault;
     try {
       const message = this.#held.length > 0 ? this.#nextHeld() : this.#nextWhole();
-      if (!message) this.#letGo();
+      if (!message) this.#releaseChunk();
       return message;
     } catch (error) {
       this.#fault = HoldfastError.from(error);
@@ -67,11 +64,11 @@ export class MessageReader {
   /** Drops all bytes. Dropping the reader is not enough: the stack trace of its error refers to it. */
   clear(): void {
     this.#held = new GatheredBytes();
-    this.#letGo();
+    this.#releaseChunk();
   }
 
-  /** The chunk has been read. It may be long, and another one may never come. */
-  #letGo(): void {
+  /** Drops the reference to the consumed chunk. It may be large, and no further chunk may arrive to replace it. */
+  #releaseChunk(): void {
     this.#chunk = EMPTY;
     this.#at = 0;
   }

@@ -67,9 +67,9 @@ export interface ControlHandler {
   onHandlerError?(error: unknown): void;
   /** There is output to take, and `receive` is not running. */
   onOutput?(): void;
-  /** `resetNext` resets some streams of the closed connection, and returns whether more are left. Default: all at once. */
+  /** `resetNext` resets a batch of the closed connection's streams and returns whether more remain. Default: a loop. */
   resetInTurns?(resetNext: () => boolean): void;
-  /** The connection is closed, and its streams are or will be reset. `fault`: a violation of the peer. */
+  /** The connection is closed, and its streams are or will be reset. `fault`: a violation by the peer. */
   onClosed?(fault: Fault | undefined): void;
 }
 
@@ -87,7 +87,7 @@ export interface ConnectionOptions {
 const DEFAULT_STREAM_WINDOW = 262_144;
 const DEFAULT_CONNECTION_WINDOW = 1_048_576;
 const NO_PING: Bytes = new Uint8Array(8);
-/** How many streams of a closed connection are reset before others have their turn. */
+/** How many streams of a closed connection one call of `resetNext` resets. */
 const RESETS_PER_TURN = 64;
 
 export class Connection {
@@ -104,7 +104,7 @@ export class Connection {
   #peer: Settings = INITIAL_SETTINGS;
 
   #nextId = 1;
-  /** The first stream of ours whose request has not been taken by `takeOutput`. */
+  /** The id of our first stream whose request has not been taken by `takeOutput`. */
   #firstUnsent = 1;
   #receiving = false;
   #announced = false;
@@ -207,7 +207,7 @@ export class Connection {
 
   // ─── bytes ───────────────────────────────────────────────────────────────────────────────────
 
-  /** Returns the number of bytes that it has taken: all, unless `isOverdue` returns true. */
+  /** Returns the number of bytes consumed: the whole chunk, unless `isOverdue` returns true. */
   receive(chunk: Bytes, now: number, isOverdue?: () => boolean): number {
     if (this.#closed) return chunk.length;
     // Below, `slice` must copy and `subarray` must be fast. A Buffer does neither.
@@ -458,8 +458,7 @@ export class Connection {
 
   #shutDown(code: number, reason: string, fault: Fault | undefined): void {
     if (this.#closed) return;
-    // Requests that are not written yet are reported as never sent, so they must not be written
-    // now.
+    // Unwritten requests are reported as never sent, so they must not be written now.
     this.#sender.withdrawRequests();
     this.#sender.goaway(this.#receiver.peerHighest, code, utf8(reason));
     this.#end(fault, fault ? code : CANCEL);

@@ -1,15 +1,14 @@
 /**
  * Decides when a client should write its requests before the end of the event-loop turn.
  *
- * Usually all requests of a turn are written together at its end. But if the peer has answered
- * everything before, it is idle until then. It answers all requests at once, the client sends the
- * next ones at once, and so both sides only work alternately. Writing the first half of the
- * requests early breaks this pattern: from then on each side works on one half while the other side
- * works on the other.
+ * Usually all requests of a turn are written together at its end. But a peer that has answered all earlier requests is
+ * idle until then. It answers a whole batch, the client then sends the next batch, and the two sides never work at the
+ * same time. Writing the first half of the requests early breaks this pattern: from then on each side works on one half
+ * while the other side works on the other.
  */
 
 /** Fewer requests do not justify a separate write, or a separate commit on the server. */
-const AHEAD_MIN = 16;
+const EARLY_REQUESTS_MIN = 16;
 
 export class EarlyFlush {
   /** Complete requests that are not written yet. */
@@ -38,11 +37,11 @@ export class EarlyFlush {
   }
 
   /**
-   * Whether the peer has answered all requests that were sent, and enough new ones are ready: at
-   * least half as many as it has answered.
+   * Whether the peer has answered all requests that were sent, and enough new ones are ready: at least half as many as
+   * the calls that have ended since requests were last written.
    */
   get isPeerIdle(): boolean {
     const unsent = this.#unsent;
-    return unsent >= AHEAD_MIN && unsent === this.#awaited && unsent * 2 >= this.#ended;
+    return unsent >= EARLY_REQUESTS_MIN && unsent === this.#awaited && unsent * 2 >= this.#ended;
   }
 }

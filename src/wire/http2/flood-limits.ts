@@ -10,7 +10,7 @@ import type { Limits } from './limits.ts';
 /** How many window updates are normal for each DATA frame that we send. */
 const UPDATES_PER_FRAME = 10;
 /** The reset of a stream that was open for this long is not part of a rapid-reset attack. */
-const PATIENT_MS = 1_000;
+const RAPID_RESET_MS = 1_000;
 
 export class FloodLimits {
   now = 0;
@@ -36,11 +36,11 @@ export class FloodLimits {
    * concurrent streams bounds their number.
    */
   reset(openedAtMs: number = this.now): Fault | undefined {
-    if (this.now - openedAtMs >= PATIENT_MS) return undefined;
+    if (this.now - openedAtMs >= RAPID_RESET_MS) return undefined;
     return this.#spend(this.#resets, 'too many streams reset');
   }
 
-  /** A stream has ended without a reset. Such streams allow further resets. */
+  /** A stream has ended without a reset. Each such stream earns the peer one more reset. */
   finished(): void {
     this.#resets.add(1);
   }

@@ -21,7 +21,10 @@ export interface FrameSink {
   onBadPreface(): void;
 }
 
-/** A frame of 20 bytes can stand for kilobytes of headers, so the length of the input says little about its cost. */
+/**
+ * How many frames are processed between calls of `isOverdue`. Frames are counted instead of bytes, because a frame of
+ * 20 bytes can decode to kilobytes of headers.
+ */
 const FRAMES_PER_CHECK = 16;
 
 export class FrameAssembler {
@@ -57,7 +60,7 @@ export class FrameAssembler {
     this.#payload = EMPTY;
   }
 
-  /** Returns the number of bytes that it has taken: all, unless `isOverdue` asks it to stop after some frames. */
+  /** Returns the number of bytes consumed: all of them, unless `isOverdue` returns true between two frames. */
   feed(bytes: Bytes, isOverdue?: () => boolean): number {
     let at = this.#prefaceAt < PREFACE.length ? this.#preface(bytes) : 0;
     if (this.#headerLength > 0) at = this.#continue(bytes, at);

@@ -152,7 +152,7 @@ const CASES: readonly LimitCase[] = [
   {
     limit: 'settings',
     limits: { settings: { burst: 6, perSecond: 0 } },
-    most: 5, // the first was spent at the beginning
+    most: 5, // the initial SETTINGS frame has used one of the six
     reach: (s, count) => times(count, () => s.send(settings)),
     price: 'connection',
   },
@@ -225,7 +225,7 @@ describe('limits', () => {
     'of %s: exceeding it closes the %s, reaching it does not (case %i)',
     (limit, price, _i, test) => {
       const below = lossOf(test, test.most);
-      // Before these limits close the connection, another one may already have reset the stream.
+      // Just below `headerBombBytes` or `resets`, another limit may already have reset the stream.
       expect(below).not.toBe(price);
       if (!['headerBombBytes', 'resets'].includes(limit)) expect(below).toBe('nothing');
       expect(lossOf(test, test.most + 1)).toBe(price);

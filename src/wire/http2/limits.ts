@@ -29,11 +29,12 @@ export interface Limits {
   /** Entries in one SETTINGS frame. */
   readonly settingsEntries: number;
   /**
-   * Unsent bytes after which the connection is closed: control frames, or the data of one stream without its
-   * largest piece. With more than this on all streams together, a `ServerSession` is only `isBacklogged`.
+   * The connection is closed when more unsent bytes than this accumulate, either as control frames or as the data of
+   * one stream (not counting its largest piece). If only the sum over all streams exceeds it, the connection stays open
+   * and its `ServerSession` reports `isBacklogged`.
    */
   readonly bufferedBytes: number;
-  /** Streams reset by the peer within a second, reset by us, or refused ("rapid reset"). */
+  /** Streams that we reset or refuse, or that the peer resets within a second of opening them ("rapid reset"). */
   readonly resets: Rate;
   readonly pings: Rate;
   readonly settings: Rate;
@@ -55,7 +56,7 @@ export const DEFAULT_LIMITS: Limits = Object.freeze({
   concurrentStreams: 4_096,
   settingsEntries: 32,
   bufferedBytes: 8_388_608,
-  // The number of concurrent streams, because a peer may legitimately cancel all of them at once.
+  // The burst equals `concurrentStreams`, because a peer may legitimately cancel all of them at once.
   resets: { burst: 4_096, perSecond: 100 },
   pings: { burst: 100, perSecond: 10 },
   settings: { burst: 32, perSecond: 1 },

@@ -69,7 +69,7 @@ export class Receiver implements FrameSink {
   #refusing = false;
   peerHighest = 0;
   framesReceived = 0;
-  /** The initial window of streams. Ours applies only after the peer has acknowledged it. */
+  /** The initial window of streams. Our setting applies only after the peer has acknowledged it. */
   initialWindow: number = INITIAL_SETTINGS.initialWindowSize;
 
   constructor(connection: Connection, handler: StreamHandler, sender: Sender, window: number) {
@@ -381,7 +381,7 @@ export class Receiver implements FrameSink {
     for (const entry of entries) {
       const fault = entryFault(entry, !this.#isServer);
       if (fault) return fault;
-      // Each value counts: a table that is reduced and enlarged again loses its entries.
+      // Apply every value, not only the last: a table that shrinks and grows again loses its entries.
       if (entry[0] === 'headerTableSize') this.#sender.encoder.limitTable(entry[1]);
     }
     this.ready = true;
@@ -484,7 +484,7 @@ export class Receiver implements FrameSink {
     if (increment > 0) this.#sender.windowUpdate(0, increment);
   }
 
-  /** Allows the peer to send `bytes` more. Announces it only for half a window or more. */
+  /** Allows the peer to send `bytes` more. Sends a WINDOW_UPDATE only when half a window has accumulated. */
   credit(stream: Stream, bytes: number): void {
     this.#creditConnection(bytes);
     if (!stream.canReceive) return;

@@ -1,7 +1,7 @@
 /** Remembers the streams that we have reset, so that late frames for them are no error. */
 
-/** Few, because an idle connection keeps them. */
-const REMEMBERED = 128;
+/** The limit is small, because an idle connection keeps these ids in memory. */
+const IDS_MAX = 128;
 
 /**
  * The ids of streams that we have reset. The peer may have sent frames for them before it saw the
@@ -14,7 +14,7 @@ export class RecentResets {
 
   add(id: number): void {
     this.#ids.add(id);
-    if (this.#ids.size <= REMEMBERED) return;
+    if (this.#ids.size <= IDS_MAX) return;
     for (const oldest of this.#ids) {
       this.#ids.delete(oldest);
       if (oldest > this.#ignoredUpTo) this.#ignoredUpTo = oldest;

@@ -251,7 +251,7 @@ export class Sender {
   }
 }
 
-/** Queued data counts by its length. So a view must not keep a much larger buffer in memory while it waits. */
+/** Copies a view of a much larger buffer. Queued data is counted by its length, so it must not retain much more. */
 function compact(bytes: Bytes): Bytes {
   return bytes.buffer.byteLength > 2 * bytes.length ? new Uint8Array(bytes) : bytes;
 }

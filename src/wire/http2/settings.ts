@@ -50,7 +50,7 @@ export function readEntries(bytes: Bytes, start: number, end: number): Entry[] {
   return entries;
 }
 
-/** Why the peer may not send an entry, if so. */
+/** The fault for an entry that the peer must not send, or undefined if the entry is valid. */
 export function entryFault([name, value]: Entry, isFromServer: boolean): Fault | undefined {
   switch (name) {
     case 'enablePush':

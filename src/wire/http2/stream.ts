@@ -26,12 +26,12 @@ export class Stream {
   sendWindow: number;
   /** Bytes the peer may still send. */
   receiveWindow: number;
-  /** Delivered bytes without credit. */
+  /** Bytes that were delivered to the handler and are not credited yet. */
   held = 0;
   /** Credited bytes that no WINDOW_UPDATE has announced yet. */
   unannounced = 0;
 
-  /** The peer's content-length (-1 without one), and the bytes received of it. */
+  /** The peer's content-length (-1 without one), and the content bytes received so far. */
   expectedBytes = -1;
   receivedBytes = 0;
   /** The peer's final headers have arrived. Only data and trailers may follow. */

@@ -301,9 +301,8 @@ function compareToWire(compare: Compare): WireCompareInit {
 }
 
 /**
- * The headers inside the response are those of etcd. An operation's header has only a revision: the
- * new one from the first operation that changes something, the old one before it. The header of a
- * nested transaction is empty.
+ * The headers inside the response are those of etcd. An operation's header has only a revision. Operations before the
+ * first change report the old revision, and all others the new revision. The header of a nested transaction is empty.
  */
 export function txnResultToWire(result: TxnResult, identity: Identity): WireTxnResponseInit {
   const { revision } = result.header;

@@ -34,8 +34,8 @@ export interface Field {
   readonly kind: FieldKind;
   readonly repeated?: true;
   /**
-   * The oneof that the field belongs to. Such a field is present unless it is undefined, even if
-   * zero.
+   * The oneof that the field belongs to. Such a field counts as present even if it is zero; only undefined means
+   * absent.
    */
   readonly oneof?: string;
   /** For kind `message`. A function, because messages may refer to each other. */

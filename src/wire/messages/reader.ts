@@ -23,7 +23,7 @@ const SLICED_MAX = 64;
 const textDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 const MAX = Number.MAX_SAFE_INTEGER;
-/** With this upper half, a 64-bit integer is no longer exact as a double. */
+/** A 64-bit integer whose upper half reaches this value is no longer exact as a double. */
 const HIGH_MAX = 2 ** 21;
 
 /**

@@ -41,9 +41,9 @@ interface StatusLine extends RpcStatus {
 }
 
 /**
- * The errors of etcd, without those of operations that neither our client nor our server has. By our own
- * names: the gRPC code, its text without the prefix `etcdserver: `, the
- * code of our error, and `true` if a write may still have been executed.
+ * The errors of etcd, except for operations that neither our client nor our server supports. The keys are our own
+ * names. Each row has the gRPC code, the text without the prefix `etcdserver: `, our error code, and `true` if a write
+ * may still have been executed.
  */
 const TABLE = {
   // INVALID_ARGUMENT
@@ -128,7 +128,7 @@ const TABLE = {
 
 export type StatusName = keyof typeof TABLE;
 
-/** A server throws `rpcError('userNotFound')`. */
+/** The rows of `TABLE` as objects, with their full texts. A server throws one as `rpcError('userNotFound')`. */
 export const STATUS: Readonly<Record<StatusName, StatusLine>> = Object.fromEntries(
   Object.entries<readonly [number, string, ErrorCode, boolean?]>(TABLE).map(
     ([name, [code, message, error, unknownOutcome = false]]) => [

@@ -25,7 +25,7 @@ export class BusyPoll {
     this.#durationMs = durationMs;
   }
 
-  /** Call this after each read or write. Polling starts with the second of two close activities. */
+  /** Call this after each read or write. Polling starts when two activities are at most `durationMs` apart. */
   onActivity(): void {
     if (this.#durationMs === 0) return;
     const now = this.#clock.now();

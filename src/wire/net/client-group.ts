@@ -1,5 +1,5 @@
 /**
- * Groups the connections of one user or, without a login, of one network. Limits and turns apply to a group,
+ * Groups the connections of one user or, without a login, of one network. Limits and fair scheduling apply to a group,
  * because a client may open thousands of connections.
  */
 import type { Socket } from 'node:net';
@@ -11,7 +11,7 @@ import { TlsTransport } from './tls-transport.ts';
 export interface ClientGroup {
   readonly name: string;
   readonly isAnonymous: boolean;
-  /** Without a login: see `siteOf`. */
+  /** Set only for anonymous groups; see `siteOf`. */
   readonly site?: string;
 }
 
@@ -27,13 +27,16 @@ export function groupOf(socket: Socket): ClientGroup {
   return group;
 }
 
-/** The first user counts: a proxy may send the requests of several users on one connection. */
+/** Only the first user of a connection is recorded, although a proxy may send the requests of several users on it. */
 export function setUser(socket: Socket, user: string): void {
   if (!groupOf(socket).isAnonymous) return;
   GROUPS.set(rawSocket(socket), { name: `user ${user}`, isAnonymous: false });
 }
 
-/** Users take turns with anonymous clients. These take turns by site, because one client may have thousands of networks. */
+/**
+ * The key for fair queues, which alternate between users and anonymous clients. Anonymous clients are served
+ * round-robin by site, because one client may have thousands of networks.
+ */
 export function queueKeyIn(
   { name, isAnonymous, site = name }: ClientGroup,
   member: object,
@@ -46,7 +49,7 @@ export function rawSocket(socket: Socket): Socket {
   return transportOf(socket)?.raw ?? socket;
 }
 
-/** Below a TLS socket of a server. */
+/** The transport below a TLS socket of a server; undefined for any other socket. */
 export function transportOf(socket: Socket): TlsTransport | undefined {
   const { _parent } = socket as TLSSocket & { _parent?: Socket };
   return _parent instanceof TlsTransport ? _parent : undefined;

@@ -135,7 +135,7 @@ test('connections without a login are closed first', () => {
   const [user, arriving] = [connection(40 * MIB, ANN), connection(16 * MIB)];
   budget.update(user);
   budget.update(arriving);
-  // From now on it is as good as the other.
+  // After its login, this connection has the same priority as `user`.
   arriving.group = EVE;
   budget.update(arriving);
   const anonymous = connection(9 * MIB);

@@ -1,11 +1,11 @@
 /**
- * The memory budget for what clients make the server hold: incomplete requests, unread answers, and
- * watches. When all connections together exceed it, one connection is closed: the largest of the
- * group that holds the most (see `ClientGroup`). Groups without a login come first. So a client that
- * fills the memory loses its own requests, and never those of others, however many connections it uses.
+ * The memory budget for what clients make the server hold: incomplete requests, unread answers, and watches. When all
+ * connections together exceed it, one connection is closed: the largest of the group that holds the most (see
+ * `ClientGroup`). Groups without a login are chosen first. So a client that fills the memory loses its own requests,
+ * and never those of others, however many connections it uses.
  *
- * A client could also fill and free memory at the speed of the network, which would use up a
- * processor. So the later parts of long requests are read at a limited rate, by groups in turn.
+ * A client could also fill and free memory at the speed of the network, which would use up a processor. So the later
+ * parts of long requests are read at a limited rate, round-robin across groups.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Ending } from '../../base/abort.ts';
@@ -30,8 +30,8 @@ export interface CountedConnection {
 
 const DEFAULT_BYTES = 268_435_456;
 /**
- * An answer may have any size. One that is larger than half the budget counts as half. So one fits, and
- * two exceed it.
+ * An answer may have any size, but counts as at most this share of the budget. So one huge answer fits, and two exceed
+ * the budget.
  */
 const ANSWER_SHARE = 0.5;
 /** The share of the budget that one connection may hold. Requests beyond it are refused. */
@@ -48,10 +48,10 @@ const READ_AT_ONCE_BYTES = 16_384;
 const PRESSURE_SHARE = 0.0625;
 /** … so that filling the whole budget takes at least this time. */
 const FILL_MS = 16_000;
-/** Shorter pauses are added up. */
+/** Shorter pauses are postponed until their sum reaches this length. */
 const PAUSE_MS_MIN = 0.5;
 
-/** What one connection held when it was last looked at. */
+/** The group and the memory of a connection at its last update. */
 type Noted = Required<Omit<CountedConnection, 'evict'>>;
 
 interface GroupTotal {
@@ -77,7 +77,7 @@ export class ClientMemoryBudget {
   readonly #groups = new Map<string, GroupTotal>();
   readonly #turns = new RoundRobin<ReadOn>();
   #isReading = false;
-  /** The pause for the bytes that were read since the last one. */
+  /** The pause that is owed for the bytes read since the last pause. */
   #owedMs = 0;
 
   constructor(bytesMax: number = DEFAULT_BYTES, clock: Clock = systemClock) {
@@ -102,7 +102,7 @@ export class ClientMemoryBudget {
     return this.#total - this.#lasting >= this.bytesMax * PRESSURE_SHARE;
   }
 
-  /** Clients leave many answers unread, so long ones should be made more slowly. */
+  /** Clients leave many answers unread, so long answers should be produced more slowly. */
   hasManyUnread({ ofUsersOnly }: { readonly ofUsersOnly: boolean }): boolean {
     const { users, anonymous } = this.#unread;
     return users + (ofUsersOnly ? 0 : anonymous) >= this.bytesMax * PRESSURE_SHARE;
@@ -113,7 +113,7 @@ export class ClientMemoryBudget {
     return this.#groups.get(group)?.answerBytes ?? 0;
   }
 
-  /** What an answer of `bytes` counts. */
+  /** How much an answer of `bytes` counts against the budget. */
   sizeOfAnswer(bytes: number): number {
     return Math.min(bytes, this.bytesMax * ANSWER_SHARE);
   }
@@ -180,8 +180,8 @@ export class ClientMemoryBudget {
   }
 
   /**
-   * Calls `readOn` when it is the connection's turn, or when the connection is closed. A call that ends before must
-   * cancel this with the returned function, because its memory is no longer counted.
+   * Calls `readOn` when it is the connection's turn, or when the connection is closed. A call that ends earlier must
+   * leave the queue with the returned function. Otherwise the queue would retain memory that is no longer counted.
    */
   inTurn(connection: CountedConnection, readOn: ReadOn): () => void {
     const entry = this.#turns.add(queueKeyIn(connection.group, connection), readOn);

@@ -242,7 +242,7 @@ export class ClientSession {
     return call;
   }
 
-  /** Call this after a complete request. Writes at once if the peer is idle; see `EarlyFlush`. */
+  /** Call this after a complete request. Writes immediately if the peer is idle; see `EarlyFlush`. */
   sendAhead(): void {
     if (this.connection.earlyFlush.isPeerIdle) this.#driver.flush();
   }
@@ -352,7 +352,7 @@ export class ClientSession {
 /** Adds advice to TLS errors, because OpenSSL's messages do not name the cause. */
 function adviceOn({ message, code = '' }: NodeJS.ErrnoException, socket: Socket): string {
   const isTls = /^(EPROTO|ERR_SSL|ERR_TLS|CERT_|SELF_SIGNED|DEPTH_ZERO|UNABLE_TO)/.test(code);
-  // A server without TLS may also reset the connection. Node.js sets the property when the handshake ends.
+  // A server without TLS may also reset the connection. `alpnProtocol` is null until the handshake ends.
   const isHandshake = (socket as Partial<TLSSocket>).alpnProtocol === null && code === 'ECONNRESET';
   if (!isTls && !isHandshake) return message;
   return `the TLS handshake failed (${message}): check that the server uses TLS, and check its certificate and CA`;

@@ -21,7 +21,8 @@ export class ConnectionLimit {
   }
 
   /**
-   * Undefined when full. Otherwise call the returned function once when the connection is closed.
+   * Admits a connection, or returns undefined if there is no room. Call the returned function once, when the connection
+   * is closed.
    */
   enter(address: string): (() => void) | undefined {
     const network = networkOf(address);

@@ -2,14 +2,14 @@
 import type { Clock } from '../../base/clock.ts';
 import { Deadlines, type Expiring } from '../grpc/deadlines.ts';
 
-/** One client can make the deadlines of thousands of calls end together. */
+/** Limits the work per event-loop turn, because one client can make thousands of deadlines expire together. */
 const EXPIRED_PER_TURN = 256;
 
 export class DeadlineTimer {
   readonly #clock: Clock;
   readonly #expiredPerTurn: number;
   readonly #deadlines = new Deadlines();
-  /** In the past while deadlines expire, so that no new one starts a second timer. */
+  /** When the timer fires. It stays in the past during expiry, so that a new deadline does not start a second timer. */
   #armedAtMs = Number.POSITIVE_INFINITY;
   #isStopped = false;
   #cancel: () => void = () => {};

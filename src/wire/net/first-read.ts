@@ -1,6 +1,6 @@
 /**
- * The budget limits the rate at which long requests are read. But Node.js reads ahead on each connection, so a client
- * could exceed that rate with many new connections.
+ * Delays the first read of a new connection while memory is short. The budget limits the rate at which long requests
+ * are read, but Node.js reads ahead on each connection. So a client could exceed that rate with many new connections.
  */
 import type { Socket } from 'node:net';
 import { groupOf } from './client-group.ts';
@@ -8,8 +8,8 @@ import type { ClientMemoryBudget } from './client-memory-budget.ts';
 import { FULL_READ_BYTES, READ_AHEAD_BYTES } from './read-into.ts';
 
 /**
- * Calls `serve` when the server may read a new connection, unless it closes before. It waits only if it begins with a
- * long request while memory is short.
+ * Calls `serve` when the server may read a new connection, unless the connection closes first. A connection waits only
+ * if it begins with a long request while memory is short.
  */
 export function waitForFirstRead(
   socket: Socket,

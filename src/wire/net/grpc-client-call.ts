@@ -69,7 +69,7 @@ export abstract class ClientCall implements CallHandler, Expiring {
     );
   }
 
-  /** The outcome of a call without an answer. One that never reached a connection did nothing. */
+  /** The outcome of a call without an answer. A call that never reached a connection had no effect. */
   protected openOutcome(): 'rejected' | 'unknown' {
     return this.call === undefined || this.effect === 'read' ? 'rejected' : 'unknown';
   }
@@ -324,7 +324,7 @@ export class StreamClientCall<
 
   protected override close(): void {
     super.close();
-    // If our side is still open, so is the stream.
+    // The stream stays open as long as our side is open, so reset it.
     if (!this.#halfClosed) this.call?.cancel();
   }
 }

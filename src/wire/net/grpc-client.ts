@@ -36,7 +36,7 @@ import {
 export { type ClientListener, StreamClientCall };
 
 export interface GrpcClientOptions extends Omit<ClientOptions, 'signal' | 'background'> {
-  /** Only open unary calls keep the process running, and neither streams nor an idle connection. */
+  /** Only open unary calls keep the process running. Streams and an idle connection do not. */
   readonly background?: boolean;
   /**
    * The default deadline of unary calls; absent or infinite: none. Streams have none by default.
@@ -65,7 +65,7 @@ type ResponseOf<M extends Method> = M['response'] extends MessageType<infer T, n
 
 const MESSAGE_BYTES = 2 ** 31 - 1;
 const NO_METADATA: Metadata = [];
-/** Header lists cached per metadata object. Each different deadline needs one. */
+/** How many header lists are cached per metadata object. Each distinct deadline needs its own list. */
 const REMEMBERED = 1_000;
 
 export class GrpcClient {

@@ -36,7 +36,7 @@ import type { TimeSlicer } from './time-slicer.ts';
 /** Returns the response or a promise of it. */
 export type UnaryHandler = (request: never, call: UnaryCall) => object | Promise<object>;
 /**
- * The call ends with the returned promise. Without one, the handler must call `call.end` or
+ * The call ends when the returned promise settles. A handler that returns no promise must call `call.end` or
  * `call.fail`.
  */
 export type StreamingHandler = (call: StreamCall) => void | Promise<void>;
@@ -215,7 +215,7 @@ export abstract class ServerCall implements Expiring {
     });
   }
 
-  /** Calls `send` when the connection may send more, or when the call ends. Only one may wait. */
+  /** Calls `send` when the connection may send more, or when the call ends. Only one callback may wait at a time. */
   whenWritable(send: () => void): void {
     this.#suspend(send, (resume) => this.session.whenWritable(resume));
   }
@@ -226,8 +226,8 @@ export abstract class ServerCall implements Expiring {
   }
 
   /**
-   * Returns a promise if the peer has too many answers unread beside that of this call. It resolves
-   * when the peer has read them, or when the call ends. Meanwhile this answer counts nothing.
+   * Returns a promise if the peer has too many unread answers, not counting that of this call. It resolves when the
+   * peer has read them, or when the call ends. Meanwhile this call's answer does not count against the budget.
    */
   whenAnswersRead(): Promise<void> | undefined {
     if (this.#isOver || !this.session.hasTooManyAnswers(this.#answerBytes)) return undefined;
@@ -424,7 +424,7 @@ export class UnaryCall extends ServerCall {
       this.#release();
       // The decoded request has copies of the bytes, and the handler may keep it until the call ends.
       this.countUntilEnd(bytes.length);
-      // Not later: the client would take a call that was carried out for a refused one.
+      // Check before the handler runs. After that, the client would mistake an executed call for a refused one.
       if (!this.session.hasRoom(0)) throw tooMuchUnfinished();
       this.#settle(handle(request, this), bytes, cache);
     } catch (error) {

@@ -32,7 +32,7 @@ const REQUEST_BYTES = 256;
 /** A request of a stream is counted by its encoded size, so it must not decode into long lists. */
 export const STREAM_FIELDS_MAX = 256;
 
-/** Low, because thousands of calls may send the same long message at the same time. */
+/** The limit is low, because thousands of calls may send the same long message at the same time. */
 const PIECES_BACKLOG_BYTES = 32_768;
 
 interface Queued {
@@ -58,7 +58,7 @@ export class StreamCall extends ServerCall {
   #isLong = false;
   /** When the first part of an incomplete message arrived; infinite without one. */
   #arrivingSinceMs = Number.POSITIVE_INFINITY;
-  /** Received bytes without credit, because the queue was full. */
+  /** Received bytes that are not credited yet, because the queue was full. */
   #owed = 0;
   #isStarted = false;
 
@@ -75,7 +75,10 @@ export class StreamCall extends ServerCall {
     this.#reader = new MessageReader(owner.messageBytesMax);
   }
 
-  /** Calls the handler with the first message, so that streams without a message cost little. */
+  /**
+   * Starts the handler only when the first message or the end of the requests arrives, so that streams without a
+   * message cost little.
+   */
   #start(): void {
     if (this.#isStarted) return;
     this.#isStarted = true;
@@ -101,7 +104,7 @@ export class StreamCall extends ServerCall {
     const { session } = this;
     let isFirst = true;
     for await (const queued of this.#queue) {
-      // The first request costs no more than a unary call.
+      // The first request never waits for a turn, because it costs no more than a unary call.
       if (isFirst) isFirst = false;
       else if (session.streamRequests++ >= REQUESTS_PER_TURN) {
         await this.owner.timeSlicer.turn(session.queueKey, endOf(this));
@@ -111,7 +114,7 @@ export class StreamCall extends ServerCall {
     }
   }
 
-  /** The next request, if it needs no wait. Within a loop over `requests`, this saves several promises. */
+  /** The next request, if it is available without waiting. In a loop over `requests`, this saves several promises. */
   nextRequestSync<Request extends object>(): Request | undefined {
     if (this.#queue.size === 0 || this.session.streamRequests++ >= REQUESTS_PER_TURN)
       return undefined;
@@ -151,7 +154,7 @@ export class StreamCall extends ServerCall {
         this.#isLong = true;
         this.owner.onLongRequest(this);
       }
-      // Streams that hold little go on, so that leases are renewed while the client reads long answers.
+      // Streams that hold little memory are exempt, so that leases are renewed while the client reads long answers.
       if (this.#held > SHORT_REQUEST_BYTES && !this.session.hasRoom(0)) throw tooMuchUnfinished();
     } catch (error) {
       this.fail(error);
@@ -241,7 +244,8 @@ export class StreamCall extends ServerCall {
   async room(): Promise<void> {
     while (!this.isOver && this.session.isBacklogged) {
       await new Promise<void>((resolve) => this.whenWritable(resolve));
-      // Thousands of calls wake at once. Each must see what those before it have sent.
+      // Thousands of calls may wake together. Resume them one by one, so that each sees the backlog of the earlier
+      // ones.
       await this.owner.timeSlicer.turn(this.session.queueKey, endOf(this));
     }
   }
@@ -260,8 +264,7 @@ export class StreamCall extends ServerCall {
     this.#noteHeld();
     // The stream keeps this call for as long as its last answer waits for flow control.
     this.#reader.clear();
-    // The peer may still send on a call that has ended. These bytes are dropped, so credit them at
-    // once.
+    // The peer may still send on a call that has ended. These bytes are dropped, so credit them immediately.
     this.stream.holdCredit = false;
     this.#queue.clear();
     this.#queue.fail(CALL_IS_OVER);

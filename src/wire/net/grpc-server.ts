@@ -189,8 +189,8 @@ export class GrpcServer {
   }
 
   /**
-   * Begins the call of a new stream. Returns false if the stream is not gRPC and `other` must
-   * handle it.
+   * Begins the call of a new stream. Returns false if the stream is not gRPC and the handler from `createPlainHandler`
+   * must take it.
    */
   #open(stream: Stream, session: ServerSession, headers: HeaderList, end: boolean): boolean {
     const prepared = this.#prepare(headers);

@@ -85,7 +85,7 @@ test('a client may leave while a part of its input waits', async () => {
   const closed = once(socket, 'close').catch(() => {});
   server.once('request', (_request, response: ServerResponse) => {
     client.resetAndDestroy();
-    // Fails at once, but the socket is destroyed only later.
+    // The write fails immediately, but the socket is destroyed only later.
     response.writeContinue();
   });
   client.write(TWO_REQUESTS);

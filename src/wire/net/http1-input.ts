@@ -1,13 +1,13 @@
 /**
- * Passes the input of an HTTP/1.1 connection to `node:http` in parts, in turn with the input of other
- * connections. By itself, `node:http` processes up to 2 MB at once, which takes seconds if a client sends
- * chunks of one byte.
+ * Passes the input of an HTTP/1.1 connection to `node:http` in parts, in turn with the input of other connections.
+ * Otherwise `node:http` would process up to 2 MB without yielding, which takes seconds if a client sends chunks of one
+ * byte.
  */
 import type { Socket } from 'node:net';
 import type { InputScheduler } from './input-scheduler.ts';
 import { FULL_READ_BYTES } from './read-into.ts';
 
-/** How many lines are processed at once. Time is spent on lines (headers, chunks), not on their length. */
+/** Lines per part. The parsing time depends on the number of lines (headers, chunks), not on their length. */
 const PART_LINES = 512;
 const NEWLINE = 0x0a;
 
@@ -30,11 +30,11 @@ export function scheduleHttp1Input(
     isReading = false;
     return input;
   };
-  /** Set only while the scheduler may process it at once. */
+  /** The chunk that has just arrived. Set only during `schedule`, which may process it synchronously. */
   let arriving: Buffer | undefined;
   const processPart = (): boolean => {
     if (socket.destroyed) return false;
-    // Otherwise Node.js would read a busy socket up to 32 times in one event-loop turn.
+    // Defer a full read. Otherwise Node.js would read a busy socket up to 32 times in one event-loop turn.
     if (arriving && arriving.length >= FULL_READ_BYTES) return true;
     socket.resume();
     const input = arriving ?? read();
@@ -57,7 +57,7 @@ export function scheduleHttp1Input(
     return isWaiting;
   };
   socket.off('data', receive);
-  // This listener also stops `node:http` from reading below the socket.
+  // This listener also stops `node:http` from reading directly from the socket's native handle.
   socket.on('data', (chunk: Buffer) => {
     if (isReading) return;
     if (!isWaiting) {

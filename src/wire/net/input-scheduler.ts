@@ -1,10 +1,11 @@
 /**
  * Shares the event loop between the connections of a server while they process their input. One read can bring
  * thousands of requests, so input is processed in parts, for about a millisecond in each turn of the event loop.
- * Users and clients without a login take turns, then the groups of either, then the connections of a group.
- * A group's new connections take turns with its older ones, so that a storm of them does not delay the renewal of its leases.
+ * Scheduling is round-robin at each level: between users and anonymous clients, between their groups, and between the
+ * connections of a group. Within a group, new connections alternate with older ones, so that a storm of new connections
+ * does not delay the group's lease renewals.
  *
- * Use it for bytes that arrive: it starts at once if nothing else waits, and creates no promises. For long work on
+ * Use it for bytes that arrive: it starts immediately if nothing else waits, and creates no promises. For long work on
  * a request that has been read, use `TimeSlicer`, where a call can leave the queue when it ends.
  */
 import type { Socket } from 'node:net';
@@ -12,11 +13,14 @@ import type { Clock } from '../../base/clock.ts';
 import { RoundRobin } from '../../base/round-robin.ts';
 import { type ClientGroup, groupOf, queueKeyIn } from './client-group.ts';
 
-/** A write needs up to three turns, so a flood of input delays it by three times this. */
+/**
+ * The time for input per event-loop turn. A write needs up to three turns, so a flood of input delays it by three times
+ * this value.
+ */
 const TURN_MS = 1;
-/** The time for one connection. Requests that are processed within it are committed together. */
+/** The time slice of one connection. Requests that are processed within it are committed together. */
 export const PART_MS = 1;
-/** While users are active, clients without a login get shorter parts, and each of these ends the turn. */
+/** While users are active, anonymous clients get this shorter slice, and the turn ends when that time is up. */
 const SHORT_PART_MS = 0.2;
 const USERS_ACTIVE_MS = 10_000;
 /** How long a connection counts as new. */
@@ -37,7 +41,7 @@ export class InputScheduler {
   #isScheduled = false;
   /** When input of a user was last processed. */
   #userAtMs = Number.NEGATIVE_INFINITY;
-  /** How long input was processed without a turn since `sinceMs`. */
+  /** The time spent since `sinceMs` on input that was processed immediately, without being queued. */
   readonly #atOnce = { sinceMs: 0, spentMs: 0 };
 
   readonly #serve = (): void => {
@@ -88,7 +92,7 @@ export class InputScheduler {
     return (processPart) => this.add(groupOf(socket), processPart, newUntilMs);
   }
 
-  /** Returns whether input is left. Does nothing if other input has just taken a turn's time. */
+  /** Returns whether input is left. Processes nothing if other unqueued input has just used up `TURN_MS`. */
   #processAtOnce(group: ClientGroup, processPart: ProcessPart): boolean {
     const atOnce = this.#atOnce;
     const fromMs = this.#clock.now();

@@ -18,8 +18,8 @@ export function networkOf(address: string): string {
 }
 
 /**
- * A larger network that may belong to one client, to share time between clients: of an IPv6 address its
- * /48. Clients in it may also be strangers to each other, so limits use `networkOf`.
+ * A larger network that may belong to one client: the /48 of an IPv6 address. It is used only to share time fairly.
+ * Limits use `networkOf`, because unrelated clients may share a /48.
  */
 export function siteOf(address: string): string {
   return networkOf(address).split(':').slice(0, 3).join(':');

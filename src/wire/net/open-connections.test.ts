@@ -10,7 +10,7 @@ const BUSY = Number.POSITIVE_INFINITY;
 const FROM_HERE: Newcomer = { network: '192.0.2.1', isNetworkFull: true, needsLogin: true };
 const FROM_ELSEWHERE = { ...FROM_HERE, network: '192.0.2.99', isNetworkFull: false };
 
-/** The connections of a server, with their idle times, and the number of reads of either. */
+/** The connections of a server, with their idle times, and a count of reads of addresses and idle times. */
 class World {
   readonly idleSince = new Map<Socket, number>();
   reads = 0;

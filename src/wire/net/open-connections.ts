@@ -1,15 +1,15 @@
 /**
- * The open connections of a server by client, to choose the one that makes room for a new one. A full server
- * chooses for each new connection, also for clients without a login. So a choice is cheap.
+ * Tracks the open connections of a server by client, and chooses which to close to make room for a new one. The choice
+ * must be cheap, because a full server makes it for every new connection, even from anonymous clients.
  */
 import type { Socket } from 'node:net';
 import { type ClientGroup, groupOf, rawSocket, setUser } from './client-group.ts';
 import { networkOf } from './network.ts';
 
 /**
- * Clients that have not logged in yet may replace connections of users, up to this share of all. So a login has
- * time to finish while anonymous clients open connections, also if one user has all the others. The share is
- * small, because anonymous clients can use it to close connections of a user that has nearly all.
+ * Clients that have not logged in yet may replace connections of users, up to this share of all connections. So a login
+ * has time to finish while anonymous clients open connections, even if one user holds all other connections. The share
+ * is small, because anonymous clients can abuse it to close connections of such a user.
  */
 const LOGIN_SHARE = 0.1;
 
@@ -17,9 +17,9 @@ const LOGIN_SHARE = 0.1;
 type IdleSince = (socket: Socket) => number;
 
 export interface Newcomer {
-  /** Of the new connection, as `networkOf` returns it. */
+  /** The network of the new connection, as `networkOf` returns it. */
   readonly network: string;
-  /** Choose among the connections of this network. */
+  /** The network has reached its limit, so the connection to close must come from it. */
   readonly isNetworkFull: boolean;
   readonly needsLogin: boolean;
 }
@@ -46,14 +46,14 @@ class Clients {
     return this.#sockets.get(name)?.size ?? 0;
   }
 
-  /** How many connections the client has that has most. */
+  /** The highest number of connections that any one client has. */
   get most(): number {
     let most = 0;
     for (const { size } of this.#sockets.values()) if (size > most) most = size;
     return most;
   }
 
-  /** Returns the oldest connection of the client that has most. */
+  /** Returns the oldest connection of the client with the most connections. */
   oldest(): Socket | undefined {
     const { most } = this;
     for (const sockets of this.#sockets.values()) {
@@ -63,8 +63,8 @@ class Clients {
   }
 
   /**
-   * Of the client that has most, returns the connection that is idle for longest, or else the newest. A busy one
-   * is returned only if the client of the new connection has fewer, also with the new one.
+   * Chooses from the client with the most connections: its longest-idle connection, or its newest if all are busy. A
+   * busy connection is returned only if the newcomer's client would still have fewer connections after its admission.
    */
   longestIdle(idleSince: IdleSince, newcomerHas: number): Socket | undefined {
     const { most } = this;
@@ -87,9 +87,9 @@ class Clients {
 /** The connections that share a limit: all of a server, or those of one network. */
 class Pool {
   readonly users = new Clients();
-  /** Those without a login, by network. */
+  /** Connections without a login, by network. */
   readonly anonymous = new Clients();
-  /** Those that have not finished their handshake, the oldest first. */
+  /** Connections that have not finished their handshake, the oldest first. */
   readonly silent = new Set<Socket>();
 
   of({ isAnonymous }: ClientGroup): Clients {
@@ -168,8 +168,9 @@ export class OpenConnections {
   }
 
   /**
-   * Returns the connection to close for a new one. While clients must log in, those without a login go first,
-   * except for `LOGIN_SHARE`. Otherwise unfinished handshakes go first, and a full network loses only those.
+   * Returns the connection to close for a new one. While clients must log in, anonymous connections are closed first,
+   * except as `LOGIN_SHARE` allows. Otherwise connections with an unfinished handshake are closed first. In a full
+   * network they are the only candidates.
    */
   choose(newcomer: Newcomer): Socket | undefined {
     const pool = newcomer.isNetworkFull ? this.#networks.get(newcomer.network) : this.#all;

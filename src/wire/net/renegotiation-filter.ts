@@ -1,8 +1,8 @@
 /**
  * Follows the headers of a client's TLS records, and detects a renegotiation before OpenSSL sees it.
  *
- * OpenSSL refuses a renegotiation with an alert, and keeps the connection open. A record of TLS 1.2 can ask for 4,096
- * of them. They would block the event loop for a quarter of a second, and no limit counts the unread alerts.
+ * OpenSSL refuses a renegotiation with an alert, and keeps the connection open. A record of TLS 1.2 can request 4,096
+ * renegotiations. They would block the event loop for a quarter of a second, and no limit counts the unread alerts.
  */
 import { createHash } from 'node:crypto';
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
@@ -24,7 +24,7 @@ export class RenegotiationFilter {
   #bodyBytesLeft = 0;
   /** Which handshake records may follow. After `ChangeCipherSpec`, TLS 1.2 has only `Finished`. */
   #allowed: 'any' | 'finished' | 'none' = 'any';
-  /** Undefined until the server has answered. */
+  /** Whether the server has asked for a second `ClientHello`. Undefined until the server has answered. */
   #isRetry: boolean | undefined;
 
   /** Call this with the bytes that the server sends. */
@@ -37,7 +37,8 @@ export class RenegotiationFilter {
 
   /** Call this with the bytes that the client sends. Returns false if the connection must be closed. */
   admits(bytes: Bytes): boolean {
-    // The second `ClientHello` follows a `ChangeCipherSpec`. Only TLS 1.3 has one, and it has no renegotiation.
+    // After a retry request, a second `ClientHello` follows the `ChangeCipherSpec`. Admitting everything is safe then,
+    // because only TLS 1.3 has retries, and it has no renegotiation.
     if (this.#isRetry) return true;
     let at = this.#bodyBytesLeft;
     while (at < bytes.length) {

@@ -28,7 +28,7 @@ export async function sendInParts(
   await sendPieces(call, encodeAll(parts, length), timeSlicer, BACKLOG_BYTES);
 }
 
-/** Returns the last part, so that the call can end while that part is unread. */
+/** Returns the last part instead of yielding it, so that the call can end while that part is unread. */
 function* encodeAll(parts: Part[], length: number): Generator<Bytes, Bytes> {
   yield framePrefix(length);
   parts.reverse();

@@ -49,7 +49,7 @@ export const DEFAULT_TIMES: SessionTimes = Object.freeze({
 export interface ServerStreamHandler extends StreamHandler {
   /** Called every few seconds for each open stream. Ends requests that take too long to arrive. */
   onCheck?(stream: Stream, now: number): void;
-  /** Whether the connection counts as busy without a stream, because a lock ends with it. */
+  /** Whether the connection counts as busy without a stream, for example because a lock is tied to it. */
   isNeeded?(): boolean;
 }
 
@@ -86,7 +86,7 @@ export class ServerSession implements CountedConnection {
   readonly socket: Socket;
   readonly connection: Connection;
   readonly budget: ClientMemoryBudget;
-  /** Requests that the handlers of streams have taken since one of them waited for its turn. */
+  /** How many requests the stream handlers have taken since one of them last yielded to the event loop. */
   streamRequests = 0;
   readonly #driver: SocketDriver;
   readonly #handler: ServerStreamHandler;
@@ -159,8 +159,8 @@ export class ServerSession implements CountedConnection {
   }
 
   /**
-   * Calls the listener if the peer cancels the stream after its answer was sent: its deadline passed while the answer was
-   * on the way. Returns a function that removes the listener.
+   * Calls the listener if the peer cancels the stream after its answer was sent. That happens when the call's deadline
+   * passes while the answer is in transit. Returns a function that removes the listener.
    */
   onUnreceived({ id }: Stream, listener: () => void): () => void {
     this.#unreceivedListeners.set(id, listener);
@@ -213,7 +213,8 @@ export class ServerSession implements CountedConnection {
   get heldBytes(): number {
     const { buffered, incompleteBytes, streams } = this.connection;
     const streamBytes = streams.size * STREAM_BYTES + streams.headerBytes;
-    // The calls of a closed connection end soon. If they counted, other connections could be closed for them.
+    // The calls of a closed connection end soon. If they counted, the budget could evict other connections because of
+    // them.
     const callBytes = this.connection.closed
       ? 0
       : this.#callBytes + this.#answerBytes + this.#lastingBytes;
@@ -260,7 +261,7 @@ export class ServerSession implements CountedConnection {
     return this.#waiting.size > 0 || this.hasTooManyAnswers();
   }
 
-  /** Whether the peer has too much unread, without `ownBytes` of an answer. */
+  /** Whether the peer has too much unread data, not counting the `ownBytes` of the caller's own answer. */
   hasTooManyAnswers(ownBytes = 0): boolean {
     const { queuedBytes, limits } = this.connection;
     return queuedBytes + this.#answerBytes - ownBytes > limits.bufferedBytes;
@@ -307,8 +308,9 @@ export class ServerSession implements CountedConnection {
   }
 
   /**
-   * Takes at least as much time as the input of another connection. In less time, streams would arrive faster
-   * than those of closed connections are reset, and fill the memory.
+   * Repeats `next` for up to `PART_MS`, and returns whether work is left. The slice must be as long as that for another
+   * connection's input. Otherwise new streams would arrive faster than the streams of closed connections are reset, and
+   * would fill the memory.
    */
   #runPart(next: () => boolean): boolean {
     const untilMs = this.#clock.now() + PART_MS;
@@ -340,7 +342,7 @@ export class ServerSession implements CountedConnection {
     return isBusy ? Number.POSITIVE_INFINITY : this.#idleSinceMs;
   }
 
-  /** Closes it for another connection, because the server is full. */
+  /** Closes this connection to make room for another, because the server is full. */
   makeRoom(): void {
     const isIdle = Number.isFinite(this.idleSinceMs);
     this.close(NO_ERROR, 'closed for another connection, because the server is full');
@@ -395,7 +397,7 @@ export class ServerSession implements CountedConnection {
       this.destroy();
       return;
     }
-    // What the peer has sent in time may still wait to be processed.
+    // The peer is not silent while its input still waits to be processed.
     if (this.#driver.inputBytes === 0 && this.#closeIfSilent(now)) return;
     this.#checkStreams(now);
     this.#checkLifetime(now);

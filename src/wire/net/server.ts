@@ -74,7 +74,7 @@ export interface ServerOptions extends Partial<SessionTimes> {
   readonly onHandshakeError?: (reason: string, address: string) => void;
 }
 
-/** HTTP/1.1 has no pings, so a quiet watch of a client that has vanished would stay for ever. */
+/** TCP keepalive detects vanished clients. HTTP/1.1 has no pings, so their quiet watches would stay open forever. */
 const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 60_000 };
 export const DEFAULT_CONNECTIONS = 10_000;
 /** High, because a proxy presents all of its clients with one address. */
@@ -144,7 +144,7 @@ export class Http2Server {
     }
     // A failed accept (EMFILE) must not end the process.
     this.#listener.on('error', () => {});
-    // Not earlier: if `listen` fails, a pending timer would keep the process alive.
+    // Start the timer last: if `listen` fails, a pending timer would keep the process alive.
     this.#scheduleSweep();
   }
 
@@ -202,7 +202,7 @@ export class Http2Server {
         this.#drainWaiters.push(resolve);
       });
     }
-    // The last calls end in turns, also after their connection has closed.
+    // The scheduler ends the last calls in batches, even after their connection has closed.
     while (this.#scheduler.isBusy) await nextTurn();
     cancel();
     this.#cancelSweep();
@@ -253,7 +253,7 @@ export class Http2Server {
     return server;
   }
 
-  /** Serves a connection, which another listener may have accepted, also while this server drains. */
+  /** Serves a connection, which another listener may have accepted. While this server drains, it closes the socket. */
   handle(socket: Socket): void {
     const leave = this.#isDraining ? undefined : this.#limit.enter(socket.remoteAddress ?? '');
     if (!leave) {
@@ -288,7 +288,7 @@ export class Http2Server {
     this.#open.delete(socket);
   }
 
-  /** Runs one step of connection setup per turn of the event loop: it may take a millisecond. */
+  /** Runs one step of connection setup per turn of the event loop, because a step may take a millisecond. */
   #inOwnTurn(socket: Socket, step: () => void): void {
     void this.#timeSlicer.turn(queueKeyIn(groupOf(socket), socket)).then(() => {
       if (!socket.destroyed) step();
@@ -366,8 +366,9 @@ export class Http2Server {
 }
 
 /**
- * Each connection has exactly one handshake with the client's certificate. During a second one, Node.js would report a
- * certificate that is not verified yet. A resumed session would not check it again, and it may have expired since.
+ * Ensures that each connection has exactly one handshake with the client's certificate. During a renegotiation, Node.js
+ * would report a certificate that is not verified yet. A resumed session would skip the check of a certificate that may
+ * have expired since.
  */
 function withOneHandshake(options: TlsOptions): TlsOptions {
   const { SSL_OP_NO_RENEGOTIATION, SSL_OP_NO_TICKET } = constants;

@@ -127,7 +127,7 @@ export class SocketDriver {
     this.inputBytes += chunk.length;
     if (this.#input.push(chunk) === 1) schedule(this.#processPart);
     if (this.#input.length >= FULL_READS_MAX) this.socket.pause();
-    // Counts the memory.
+    // Lets the session count the queued input in the memory budget.
     if (chunk.length >= FULL_READ_BYTES) this.#events.onTurn();
   }
 
@@ -149,7 +149,7 @@ export class SocketDriver {
     let taken = chunk.length;
     if (this.#ended) this.#countIgnored(chunk.length);
     const wasScheduled = this.#flushScheduled;
-    // Handlers need not schedule the flush below.
+    // A flush follows below, so keep handlers from scheduling another.
     this.#flushScheduled = true;
     try {
       taken = this.connection.receive(chunk, this.receivedAtMs, isOverdue);
@@ -221,10 +221,7 @@ export class SocketDriver {
     }
   }
 
-  /**
-   * Writes the remaining output and closes our side. `destroy` closes a peer that keeps its side
-   * open.
-   */
+  /** Writes the remaining output and closes our side. Use `destroy` if the peer keeps its side open. */
   end(): void {
     if (this.#ended) return;
     this.connection.close();

@@ -1,7 +1,7 @@
 /**
- * Splits long computations into slices, so that they do not block the event loop. All computations
- * of one `TimeSlicer` together get about one millisecond of each turn. Clients take turns, so many
- * computations for one of them delay those for others only by one turn at a time.
+ * Splits long computations into slices, so that they do not block the event loop. All computations of one `TimeSlicer`
+ * together get about one millisecond of each turn. Clients are served round-robin, so a client with many computations
+ * delays another client by only one turn at a time.
  *
  * Use it for long work on a request that has been read. The bytes that arrive at a server's connections are shared
  * out by `InputScheduler`.
@@ -42,12 +42,12 @@ export class TimeSlicer {
   }
 
   /**
-   * Resolves in a turn of the event loop that no other computation uses. If `call` ends before, it
-   * resolves at once, so that nothing of the call stays in memory.
+   * Resolves in a turn of the event loop that no other computation uses. Resolves early if `call` ends, so that the
+   * queue does not keep the call in memory.
    */
   turn(queueKey: QueueKey, call?: Ending): Promise<void> {
     return new Promise((resolve) => {
-      // The first one has its turn so soon that the end of its call does not matter.
+      // The first waiter is served so soon that it need not listen for the end of its call.
       const isFirst = !this.#isServing;
       const entry = this.#waiting.add(queueKey, () => {
         removeListener?.();

@@ -1,15 +1,16 @@
 /**
- * The encrypted bytes of a TLS connection. With a plain socket, Node.js would pass the bytes of all sockets to TLS in
- * one turn of the event loop, and a step of a handshake may take milliseconds. So during the handshake each part waits
- * for a turn of its own. Afterwards the bytes take turns with other input, because key updates cost time and yield no data.
+ * Schedules the encrypted input of a TLS connection. With a plain socket, Node.js would pass the bytes of all sockets
+ * to TLS in one turn of the event loop, and a step of a handshake may take milliseconds. So during the handshake each
+ * part waits for a turn of its own. Afterwards the bytes take turns with other input, because key updates cost time and
+ * yield no data.
  */
 import { Socket } from 'node:net';
 import { EMPTY } from '../../base/bytes.ts';
 import { RenegotiationFilter } from './renegotiation-filter.ts';
 
 /**
- * How many bytes a client may send until its handshake ends. Of these, certificates take most. OpenSSL checks the
- * signatures of all that it receives, also if it does not know who issued them.
+ * How many bytes a client may send until its handshake ends. Most of them are certificates. OpenSSL checks the
+ * signature of every certificate that it receives, even from an unknown issuer.
  */
 export const HANDSHAKE_BYTES_MAX = 10_240;
 
@@ -23,7 +24,7 @@ export interface TlsScheduling {
   inParts(processPart: () => boolean): void;
 }
 
-/** A `Socket`, because a `TLSSocket` keeps a reference to no other stream. */
+/** Extends `Socket`, because a `TLSSocket` keeps a reference to its underlying stream only if that is a `Socket`. */
 export class TlsTransport extends Socket {
   readonly raw: Socket;
   readonly #scheduling: TlsScheduling;
@@ -70,7 +71,7 @@ export class TlsTransport extends Socket {
   #continueHandshake(): void {
     const length = Math.min(this.#input.length, this.#allowedBytes);
     this.#allowedBytes -= length;
-    // If the handshake ends here, the rest are requests.
+    // If these bytes complete the handshake, the remaining input is application data.
     this.#pushInput(length);
     this.#isScheduled = false;
     if (this.#allowedBytes > 0 || this.#input.length === 0) this.#continue();

@@ -1,4 +1,4 @@
-/** Calls that wait neither stay in memory after their end, nor begin all in one turn of the event loop. */
+/** Waiting calls are freed when they end, and they do not all begin in one turn of the event loop. */
 import { connect, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';

@@ -3,9 +3,9 @@
  * cannot be decoded closes the connection, and a list beyond the limits is still decoded, but not
  * stored.
  *
- * Clients send the same few header blocks again and again. So the results of blocks that do not
- * change the table are cached until the table changes. No budget counts the table and the cache, so
- * both must stay small: a client can open thousands of connections without a login.
+ * Clients send the same few header blocks again and again. So the results of blocks that do not change the table are
+ * cached until the table changes. The memory budget counts neither the table nor the cache, so both must stay small: a
+ * client can open thousands of connections without a login.
  */
 import { type Bytes, binaryString } from '../../../base/bytes.ts';
 import {
@@ -31,7 +31,7 @@ const FIELD_BYTES = 80;
 /** A decoded header block, and the results of its checks, which are filled in on first use. */
 export class HeaderBlock {
   readonly list: HeaderList;
-  /** The size by RFC 9113, section 6.5.2, also of a list that is not stored. */
+  /** The size by RFC 9113, section 6.5.2. It is the full size even if the list is `tooLarge`. */
   readonly size: number;
   /** The list exceeds a limit. It is empty then. */
   readonly tooLarge: boolean;
@@ -53,7 +53,7 @@ export class HeaderBlock {
     return this.size + this.list.length * FIELD_BYTES;
   }
 
-  /** Returns the result of `check`, or an invalid field. */
+  /** Returns the problem of an invalid field if there is one, and otherwise the result of `check`. */
   validate(check: (list: HeaderList) => HeaderCheck): HeaderCheck {
     if (this.problem === undefined) return check(this.list);
     return malformed(this.problem);
@@ -67,7 +67,7 @@ interface CachedBlock {
 
 const CACHE_SIZE = 8;
 const CACHED_BYTES_MAX = 512;
-/** The memory of all cached lists. One byte of a block can stand for a long field. */
+/** Limits the memory of all cached lists, because one byte of a block can decode to a long field. */
 const CACHE_MEMORY_BYTES_MAX = 12_288;
 /** The largest accepted integer, far above every limit on lengths. */
 const INTEGER_MAX = 2 ** 28;
@@ -256,7 +256,7 @@ export class HpackDecoder {
 
   #huffman(start: number, length: number): string {
     const room = Math.ceil((length * 8) / 5);
-    // A long string must not leave memory with each connection.
+    // A long string gets a temporary buffer, so that the connection does not retain the memory.
     const scratch = room <= this.#scratch.length ? this.#scratch : new Uint8Array(room);
     const decoded = decodeHuffman(this.#bytes, start, start + length, scratch);
     if (decoded >= 0) return characters(scratch, 0, decoded);
@@ -265,7 +265,10 @@ export class HpackDecoder {
   }
 }
 
-/** A loop is faster for short strings. Beyond 12 characters, V8 would keep them as chains of 32 bytes per character. */
+/**
+ * Uses a loop only for short strings, where it is faster. Beyond 12 characters, V8 would store the concatenation as a
+ * rope that takes 32 bytes per character.
+ */
 function characters(bytes: Bytes, start: number, end: number): string {
   if (end - start > 12) return binaryString(bytes.subarray(start, end));
   let out = '';

@@ -16,7 +16,7 @@ export function fieldSize(name: string, value: string): number {
 
 export class DynamicTable {
   #ring: (Header | undefined)[] = new Array(16).fill(undefined);
-  /** How many entries were ever added. The number of the newest is one less. */
+  /** How many entries were ever added. Entries are numbered from 0, so the newest has the number `#added - 1`. */
   #added = 0;
   #count = 0;
   #size = 0;
