@@ -1,6 +1,6 @@
 /**
- * Asks all witnesses of a policy at once. The answer is complete as soon as enough have signed, so a few that are silent or
- * lie delay nothing.
+ * Asks all witnesses of a policy in parallel. The result is complete as soon as a quorum has signed, so a few silent or
+ * dishonest witnesses cause no delay.
  */
 import { text } from '../base/bytes.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
@@ -26,8 +26,9 @@ export interface AskOptions {
 export type Post = (path: string, body: string) => Promise<string>;
 
 /**
- * Returns the answers of a quorum. `ask` verifies the answer of one witness, and throws if it is wrong. Errors: `unavailable`;
- * `stale` if so many have refused for this reason that one of them is honest.
+ * Returns the answers of a quorum. `ask` verifies the answer of one witness, and throws if it is wrong. Errors:
+ * `unavailable`; `stale` if so many witnesses have refused as stale that the others are no quorum, so at least one
+ * refusal is honest.
  */
 export async function askWitnesses<T>(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
@@ -74,7 +75,7 @@ async function send(
 ): Promise<string> {
   if (!url) throw new HoldfastError('invalid-argument', `the policy has no URL of ${name}`);
   const ask = (): Promise<Response> => fetch(`${url}/${path}`, request);
-  // The witness may just have closed an idle connection. It answers a repeated request like the first one.
+  // Retry once, because the witness may just have closed an idle connection. Its requests are safe to repeat.
   const response = await ask().catch((error: unknown) => {
     if (request.signal?.aborted) throw error;
     return ask();
@@ -87,7 +88,7 @@ async function send(
   throw new HoldfastError(response.status === 409 ? 'stale' : 'unavailable', why);
 }
 
-/** The message of `fetch` says only that it has failed. */
+/** Prefers the message of the error's cause, because `fetch` itself only reports that it has failed. */
 function reasonOf(error: unknown): HoldfastError {
   if (HoldfastError.is(error)) return error;
   const { cause, message } = error as Error;

@@ -2,8 +2,8 @@
  * Certificates: sealed tokens (`model/seal.ts`) that several witnesses have signed instead of one authority. The key id is
  * `witnesses`, and the signature is a list: for each witness the id of its key in 4 bytes, and 64 bytes of Ed25519.
  *
- * With `n = 3f + 1` witnesses, two groups of `2f + 1` have an honest one in common even if `f` of them lie. An honest witness signs a
- * token for one holder only, so no token has certificates for two.
+ * With `n = 3f + 1` witnesses, two groups of `2f + 1` share an honest witness even if `f` witnesses lie. An honest
+ * witness signs a token for one holder only, so no token has certificates for two holders.
  */
 import { sign, verify } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
@@ -32,7 +32,7 @@ export function signedText(sealed: string, keyId: string = KEY_ID): string {
 /** Returns the signature from the answer of a witness, or `undefined` if it has signed something else. */
 export function signatureOf(answer: string, signed: string, by: VerifierKey): Bytes | undefined {
   const list = answer.startsWith(`${signed}.`) && fromBase64url(answer.slice(signed.length + 1));
-  // What a liar adds would make the certificate too long.
+  // Accept exactly one entry. Extra bytes from a dishonest witness would make the certificate too long.
   const isOne = list && list.length === ENTRY_BYTES && countSigners(utf8(signed), list, [by]) === 1;
   return isOne ? list : undefined;
 }
@@ -41,7 +41,7 @@ export function joinSignatures(signed: string, signatures: readonly Bytes[]): st
   return `${signed}.${toBase64url(concatBytes(...signatures))}`;
 }
 
-/** The first signature of each witness counts, whatever the list repeats. */
+/** Counts the witnesses with a valid signature. Only the first entry of each witness is checked. */
 function countSigners(signed: Bytes, list: Bytes, witnesses: readonly VerifierKey[]): number {
   const remaining = new Map(witnesses.map(({ id, key }) => [id, key]));
   let signers = 0;
@@ -62,8 +62,8 @@ export function certificateKeys(witnesses: readonly VerifierKey[], needed: numbe
 }
 
 /**
- * The witnesses that certify tokens, and how many must sign. Errors: `invalid-argument` if so few are needed that a third
- * of them could certify two holders.
+ * Returns how many witnesses must sign a token. Errors: `invalid-argument` unless the quorum is one group of all
+ * witnesses, and large enough that dishonest witnesses (fewer than a third) cannot certify two holders.
  */
 export function tokenQuorum({ quorum, witnesses }: Policy): number {
   const [group] = quorum.members;

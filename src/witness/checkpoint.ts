@@ -1,6 +1,7 @@
 /**
- * Checkpoints (c2sp.org/tlog-checkpoint) and proof files (c2sp.org/tlog-proof). A checkpoint is a signed note with the name
- * of a log, its number of entries, and the root over them. A proof file shows that an entry is in a log, without a connection.
+ * Checkpoints (c2sp.org/tlog-checkpoint) and proof files (c2sp.org/tlog-proof). A checkpoint is a signed note with the
+ * name of a log, its number of entries, and the root over them. A proof file shows that an entry is in a log, and can
+ * be verified offline.
  */
 import type { Bytes } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -8,7 +9,7 @@ import { fromBase64, type Note, parseNote, toBase64 } from './note.ts';
 import { HASH_BYTES, type TreeHead } from './tree.ts';
 
 const PROOF_VERSION = 'c2sp.org/tlog-proof@v1';
-/** A tree of 2^63 entries has no longer proof. */
+/** Enough for any proof in a tree of 2^63 entries. */
 const PROOF_HASHES_MAX = 63;
 const NUMBER = /^(0|[1-9]\d{0,15})$/;
 

@@ -13,7 +13,7 @@ declare const CURVES: string | undefined;
 /** Calculations that may wait for the thread. Further ones are refused. */
 const WAITING_MAX = 1_000;
 
-/** A secret or a signature at the place of one witness. */
+/** The share of one witness in a secret or a signature. `place` is where the polynomial was evaluated. */
 export interface Share {
   readonly place: number;
   readonly bytes: Bytes;
@@ -26,7 +26,7 @@ interface Calculations {
     readonly secrets: readonly Bytes[];
   };
   sign(input: { readonly secret: Bytes; readonly text: string }): Bytes;
-  /** The shares of a signature give the whole one. */
+  /** Combines signature shares into the whole signature. */
   combine(input: { readonly shares: readonly Share[] }): Bytes;
   verify(input: {
     readonly key: string;

@@ -1,6 +1,6 @@
 /**
  * The state of a guarded directory as one entry of a log: the root of a Merkle tree over its files. So a proof of one
- * file reveals neither the others nor their names.
+ * file reveals neither the contents nor the names of the other files.
  */
 import { createHash } from 'node:crypto';
 import { type Bytes, text, toHex } from '../base/bytes.ts';
@@ -20,7 +20,7 @@ export interface CertifiedFiles {
   prove(name: string): Promise<string>;
 }
 
-/** The place of one file in a state. */
+/** The inclusion proof of one file in the tree of a directory state. */
 interface FileProof {
   readonly file: string;
   readonly index: number;

@@ -122,7 +122,7 @@ test('a proof of a file holds without a connection, and for no other content', a
   expect(() => verifyProof(proof, policy, utf8('other'))).toThrow('not the content');
   const fewer = proof.split('\n').slice(0, -2).join('\n');
   expect(() => verifyProof(`${fewer}\n`, policy, utf8('content of b'))).toThrow('no quorum');
-  // The log goes on, and the witnesses are asked for its continuation.
+  // The log grows, and the witnesses are asked to sign the new checkpoint.
   await log.add(['more', 'entries'], 2);
   await expect(log.add(['again'], 2)).rejects.toMatchObject({ code: 'conflict' });
   await log.certify(policy);

@@ -23,8 +23,9 @@ const OPTIONS: OptionNames<WitnessGroupOptions> = {
 };
 
 /**
- * Witnesses that certify tokens. Guards take it for the keys of seals: `seal: { keys: witnesses, required: true }`.
- * Errors: `invalid-argument` with the line of the policy, or if its quorum is too small.
+ * Witnesses that certify tokens. Pass the group to a guard as its seal keys:
+ * `seal: { keys: witnesses, required: true }`. Errors: `invalid-argument` if a line of the policy is invalid (the
+ * message names it), or if the quorum is too small.
  */
 export function witnessGroup(policy: string, options: WitnessGroupOptions = {}): WitnessGroup {
   checkOptions(options, OPTIONS);
@@ -51,7 +52,7 @@ export class WitnessGroup implements SealKeySet {
     this.verifiers = verifiers;
   }
 
-  /** Checks a certificate with one signature, which takes some time. Guards call this before `verifySeal`. */
+  /** Verifies a threshold certificate in advance, because that is slow. Guards call this before `verifySeal`. */
   async ready(sealed: string): Promise<void> {
     if (keyIdOf(sealed) === THRESHOLD) await this.#threshold?.check(sealed);
   }

@@ -26,7 +26,7 @@ import {
   rootHash,
 } from './tree.ts';
 
-/** Entries of one transaction. Each adds two nodes on average. */
+/** Entries per transaction. Each entry adds two tree nodes on average. */
 const BATCH = 32;
 /** The newest checkpoint, signed by the log. */
 const HEAD = utf8('log/head');
@@ -42,7 +42,7 @@ export class CertifiedLog {
   readonly #engine: Engine;
   readonly #store: SignerStore;
   readonly #options: LogOptions;
-  /** The size of this log that each witness knows, by its key. */
+  /** The log size that each witness has last signed, by the key of the witness. */
   readonly #known = new Map<string, number>();
 
   private constructor(engine: Engine, store: SignerStore, options: LogOptions) {
@@ -87,8 +87,9 @@ export class CertifiedLog {
   }
 
   /**
-   * Adds entries durably, and returns the place of the first one. With `from`, nothing is added if the log has another size.
-   * Errors: `conflict`. Its outcome is `unknown` if another process came in between, and some entries are in the log.
+   * Adds entries durably, and returns the index of the first one. With `from`, nothing is added unless the log has
+   * exactly that size. Errors: `conflict`. Its outcome is `unknown` if only some entries were added, as when another
+   * process wrote between two batches.
    */
   async add(entries: readonly (string | Bytes)[], from?: number): Promise<number> {
     let [first, next] = [from, from];
@@ -161,7 +162,7 @@ export class CertifiedLog {
     return certified;
   }
 
-  /** A witness that knows another size says which one, and is asked once more. */
+  /** If the witness has last signed a different log size, it replies with that size and is asked once more. */
   async #askForSignature(
     { key }: KnownWitness,
     post: Post,

@@ -122,7 +122,7 @@ function parseSignature(line: string): NoteSignature {
   return { line, name, id: getUint32(bytes, 0), bytes: bytes.subarray(ID_BYTES) };
 }
 
-/** Returns a signature line without its line feed. Witnesses need the time. */
+/** Returns a signature line without its line feed. Only witness keys use `atSeconds`. */
 export function signNote(text: string, signer: SignerKey, atSeconds = 0): string {
   const signature = sign(null, signedBytes(text, signer.type, atSeconds), signer.secret);
   const time = new Uint8Array(signer.type === WITNESS_KEY ? TIME_BYTES : 0);

@@ -8,7 +8,7 @@
  *   quorum witnesses
  *   threshold ID+KEY
  *
- * The last line is ours: the key for certificates with one signature.
+ * The `threshold` line is our extension: the key for certificates with one signature.
  */
 import { HoldfastError } from '../model/errors.ts';
 import type { Checkpoint } from './checkpoint.ts';
@@ -30,7 +30,7 @@ export interface KnownWitness {
   readonly url: string | undefined;
 }
 
-/** Members of which `needed` must have signed. */
+/** A group counts as having signed when `needed` of its members have signed. */
 export interface Group {
   readonly name: string;
   readonly needed: number;
@@ -41,7 +41,7 @@ export interface Policy {
   readonly logs: readonly VerifierKey[];
   readonly witnesses: readonly KnownWitness[];
   readonly quorum: Group;
-  /** With it, holders get certificates with one signature. */
+  /** If set, holders get certificates with one signature instead of a list. */
   readonly threshold: ThresholdKey | undefined;
 }
 

@@ -35,7 +35,7 @@ const STATUS: Readonly<Partial<Record<HoldfastError['code'], number>>> = {
   stale: 409,
 };
 
-/** `logs` are the keys of the logs whose checkpoints it signs. Never throws. */
+/** `logs` are the keys of the logs whose checkpoints the witness signs. Never throws. */
 export async function answer(
   witness: Witness,
   logs: readonly VerifierKey[],

@@ -13,7 +13,7 @@ const CONNECTIONS_MAX = 1_000;
 const TIMES = { requestTimeout: 10_000, headersTimeout: 10_000, keepAliveTimeout: 60_000 };
 
 export interface WitnessServerOptions {
-  /** The keys of the logs whose checkpoints it signs. */
+  /** The keys of the logs whose checkpoints the witness signs. */
   readonly logs: readonly VerifierKey[];
   readonly tls?: TlsOptions | undefined;
 }
@@ -47,7 +47,7 @@ async function serve(
     parts.push(part);
   }
   try {
-    // Other bytes than UTF-8 would be signed as something else.
+    // Decode strictly. Otherwise invalid UTF-8 would be replaced, and the witness would sign a different text.
     const body = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(
       concatBytes(...parts),
     );

@@ -1,7 +1,7 @@
 /**
- * The durable memory of a signer, a witness or a log, with its key. A signer that forgets what it has signed may contradict
- * itself. So the key is in the same store, backups leave it out, and a copied or restored store, which has a later era,
- * no longer signs.
+ * The durable state and the key of a signer (a witness or a log). A signer that forgets what it has signed may
+ * contradict itself. So the key is kept in the same store, and backups leave it out. A copied or restored store has a
+ * later era and refuses to sign.
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { type Ed25519Pair, generateEd25519 } from '../base/ed25519.ts';
@@ -37,8 +37,8 @@ export class SignerStore {
   }
 
   /**
-   * Creates the key in an empty store, which needs a name. Errors: `resource-unsuitable` if the store was copied or
-   * restored; `invalid-argument` if it has another name.
+   * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `resource-unsuitable` if the store
+   * was copied or restored; `invalid-argument` if it has another name.
    */
   static async open(engine: Engine, type: KeyType, name?: string): Promise<SignerStore> {
     const all: Operation = { type: 'range', ...prefixRange(utf8('')), countOnly: true };
@@ -74,7 +74,9 @@ export class SignerStore {
     return result!.kvs[0];
   }
 
-  /** Plans a change anew when another request was faster. Without a plan, there is nothing to change. */
+  /**
+   * Applies the change that `plan` returns, if any. Calls `plan` again if a concurrent request has changed the data.
+   */
   async change(plan: () => Promise<Change | undefined>): Promise<void> {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const planned = await plan();

@@ -83,7 +83,7 @@ test('a guard accepts one signature of three witnesses, and checks it once', asy
   expect(verified.map(({ token }) => token)).toEqual([5n, 5n, 5n]);
   await verifier.verify(certificate, 'orders');
   expect(checks).toHaveBeenCalledTimes(1);
-  // What is remembered is bounded. These are refused without a calculation.
+  // The cache of results is bounded. These certificates fill it, and are refused without a calculation.
   for (let i = 0; i < 1_000; i++) await keys.ready(`hf1.${THRESHOLD}.${i}.?`);
   await verifier.verify(certificate, 'orders');
   expect(checks).toHaveBeenCalledTimes(2);
@@ -121,7 +121,7 @@ test('two of four witnesses make no certificate; control: with a threshold of tw
 
 /** By the name of the liar. */
 const LIES: Readonly<Record<string, Ask>> = {
-  // A share of nothing.
+  // Bytes that are not a valid share.
   a: async (_name, _path, sealed) => `${signedText(sealed, THRESHOLD)}.${'A'.repeat(64)}`,
   // The share of another witness.
   b: (_, path, sealed) => ask('d', path, sealed),
@@ -158,7 +158,7 @@ test.each([
   await expect(started).rejects.toThrow(why);
 });
 
-/** The first share with a member of the second. */
+/** The first share file, with the property `member` taken from the second. */
 function exchange(member: string): string {
   const [one, two] = files.map((file) => JSON.parse(file));
   return JSON.stringify({ ...one, [member]: two[member] });

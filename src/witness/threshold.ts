@@ -1,7 +1,8 @@
 /**
- * Certificates with one signature for one public key, in place of a list. The key is a polynomial over the scalars of BLS12-381.
- * The secret of each witness is its value at one place, the id of the witness's own key. With it, the witness signs a share. Enough
- * shares give the signature of the value at 0, which no witness has.
+ * Certificates with one signature for one public key, in place of a list. The key is a polynomial over the scalars of
+ * BLS12-381. The secret of each witness is the value of the polynomial at the id of that witness's own key (its
+ * `place`). The witness signs a share with this secret. Enough shares combine to a signature by the value at 0, which
+ * no witness knows.
  */
 import { createHash } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
@@ -17,13 +18,13 @@ import type { Policy } from './policy.ts';
 export const THRESHOLD = 'threshold';
 
 const COEFFICIENT_BYTES = 96;
-/** Certificates whose result is remembered. */
+/** How many verification results are cached. */
 const CHECKED_MAX = 1_000;
 
 export interface ThresholdKey {
   /** `ID+KEY`, as in policy files. */
   readonly text: string;
-  /** Those of the polynomial, in Base64. The first one is the public key of certificates. */
+  /** The public coefficients of the polynomial, in Base64. The first one is the public key of certificates. */
   readonly coefficients: string;
   /** How many shares give a signature. */
   readonly needed: number;
@@ -47,7 +48,10 @@ function writeThresholdKey(coefficients: Bytes): string {
 
 /** What `holdfast witness --share` reads. */
 interface ShareFile {
-  /** The public key of the only witness that may use it: one that starts anew has forgotten what it has signed. */
+  /**
+   * The public key of the only witness that may use this share. A witness that was set up anew has a new key and must
+   * not use it, because it has forgotten what it has signed.
+   */
   readonly witness: string;
   readonly threshold: string;
   readonly secret: string;
@@ -59,7 +63,7 @@ export async function dealShares(
   needed: number,
 ): Promise<{ readonly key: string; readonly files: readonly string[] }> {
   const places = witnesses.map(({ id }) => id);
-  // A witness with the id 0 would get the secret of the whole key, and one with the id of another the same share.
+  // A witness with id 0 would get the secret of the whole key. Two witnesses with equal ids would get the same share.
   if (new Set([0, ...places]).size <= places.length) {
     throw invalid('a witness has the id 0 or that of another one: start it anew');
   }
@@ -72,7 +76,7 @@ export async function dealShares(
   return { key: threshold, files };
 }
 
-/** Returns the secret of a share file. Errors: `invalid-argument` if it is damaged, or for another witness. */
+/** Returns the secret of a share file. Errors: `invalid-argument` if it is damaged or belongs to another witness. */
 export async function readShare(file: string, own: VerifierKey): Promise<Bytes> {
   const { witness, threshold, secret } = parseShareFile(file);
   if (witness !== own.text) {
@@ -105,7 +109,7 @@ export async function signShare(certificate: string, secret: Bytes): Promise<str
   return joinSignatures(signed, [(await calculate('sign', { secret, text: signed }))!]);
 }
 
-/** Verifies the signature behind the last dot with the value of the key at this place. */
+/** Verifies the signature after the last dot against the public key at `place`: a witness's id, or 0 for the group. */
 async function verifyAt(place: number, key: ThresholdKey, signed: string): Promise<boolean> {
   const end = signed.lastIndexOf('.');
   const signature = fromBase64url(signed.slice(end + 1));
@@ -119,7 +123,7 @@ export class ThresholdCertifier {
   readonly #key: ThresholdKey;
   readonly #checked = new Map<string, boolean | Promise<boolean>>();
 
-  /** Errors: `invalid-argument` if the key needs another number of witnesses. */
+  /** Errors: `invalid-argument` if the key was dealt for a different quorum size. */
   constructor(key: ThresholdKey, needed: number) {
     if (key.needed !== needed) {
       const text = `the threshold key needs ${key.needed} witnesses, and the policy ${needed}: make another with holdfast witness deal`;
@@ -130,7 +134,7 @@ export class ThresholdCertifier {
 
   /** Errors: those of `askWitnesses`, which names the witnesses whose shares are wrong. */
   async certify(sealed: string, policy: Policy, options: AskOptions): Promise<string> {
-    // To check the result takes less time than to check each share.
+    // Verifying the combined signature is faster than verifying each share, so shares are verified only if it fails.
     const certificate = await this.#combine(sealed, policy, options);
     if (await this.check(certificate)) return certificate;
     return await this.#combine(sealed, policy, { ...options, areChecked: true });
@@ -158,7 +162,7 @@ export class ThresholdCertifier {
     return joinSignatures(signed, [(await calculate('combine', { shares })) ?? EMPTY]);
   }
 
-  /** Resolves with whether a certificate holds. Afterwards `holds` knows it, too. Errors: `resource-exhausted`. */
+  /** Resolves with whether a certificate is valid, and caches the result for `holds`. Errors: `resource-exhausted`. */
   async check(certificate: string): Promise<boolean> {
     const known = this.#checked.get(certificate);
     if (known !== undefined) return await known;
@@ -181,7 +185,7 @@ export class ThresholdCertifier {
     }
   }
 
-  /** For guards, which verify seals without waiting. */
+  /** Returns the result that `check` has cached, for guards, which verify seals synchronously. */
   readonly holds = (signed: Bytes, signature: Bytes): boolean => {
     const result = this.#checked.get(joinSignatures(text(signed), [signature]));
     if (typeof result === 'boolean') return result;

@@ -96,7 +96,7 @@ function wayToLeaf(index: number, size: number): Way {
   return way(index, size, (from, to) => to - from === 1);
 }
 
-/** The largest subtree of which the last leaf is the last one of an earlier tree. */
+/** The way to the largest subtree that ends with the last leaf of the earlier tree of size `old`. */
 function wayToEnd(old: number, size: number): Way {
   return way(old - 1, size, (_, to) => to === old);
 }
@@ -132,7 +132,7 @@ export async function consistencyProof(
   if (old === 0) return [];
   const end = wayToEnd(old, size);
   const siblings = await hashSiblings(end, read);
-  // If the earlier tree is a subtree, its root is known.
+  // If the earlier tree is a complete subtree, the proof omits its root, which the verifier already knows.
   return end.from === 0 ? siblings : [await hashRange(end.from, end.to, read), ...siblings];
 }
 
@@ -140,7 +140,7 @@ async function hashSiblings({ steps }: Way, read: ReadNode): Promise<Bytes[]> {
   return await Promise.all(steps.map(({ sibling: [from, to] }) => hashRange(from, to, read)));
 }
 
-/** The root of a tree of this size that has the leaf at `index`; `undefined` if the proof has another length. */
+/** The root of a tree of this size that has the leaf at `index`; `undefined` if the proof has the wrong length. */
 export function rootFromProof(
   leaf: Bytes,
   { index, size }: { readonly index: number; readonly size: number },
@@ -172,7 +172,7 @@ export function isConsistent(old: TreeHead, tree: TreeHead, proof: readonly Byte
   if (!first || siblings.length !== steps.length) return false;
   let [before, after] = [first, first];
   for (const [i, { isLeft }] of steps.entries()) {
-    // What is on the right was added after the earlier tree.
+    // Siblings on the right were added later, so they are not part of the earlier root.
     if (!isLeft) before = join(before, siblings[i]!, isLeft);
     after = join(after, siblings[i]!, isLeft);
   }

@@ -1,4 +1,4 @@
-/** Checks proof files without a connection. */
+/** Checks proof files offline. */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { parseProofFile } from './checkpoint.ts';

@@ -1,4 +1,4 @@
-/** Witnesses on real stores. Controls: what one witness forgets is signed twice. */
+/** Witnesses on real stores. */
 import { cpSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

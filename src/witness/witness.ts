@@ -1,7 +1,7 @@
 /**
- * The rules of a witness. It signs a token only if it has signed no higher one for the same lock, and the same token for one
- * holder only. It signs a checkpoint only if the log continues the last one that it has signed. What it has signed is durable before
- * the signature leaves.
+ * The rules of a witness. It signs a token only if it has signed no higher one for the same lock, and the same token
+ * for one holder only. It signs a checkpoint only if the log continues the last one that it has signed. It stores each
+ * decision durably before it returns the signature.
  */
 import { createHash } from 'node:crypto';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
@@ -20,7 +20,7 @@ import { type SignerKey, signNote, WITNESS_KEY } from './note.ts';
 import { type Change, put, remove, SignerStore, unchanged } from './signer-store.ts';
 import { readShare, signShare } from './threshold.ts';
 
-/** The locks that are remembered one by one. For the others, one token up to which nothing is signed is enough. */
+/** How many locks are tracked individually. All other locks share `FLOOR`: only tokens above it are signed for them. */
 const LOCKS_MAX = 100_000;
 const FLOOR = utf8('witness/floor');
 const LOCKS = prefixRange(utf8('witness/lock/'));
@@ -162,7 +162,7 @@ function compareWithLast(
   throw new HoldfastError('stale', `stale: ${why}`, { token, mark });
 }
 
-/** From now on, a lock that is not remembered needs a token above the forgotten one. */
+/** Forgets a lock and sets `FLOOR` to its token. From now on, every untracked lock needs a higher token. */
 function forgetLock({ key, value }: KeyValue): Operation[] {
   const token = BigInt(text(key).split('/')[2]!);
   return [put(FLOOR, `${token}`), remove(key), remove(lockKey(text(value)))];
@@ -172,7 +172,7 @@ function lockKey(id: string): Bytes {
   return utf8(`witness/lock/${id}`);
 }
 
-/** Sorts as the tokens do. */
+/** Pads the token, so that the keys sort in token order. */
 function orderKey(token: string, id: string): Bytes {
   return utf8(`witness/order/${token.padStart(19, '0')}/${id}`);
 }
