@@ -89,7 +89,7 @@ export interface EtcdConfig extends EtcdOptions {
   readonly connectTimeoutMs?: number | undefined;
   /** The limit of the server for the length of a key. @default that of a request */
   readonly keyBytesMax?: number | undefined;
-  /** The time limit of every renewal. @default `attemptMs`, at most a quarter of the TTL */
+  /** The time limit of every renewal. @default `attemptMs` or 5 s if that is longer, at most a quarter of the TTL */
   readonly renewalMs?: number | undefined;
   /** Called when a request that was refused is sent again. */
   readonly onRetry?: OnRetry | undefined;
