@@ -159,6 +159,12 @@ describe('a guard that requires seals', () => {
     expect(service.effects).toEqual(['second', 'third']);
   });
 
+  test('admits a sealed token that has travelled as JSON', async () => {
+    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    expect(await service.send(JSON.stringify(await grant.sealedToken()), 'x')).toBe(200);
+  });
+
   test('refuses a seal that has expired, by its own clock and with the allowance it was given', async () => {
     const keys = await authorityKeys();
     const grant = await (await client()).lock(RESOURCE).acquire();

@@ -8,6 +8,7 @@ import type { Bytes } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { SealedToken } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
+import { jsonable } from '../call/jsonable.ts';
 import type { Session } from './session.ts';
 
 export interface SealOptions {
@@ -52,10 +53,11 @@ export class SealCache {
       );
     }
     let sentAtMs = 0;
-    const sealed = await session.call(() => {
+    const answer = await session.call(() => {
       sentAtMs = clock.now();
       return sealer.seal({ key, token, lease: session.id });
     });
+    const sealed = jsonable({ ...answer });
     this.#fresh = { sealed, untilMs: sentAtMs + sealed.validMs / 2 };
     return sealed;
   }
