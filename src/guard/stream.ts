@@ -31,7 +31,7 @@ import {
 } from './grants/guard-options.ts';
 import { presentedFromText } from './grants/presented-grant.ts';
 import type { VerifiedGrant } from './grants/verified-grant.ts';
-import type { MarkStore } from './marks/mark-store.ts';
+import { checkMarkStore, type MarkStore } from './marks/mark-store.ts';
 
 export interface StreamGuardOptions extends GuardOptions {
   readonly resource: string;
@@ -111,6 +111,16 @@ export class StreamGuard {
   constructor(device: Duplex, marks: MarkStore, options: StreamGuardOptions) {
     checkGuardOptions(options, STREAM_OPTIONS);
     refuseSemaphore(options, 'a stream');
+    checkMarkStore(marks);
+    if (!options.resource) {
+      throw new HoldfastError('invalid-argument', 'resource: expected the name of the device');
+    }
+    if (typeof device?.resume !== 'function') {
+      throw new HoldfastError(
+        'invalid-argument',
+        'device: expected a duplex stream, such as a socket',
+      );
+    }
     if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
       throw new HoldfastError('invalid-argument', 'onNewer: expected drain or abort');
     }

@@ -47,7 +47,7 @@ import {
 import { onAnswer } from '../http/proxy.ts';
 import { isPlain, originForm, serviceAddress, withoutLastSlash } from '../http/target.ts';
 import { forwardBody, OWN_CONNECTION } from '../http/upload.ts';
-import type { MarkStore } from '../marks/mark-store.ts';
+import { checkMarkStore, type MarkStore } from '../marks/mark-store.ts';
 import { Refills } from './refills.ts';
 
 /** A cache in front of the agent. */
@@ -100,6 +100,8 @@ export class CacheAgent {
   constructor(marks: MarkStore, options: CacheAgentOptions) {
     checkGuardOptions(options, { origin: 'string', caches: true, purgeMs: 'number' });
     refuseSemaphore(options, 'pages');
+    checkMarkStore(marks);
+    checkCaches(options.caches);
     this.#verifier = new GrantVerifier('cache', options);
     this.#marks = marks;
     this.#options = options;
@@ -110,8 +112,8 @@ export class CacheAgent {
 
   /**
    * Resolves when no cache serves older content for this path. A purge can be repeated with the same token. Errors:
-   * `stale`; `unavailable` when a cache still serves old content. Then the floor is raised, `details.caches` names all
-   * caches that have not confirmed the purge, and it has to be repeated.
+   * `stale`; `token-invalid`; `unavailable` when a cache still serves old content. Then the floor is raised,
+   * `details.caches` names all caches that have not confirmed the purge, and it has to be repeated.
    *
    * A later holder can repeat the purge of an earlier one with its own grant, and the earlier token as `floor`. With its own
    * token, the content would count as old until it is written again.
@@ -119,7 +121,7 @@ export class CacheAgent {
   async purge(presented: PresentedGrant, target: string, floor?: Token): Promise<void> {
     const path = purgeablePath(target);
     const verified = await this.#verifier.verify(presented, path, this.#lockOf(path));
-    const grant = withFloor(verified, floor);
+    const grant = floor === undefined ? verified : withFloor(verified, parseToken(floor));
     const atMs = this.#verifier.clock.wall();
     const { admitted, mark } = await this.#marks.raise(grant, 'reusable', atMs);
     if (!admitted) throw this.#verifier.reportRefused(grant, mark);
@@ -303,6 +305,12 @@ export class CacheAgent {
   }
 }
 
+function checkCaches(caches: readonly CacheTarget[]): void {
+  if (Array.isArray(caches) && caches.every((cache) => typeof cache?.purge === 'function')) return;
+  const text = "caches: expected a list such as [varnishCache('http://127.0.0.1:6081')]";
+  throw new HoldfastError('invalid-argument', text);
+}
+
 /** Returns one path for all usual spellings of it, so that the floor of a page applies to them, too. */
 function pagePath(target: string): string {
   const [path = ''] = originForm(target).split('?', 1);
@@ -335,7 +343,7 @@ export function nameOfPage(target: string): string {
 }
 
 /** Gives the grant the token of the earlier purge that it repeats. A copy would lose its trace span. */
-function withFloor(grant: VerifiedGrant, floor: Token = grant.token): VerifiedGrant {
+function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor === grant.token) return grant;
   // A later holder comes after all operations under the earlier token, also if that grant was resumed.
   if (floor < grant.token)

@@ -61,6 +61,28 @@ it('names the caches that have not confirmed a purge', async () => {
   ]);
 });
 
+it.each([null, 1.5, 'abc', 0n])('refuses the floor %s before it stores anything', async (given) => {
+  const floor = given as never;
+  const refusal = { code: 'token-invalid' };
+  const { agent, region } = await startRegion('east', [0]);
+  await expect(agent.purge(GRANT, '/page', floor)).rejects.toMatchObject(refusal);
+  expect(await agent.floor('/page')).toBe(0n);
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
+  const outbox = PurgeOutbox.open(directory, [region]);
+  closing.push(
+    () => rmSync(directory, { recursive: true }),
+    () => outbox.close(),
+  );
+  await expect(outbox.purge(GRANT, '/page', { floor })).rejects.toMatchObject(refusal);
+  expect(await outbox.repeat()).toEqual([]);
+});
+
+it.each([5, '5'])('takes the floor %j for a token, as a database returns it', async (floor) => {
+  const { agent } = await startRegion('east', [0]);
+  const admitted = agent.purge(GRANT, '/page', floor as never);
+  await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5n);
+});
+
 it('repeats a purge until all caches have confirmed it', async () => {
   const { region } = await startRegion('east', [2, 1]);
   const withinMs = Number.POSITIVE_INFINITY;

@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
-import type { Token } from '../../model/token.ts';
+import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
 import { refusalOf, TOKEN_HEADER } from '../http/guard.ts';
 import { serviceAddress } from '../http/target.ts';
@@ -41,7 +41,8 @@ const CONFIRMED = 204;
 
 /**
  * Resolves with the caches that have not confirmed the purge: an empty list means that no cache serves older content.
- * `grant` is text, `String(grant)`, so that it can be sent after the lock was released. Errors: `invalid-argument`.
+ * `grant` is text, `String(grant)`, so that it can be sent after the lock was released. Errors: `invalid-argument`;
+ * `token-invalid` if `floor` is not a token.
  */
 export async function purgeRegions(
   grant: string,
@@ -53,6 +54,7 @@ export async function purgeRegions(
   if (typeof grant !== 'string' || !/^[\x20-\x7e]+$/.test(grant)) {
     throw new HoldfastError('invalid-argument', 'grant: expected the text String(grant)');
   }
+  if (options.floor !== undefined) parseToken(options.floor);
   const path = encodeURI(purgeablePath(target));
   for (const { name, url, caches } of regions) {
     serviceAddress(url);

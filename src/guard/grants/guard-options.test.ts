@@ -1,5 +1,5 @@
 /** A mistyped option must not silently switch off a protection. */
-import { Duplex } from 'node:stream';
+import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
 import { CacheAgent } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
@@ -9,6 +9,7 @@ import { createGuardProxy } from '../http/proxy.ts';
 import { Turnstile } from '../http/turnstile.ts';
 import { JobGuard, MemoryJobs } from '../job.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
+import { awsSigner } from '../object/client.ts';
 import { ObjectGuard } from '../object/guard.ts';
 import { PostgresGuard } from '../postgres/guard.ts';
 import { RedisGuard } from '../redis.ts';
@@ -69,6 +70,20 @@ test.each([
   ['a mistyped rule of a route', 'rule: expected', () => proxy({ resource: 'a', rule: 'once' })],
 ])('an HTTP guard refuses %s', (_what, problem, open) => {
   expect(open).toThrow(problem);
+});
+
+const path = './marks' as never;
+test.each<[string, () => unknown]>([
+  ['marks:', () => new StreamGuard(device, path, { resource: 'a' })],
+  ['marks:', () => new CacheAgent(path, { origin: 'http://a', caches: [] })],
+  ['resource:', () => GUARDS.stream!({ resource: undefined })],
+  ['device:', () => new StreamGuard(new Writable() as never, marks, { resource: 'a' })],
+  ['caches:', () => GUARDS.cache!({ caches: ['http://a'] })],
+  ['store.url:', () => GUARDS.object!({ store: { url: 's3://bucket' } })],
+  ['secretAccessKey', () => awsSigner({ accessKeyId: 'a', region: 'b' } as never)],
+])('a wrong argument is refused when the guard is made: %s', async (problem, open) => {
+  const refusal = { code: 'invalid-argument', message: expect.stringContaining(problem) };
+  await expect((async () => open())()).rejects.toMatchObject(refusal);
 });
 
 function proxy(route: object): unknown {

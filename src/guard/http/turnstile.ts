@@ -12,7 +12,7 @@ import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Access } from '../marks/mark.ts';
-import type { MarkStore } from '../marks/mark-store.ts';
+import { checkMarkStore, type MarkStore } from '../marks/mark-store.ts';
 import {
   Operation,
   olderOperations,
@@ -61,10 +61,7 @@ export class Turnstile {
 
   constructor(kind: string, marks: MarkStore, options: TurnstileOptions = {}) {
     checkGuardOptions(options, { drainMs: 'number', abortMs: 'number' });
-    if (typeof marks?.raise !== 'function') {
-      const text = `marks: expected a store such as FileMarks.open('./marks'), got ${JSON.stringify(marks)}`;
-      throw new HoldfastError('invalid-argument', text);
-    }
+    checkMarkStore(marks);
     this.#verifier = new GrantVerifier(kind, options);
     this.#marks = marks;
     this.#drainMs = options.drainMs ?? DRAIN_MS;

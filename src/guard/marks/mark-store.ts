@@ -29,6 +29,13 @@ export interface MarkStore {
   close(): Promise<void>;
 }
 
+/** Errors: `invalid-argument`. */
+export function checkMarkStore(marks: MarkStore): void {
+  if (typeof marks?.raise === 'function') return;
+  const text = `marks: expected a store such as FileMarks.open('./marks'), got ${JSON.stringify(marks)}`;
+  throw new HoldfastError('invalid-argument', text);
+}
+
 /** Access to the stored marks while one is raised. */
 interface Marks {
   get(resource: string): Mark | undefined;

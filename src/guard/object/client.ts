@@ -54,6 +54,10 @@ export class ObjectStore {
   readonly #options: ObjectStoreOptions;
 
   constructor(options: ObjectStoreOptions) {
+    if (!/^https?:\/\//i.test(options.url) || !URL.canParse(options.url)) {
+      const text = 'store.url: expected the address of a bucket, with https:// or http://';
+      throw new HoldfastError('invalid-argument', text);
+    }
     this.#options = options;
   }
 
@@ -197,6 +201,10 @@ export interface AwsCredentials {
 /** AWS Signature Version 4 in headers, for the service `s3`. */
 export function awsSigner(credentials: AwsCredentials): (request: Request) => Promise<Request> {
   const { accessKeyId, secretAccessKey, sessionToken, region } = credentials;
+  if (!accessKeyId || !secretAccessKey || !region) {
+    const text = 'awsSigner needs accessKeyId, secretAccessKey and region';
+    throw new HoldfastError('invalid-argument', text);
+  }
   const clock = credentials.clock ?? systemClock;
   return async (request) => {
     const body = request.body ? Buffer.from(await request.clone().arrayBuffer()) : undefined;

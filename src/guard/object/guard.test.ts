@@ -37,6 +37,13 @@ describe('the object store guard', () => {
     expect(await guard.mark('reports/a')).toBe(34n);
   });
 
+  it('refuses older holders after a read with a grant', async () => {
+    const guard = await open();
+    await guard.write(held(33n), 'f', 'one');
+    expect(await guard.read('f', held(34n))).toMatchObject({ token: 33n });
+    await expect(guard.write(held(33n), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+  });
+
   it('admits a grant without a write, and then refuses older holders', async () => {
     const guard = await open();
     await guard.write(held(33n), 'f', 'one');

@@ -157,8 +157,12 @@ export class ObjectGuard {
     await this.#swapPointer(grant, grant.isReader ? 'read' : 'admit', KEEP, this.#nonce());
   }
 
-  /** The content, and the token under which it was written. */
-  async read(name: string): Promise<{ readonly data: Buffer; readonly token: Token } | undefined> {
+  /** The content, and the token under which it was written. With a grant, it calls `admit` first. */
+  async read(
+    name: string,
+    as?: PresentedGrant,
+  ): Promise<{ readonly data: Buffer; readonly token: Token } | undefined> {
+    if (as !== undefined) await this.admit(as, name);
     let missing: string | undefined;
     for (let attempt = 0; attempt < READS_MAX; attempt++) {
       const pointer = await this.#pointer(name);
