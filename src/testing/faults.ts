@@ -1,10 +1,10 @@
 /**
  * An engine that injects faults, for tests of code that uses an engine.
  *
- * Rules decide about every call. The first verdict other than `pass` is carried out. The faults are
- * those of networks and machines: lost, delayed and duplicated requests and answers, partitions,
- * broken watches, leases that expire early, and a paused holder. Callers see what they would see in
- * reality: a lost request and a lost answer both fail with `unavailable` and an unknown outcome.
+ * Each call is checked against the rules in order. The first verdict other than `pass` is carried out. The faults are
+ * those of networks and machines: lost, delayed and duplicated requests and answers, partitions, broken watches, leases
+ * that expire early, and a paused holder. Callers see what they would see in reality: a lost request and a lost answer
+ * both fail with `unavailable` and an unknown outcome.
  */
 import { abortable, linkAbort } from '../base/abort.ts';
 import { type Clock, sleep } from '../base/clock.ts';

@@ -1,12 +1,12 @@
-/** Stores that become full, as etcd does. */
+/** Simulates a store that runs out of space, with the behaviour of etcd. */
 import { binaryString } from '../base/bytes.ts';
 import type { Engine } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { mayPut, someOperation } from '../model/txn-contents.ts';
 
 /**
- * The next write of a key that contains `part` fills the store: it is applied, but its answer is the same error as that of
- * all later puts. Returns a function that makes room again.
+ * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still
+ * fails with `no-space`, like all later puts. Returns a function that makes room again.
  */
 export function fillAtNextWrite(engine: Engine, part: string): () => void {
   const txn = engine.txn.bind(engine);

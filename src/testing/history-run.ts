@@ -375,7 +375,7 @@ class HistoryRun {
     return [...shown, ...this.#model.state(revision > 0 ? revision : this.#model.revision)];
   }
 
-  /** Returns both answers, or neither if both refuse the request for a common reason. */
+  /** Returns the answers of the engine and the model, or neither if both refuse the request for the same reason. */
   async #compare<A, E>(
     ask: () => Promise<A>,
     expect: (answer: A | undefined) => E,

@@ -30,7 +30,7 @@ const VALUES: readonly Uint8Array[] = [
 ];
 export const VALUE_COUNT: number = VALUES.length;
 
-/** `to` below 0 means the single key, and `KEY_COUNT` the end of the prefix. */
+/** Key indexes. A negative `to` selects the single key `from`; a `to` of `KEY_COUNT` is the end of the prefix. */
 export interface RangeStep {
   readonly from: number;
   readonly to: number;
@@ -48,7 +48,7 @@ export interface ReadStep extends RangeStep {
   readonly sortOrder?: 'ascend' | 'descend' | undefined;
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
-  /** Revision filters, also as the number of revisions back. */
+  /** Revision filters, each given as a number of revisions back. */
   readonly minMod?: number | undefined;
   readonly maxMod?: number | undefined;
   readonly minCreate?: number | undefined;
@@ -75,8 +75,8 @@ export interface CompareStep extends RangeStep {
   readonly target: Compare['target'];
   readonly result: CompareResult;
   /**
-   * By `target`: the index of a value, the number of a lease, or a version. For a revision, one more than how many
-   * revisions back, and 0 for revision 0.
+   * Depending on `target`: the index of a value, the number of a lease, or a version. For `create` and `mod`, 0 means
+   * revision 0, and any other n means n - 1 revisions back.
    */
   readonly value: number;
 }

@@ -156,8 +156,8 @@ class Search<State, Input, Output> {
   }
 
   /**
-   * Applies an operation. Skips an unknown one before it, if the operation is also possible without
-   * it.
+   * Returns the state after an operation, or `undefined` if it does not fit. With `replaces`, also prunes the branch if
+   * the previous operation has an unknown outcome and this one does not depend on it.
    */
   #step({ state, without }: Frame<State>, index: number): State | undefined {
     const { input, output } = this.#operations[index]!;
@@ -171,15 +171,15 @@ class Search<State, Input, Output> {
   }
 
   /**
-   * Operations that were called before any open operation returned, and that no lower revision must
-   * precede.
+   * Operations that were called before any open operation returned, except those whose revision is above the lowest
+   * remaining one.
    */
   #candidates(): readonly number[] {
     const next = this.#byRevision.first;
     const lowest = (next === undefined ? undefined : this.#revisions[next]) ?? Infinity;
     const open: number[] = [];
     let firstReturn = Infinity;
-    // Ordered by call: if one was called after an open operation returned, so were all later ones.
+    // The list is sorted by call time, so the loop stops at the first call after the earliest return.
     for (const index of this.#open) {
       const operation = this.#operations[index]!;
       if (operation.callMs > firstReturn) break;

@@ -3,8 +3,8 @@
  * and answers every request by reading it from the start. Nothing is indexed, cached or removed, so
  * the model is slow and obviously correct. Engines are compared with it on random histories.
  *
- * Where the contract allows several results, so does the model: `Refusal` carries every valid
- * reason, and `acceptsRange` accepts any order of pairs that are equal in the sorted property.
+ * Where the contract allows several results, so does the model: `Refusal` carries every valid reason, and
+ * `acceptsRange` accepts any order of pairs that tie on the sort target.
  */
 import { type Bytes, compareBytes, EMPTY, equalBytes } from '../base/bytes.ts';
 import type { ErrorCode } from '../model/errors.ts';
@@ -48,9 +48,9 @@ export interface ModelTxn {
 }
 
 /** A transaction after the evaluation of its compares, with the operations of the chosen branch. */
-interface Decided {
+interface DecidedTxn {
   readonly succeeded: boolean;
-  readonly steps: readonly (Exclude<Operation, { type: 'txn' }> | Decided)[];
+  readonly steps: readonly (Exclude<Operation, { type: 'txn' }> | DecidedTxn)[];
 }
 
 export class Model {
@@ -175,7 +175,7 @@ export class Model {
     };
   }
 
-  #decide(request: TxnRequest): Decided {
+  #decide(request: TxnRequest): DecidedTxn {
     const succeeded = (request.compare ?? []).every((compare) => this.#holds(compare));
     const branch = (succeeded ? request.success : request.failure) ?? [];
     return { succeeded, steps: branch.map((op) => (op.type === 'txn' ? this.#decide(op) : op)) };
@@ -186,7 +186,7 @@ export class Model {
     return pairs.length === 0 ? holds(compare, undefined) : pairs.every((kv) => holds(compare, kv));
   }
 
-  #refusals(decided: Decided): readonly ErrorCode[] {
+  #refusals(decided: DecidedTxn): readonly ErrorCode[] {
     return decided.steps.flatMap((step): readonly ErrorCode[] => {
       if (!('type' in step)) return this.#refusals(step);
       if (step.type === 'put') return this.#putRefusals(step);
@@ -208,11 +208,11 @@ export class Model {
     return codes;
   }
 
-  #run(decided: Decided): readonly OperationResult[] {
+  #run(decided: DecidedTxn): readonly OperationResult[] {
     return decided.steps.map((step) => this.#runStep(step));
   }
 
-  #runStep(step: Decided['steps'][number]): OperationResult {
+  #runStep(step: DecidedTxn['steps'][number]): OperationResult {
     if (!('type' in step)) {
       return { type: 'txn', succeeded: step.succeeded, results: this.#run(step) };
     }
@@ -264,9 +264,8 @@ export class Model {
 }
 
 /**
- * Whether `actual` is as valid as `expected`. Both must have equal values of the sorted property in
- * the same order. Pairs that are equal in this property may come in any order, and a limit may
- * choose any of them.
+ * Whether `actual` is as valid as `expected`. Both must have the same sequence of values of the sort target. Pairs that
+ * tie on the sort target may come in any order, and a limit may keep any of them.
  */
 export function acceptsRange(
   request: RangeRequest,

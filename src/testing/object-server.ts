@@ -15,7 +15,7 @@ export interface ObjectServerFaults {
   ignoreConditions?: boolean;
   /** Ignores `If-Match`, but honours `If-None-Match: *`. */
   ignoreIfMatch?: boolean;
-  /** Waits this long between the check of a condition and the write, so that concurrent puts pass. */
+  /** Waits this long between the check of a condition and the write, so that concurrent puts all pass the check. */
   writeDelayMs?: number;
   /** For this many puts: applies the put, then closes the connection without an answer. */
   loseAnswers?: number;

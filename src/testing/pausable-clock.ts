@@ -27,7 +27,7 @@ export interface PausableClockOptions {
   readonly rate?: number | undefined;
 }
 
-/** Tolerance for binary fractions, so that a rate of 1.1 is within a drift of 0.1. */
+/** Tolerance for floating-point rounding, so that a rate of 1.1 is within a drift of 0.1. */
 const ROUNDING = 1e-9;
 
 export class PausableClock implements Clock {

@@ -35,7 +35,7 @@ export const registerModel: SequentialModel<RegisterState, RegisterInput, Regist
   step: (state, input, output) => {
     switch (input.kind) {
       case 'read':
-        return !output || reads(state, output) ? seen(state, output) : undefined;
+        return !output || matchesRead(state, output) ? afterRead(state, output) : undefined;
       case 'write':
         return { value: input.value, modRevision: output?.revision };
       case 'delete':
@@ -49,14 +49,14 @@ export const registerModel: SequentialModel<RegisterState, RegisterInput, Regist
   revision: ({ revision }) => revision,
 };
 
-function reads(state: RegisterState, output: RegisterOutput): boolean {
+function matchesRead(state: RegisterState, output: RegisterOutput): boolean {
   if (state.value !== output.value) return false;
   if (state.modRevision !== undefined) return state.modRevision === (output.modRevision ?? 0);
   return (output.modRevision ?? 0) > 0;
 }
 
 /** A read reveals the revision of a write whose answer was lost. */
-function seen(state: RegisterState, output: RegisterOutput | undefined): RegisterState {
+function afterRead(state: RegisterState, output: RegisterOutput | undefined): RegisterState {
   if (!output || state.modRevision !== undefined) return state;
   return { value: state.value, modRevision: output.modRevision };
 }

@@ -179,7 +179,7 @@ function reliable({ request, batches }: WatchRecord, replay: Replay): string | u
 }
 
 /**
- * A previous pair is the one directly before the event. It may be absent, for example after a
+ * An event's `prevKv` is the version of the key directly before the event. It may be absent, for example after a
  * compaction.
  */
 function prevKv({ request, batches }: WatchRecord, replay: Replay): string | undefined {

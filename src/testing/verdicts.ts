@@ -69,8 +69,8 @@ export function dropAnswer(noticedAfterMs = 0): Verdict {
 }
 
 /**
- * The default is the second answer, as with a transport that resends a request after a lost
- * connection.
+ * Executes the request twice. By default the caller gets the second answer, as with a transport that resends a request
+ * after a lost connection.
  */
 export function duplicate(answer: 'first' | 'second' = 'second'): Verdict {
   return { kind: 'duplicate', answer };

@@ -73,7 +73,7 @@ function register(
   else framework.it.skip(`${one.name} (skipped: ${reason})`, body);
 }
 
-/** Fails if the fixture lacks the feature. The features that are not listed cannot be seen on a fixture. */
+/** Fails if the fixture lacks the feature. Only `clock`, `reopen` and `operator` can be detected. */
 function requireFeature(fixture: Fixture, need: EngineFeature): void {
   const lacking =
     (need === 'clock' && !fixture.clock) ||

@@ -12,7 +12,7 @@ import type { TestStore } from './test-store.ts';
 
 /** Abilities that a case needs in addition to the engine contract. */
 export type EngineFeature =
-  /** A manual clock. Cases about leases that do not need it wait in real time without one. */
+  /** A manual clock. Lease cases that do not require it wait in real time if the fixture has none. */
   | 'clock'
   /** The engine can be closed and opened again with the same data. */
   | 'reopen'

@@ -242,7 +242,7 @@ export class TestStore {
     await eventually(condition, what, 2_000);
   }
 
-  // Life
+  // Lifecycle
 
   async reopen(): Promise<Engine> {
     if (!this.#fixture.reopen) fail('this fixture cannot reopen its engine');

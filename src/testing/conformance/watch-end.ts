@@ -13,7 +13,7 @@ export function watchEndCases(): readonly ConformanceCase[] {
   ];
 }
 
-/** Together more than the buffers of a connection, so a reader that stops could delay others. */
+/** `MANY` values of `LARGE` exceed the buffers of a connection, so a stalled reader could delay other readers. */
 const MANY = 25;
 const LARGE = new Uint8Array(512 * 1_024);
 

@@ -10,7 +10,7 @@ export function electionCases(): readonly RecipeCase[] {
   return ELECTIONS.map((one) => ({ group: 'election', ...one }));
 }
 
-/** Observes an election until the end of the case, and records the leaders. */
+/** Observes an election until `stop` is called, and records the leaders. */
 function watching(world: World, name: string) {
   const seen: (Leader | undefined)[] = [];
   const controller = new AbortController();

@@ -8,8 +8,8 @@ import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function otherCases(): readonly RecipeCase[] {
   return [
-    ...GATES.map((one) => ({ group: 'barrier', ...one })),
-    ...NUMBERS.map((one) => ({ group: 'counter', ...one })),
+    ...BARRIERS.map((one) => ({ group: 'barrier', ...one })),
+    ...COUNTERS.map((one) => ({ group: 'counter', ...one })),
     ...STOCKS.map((one) => ({ group: 'stock', ...one })),
     ...GROUPS.map((one) => ({ group: 'group', ...one })),
     ...DATA.map((one) => ({ group: 'once, view and transactions', ...one })),
@@ -18,7 +18,7 @@ export function otherCases(): readonly RecipeCase[] {
   ];
 }
 
-const GATES = [
+const BARRIERS = [
   {
     name: 'a barrier blocks all waiters until it is released',
     run: async (world: World) => {
@@ -48,7 +48,7 @@ const GATES = [
   },
 ];
 
-const NUMBERS = [
+const COUNTERS = [
   {
     name: 'concurrent additions of several processes and tasks all count',
     run: async (world: World) => {
@@ -299,7 +299,7 @@ const ERAS = [
       const lock = await hf.lock('a').acquire();
       await world.fixture.engine.raiseEra(Number(first.token >> 48n) + 1);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
-      // The time that holders have to stop.
+      // Waits out the grace period in which holders stop before their lease is revoked.
       await world.advance(lock.session.ttlMs / 4);
       const again = await hf.group('g').join({ value: 'a' });
       expectTrue(again.token > first.token, 'above the token of the former era');

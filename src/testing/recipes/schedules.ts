@@ -8,7 +8,7 @@ export function scheduleCases(): readonly RecipeCase[] {
 }
 
 const EVERY_SECOND = '* * * * * *';
-/** These ticks are added by `run`. */
+/** Practically never due, so that the case can trigger its tick with `run`. */
 const ONCE_A_YEAR = '0 0 1 1 *';
 
 const SCHEDULES = [

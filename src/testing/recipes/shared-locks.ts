@@ -16,7 +16,7 @@ export function sharedLockCases(): readonly RecipeCase[] {
 
 type TryAcquire = (client: Client, name: string) => Promise<Grant | undefined>;
 
-/** Guards see the whole name, so two holders of it would both be admitted. */
+/** Guards see the full name, including the namespace. So each full name must have one holder across namespaces. */
 const NAMESPACES = Object.entries<TryAcquire>({
   lock: (client, name) => client.lock(name).tryAcquire(),
   'multi-lock': (client, name) => client.locks([name]).tryAcquire(),

@@ -47,7 +47,7 @@ export interface RecipeCase {
 /** The connection between a client and the store. It can be cut, and it can lose answers. */
 export class FaultyConnection extends EngineWrapper {
   #cut = false;
-  /** The number of next answers to lose, although their requests are executed. */
+  /** How many of the next answers are lost. Their requests are still executed. */
   loseAnswers = 0;
   requests = 0;
   /** The number of requests that wait for their answer. */
@@ -130,7 +130,7 @@ export class World {
     const random = seededRandom(this.#clients.length + 1_000 * holder.length);
     const client = new Client(connection, {
       clock,
-      random: mixed(random.integer(0, 2 ** 31)),
+      random: uniqueRandom(random.integer(0, 2 ** 31)),
       namespace,
       ttl: ttlMs,
       holder,
@@ -205,7 +205,7 @@ let worlds = 0;
  * A different seed for each client of this process, because clients that share a store need
  * different lease ids.
  */
-function mixed(seed: number): ReturnType<typeof seededRandom> {
+function uniqueRandom(seed: number): ReturnType<typeof seededRandom> {
   return seededRandom(seed ^ (worlds++ * 0x9e3779b9));
 }
 

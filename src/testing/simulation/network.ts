@@ -23,7 +23,7 @@ import type { ProcessClock } from './process-clock.ts';
 export interface NetworkConditions {
   /** The maximum delay in one direction. */
   readonly delayMsMax: number;
-  /** The probability that a request is lost, and that an answer is lost. */
+  /** The probability of a loss, applied separately to each request and each answer. */
   readonly lossRate: number;
   /** The probability that a request arrives only long after its sender has timed out. */
   readonly lateRate: number;

@@ -37,11 +37,11 @@ export interface PlantedBug {
   readonly observe?: Observe;
 }
 
-type Sending = (request: TxnRequest) => Promise<TxnResult>;
+type SendTxn = (request: TxnRequest) => Promise<TxnResult>;
 
 /** Wraps an engine so that all transactions go through `change`. */
 function changingTxn(
-  change: (request: TxnRequest, send: Sending) => Promise<TxnResult>,
+  change: (request: TxnRequest, send: SendTxn) => Promise<TxnResult>,
 ): WrapEngine {
   return (engine) =>
     new (class extends EngineWrapper {
@@ -137,7 +137,7 @@ function isRelease({ compare, success = [], failure }: TxnRequest): boolean {
   return !compare && !failure && success.some((one) => one.type === 'delete');
 }
 
-function withoutGates(compare: readonly Compare[] | undefined): Compare[] {
+function withoutAttemptChecks(compare: readonly Compare[] | undefined): Compare[] {
   return (compare ?? []).filter(({ key }) => !text(key).includes('/attempt/'));
 }
 
@@ -156,7 +156,7 @@ function mapPuts(
   });
 }
 
-function deadAfterBreak(watch: Watch): Watch {
+function hangAfterBreak(watch: Watch): Watch {
   const iterate = (): AsyncIterator<WatchBatch> => {
     const inner = watch[Symbol.asyncIterator]();
     return { next: () => inner.next().catch(() => new Promise<never>(() => {})) };
@@ -170,7 +170,7 @@ function deadAfterBreak(watch: Watch): Watch {
   };
 }
 
-/** The answer to a duplicated request, as if the first one had had no effect. */
+/** Rewrites the results of a retried request, so that its first attempt seems to have had no effect. */
 function asRefused(results: readonly OperationResult[]): readonly OperationResult[] {
   const [, ...reads] = results;
   return [{ type: 'txn', succeeded: true, results: [] }, ...reads];
@@ -247,9 +247,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     wrap: changingTxn((request, send) =>
       send({
         ...request,
-        compare: withoutGates(request.compare),
+        compare: withoutAttemptChecks(request.compare),
         failure: (request.failure ?? []).map((one) =>
-          one.type === 'txn' ? { ...one, compare: withoutGates(one.compare) } : one,
+          one.type === 'txn' ? { ...one, compare: withoutAttemptChecks(one.compare) } : one,
         ),
       }),
     ),
@@ -364,7 +364,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     wrap: (engine) =>
       new (class extends EngineWrapper {
         override watch(request: WatchRequest, options?: CallOptions): Watch {
-          return deadAfterBreak(this.inner.watch(request, options));
+          return hangAfterBreak(this.inner.watch(request, options));
         }
       })(engine),
   },

@@ -110,8 +110,8 @@ class Scenario {
   readonly kinds: Record<string, number> = {};
   #running = 0;
   #counted = 0;
-  #countedPerhaps = 0;
-  #reread = 0;
+  #possiblyCounted = 0;
+  #claimChecks = 0;
   grants = 0;
   losses = 0;
   overlapsWithoutChecks = 0;
@@ -166,7 +166,7 @@ class Scenario {
   }
 
   /** An operator has revoked the lease, and the holder may not have noticed yet. */
-  #mayNotKnow(grant: Grant): boolean {
+  #isRecentlyRevoked(grant: Grant): boolean {
     const atMs = this.#revokedAtMs.get(grant.session.id);
     return atMs !== undefined && this.#world.clock.now() - atMs < this.#ttlMs;
   }
@@ -193,9 +193,9 @@ class Scenario {
       });
     await this.#world.run(this.#world.clock.now() + 60_000, () => value !== undefined);
     const count = Number(value ?? -1n);
-    if (count < this.#counted || count > this.#counted + this.#countedPerhaps) {
+    if (count < this.#counted || count > this.#counted + this.#possiblyCounted) {
       this.#world.violate(
-        `the counter is ${count} after ${this.#counted} additions and ${this.#countedPerhaps} without an answer`,
+        `the counter is ${count} after ${this.#counted} additions and ${this.#possiblyCounted} without an answer`,
       );
     }
   }
@@ -209,7 +209,7 @@ class Scenario {
       const { line, process, grant } = tenure;
       openTenures.set(line, (openTenures.get(line) ?? 0) + 1);
       // A paused process does nothing. It is checked after it resumes.
-      if (process.clock.paused || !grant.held || this.#mayNotKnow(tenure.grant)) continue;
+      if (process.clock.paused || !grant.held || this.#isRecentlyRevoked(tenure.grant)) continue;
       const other = believers.get(line);
       if (other) {
         this.#world.violate(
@@ -228,8 +228,8 @@ class Scenario {
    * deadline.
    */
   #checkClaim({ grant, process, line }: Tenure): boolean {
-    // Checking every step would be too slow.
-    if (this.#reread++ % 7 !== 0) return false;
+    // Runs only every seventh check, because checking at every step would be too slow.
+    if (this.#claimChecks++ % 7 !== 0) return false;
     const { engine } = this.#world;
     void engine.range({ key: grant.key }).then(({ kvs }) => {
       if (kvs[0] || !grant.held || process.clock.paused) return;
@@ -303,7 +303,7 @@ class Scenario {
     this.grants++;
     const newest = this.#newest.get(line) ?? 0n;
     // The answer with the grant may still be on its way when an operator revokes its lease.
-    if (grant.token <= newest && !this.#mayNotKnow(grant)) {
+    if (grant.token <= newest && !this.#isRecentlyRevoked(grant)) {
       this.#world.violate(`"${line}" was granted with ${grant.token} after ${newest}`);
     }
     this.#newest.set(line, grant.token > newest ? grant.token : newest);
@@ -320,9 +320,9 @@ class Scenario {
   }
 
   async #count({ client }: SimulatedProcess): Promise<void> {
-    this.#countedPerhaps++;
+    this.#possiblyCounted++;
     await client.counter('count').add(1);
-    this.#countedPerhaps--;
+    this.#possiblyCounted--;
     this.#counted++;
   }
 
