@@ -1,10 +1,10 @@
 /**
- * Detects that another process no longer answers. It sends one request at a time. If a request has no answer
- * within the timeout, the process is unresponsive. The timeout is shorter if the process is stopped by a
- * signal, because it cannot answer then. Requests are rare, because hundreds of processes may ask the same one.
+ * Detects that another process no longer answers. It sends one request at a time. If a request has no answer within the
+ * timeout, the process is unresponsive. The timeout is shorter if the process is stopped by a signal, because it cannot
+ * answer then. Requests are infrequent, because hundreds of processes may monitor the same process.
  *
- * The timeout counts ticks and not time. If this process was stopped itself, its timers are late and answers
- * are waiting, and it must read them first.
+ * The timeout counts timer ticks instead of elapsed time. After this process has itself been stopped, its overdue
+ * timers fire before it reads the answers that have arrived.
  */
 import type { Clock } from '../base/clock.ts';
 
@@ -20,8 +20,9 @@ export interface HeartbeatOptions {
   /** Whether the other process is stopped by a signal, as far as that can be determined. */
   readonly isStopped?: () => boolean;
   /**
-   * How long the other process has waited for a processor so far. It gets this time in addition, because it is slow and
-   * not unresponsive. The time is limited (`BUSY_FACTOR`), because the process may be computing without an end.
+   * How long the other process has waited for a processor so far. Such waiting extends the timeout, because the process
+   * is slow rather than unresponsive. `BUSY_FACTOR` limits the extension, because the process may be in an endless
+   * loop.
    */
   readonly processorWaitMs?: () => number;
   /** Sends a request. */
@@ -34,7 +35,7 @@ export interface HeartbeatOptions {
 export function startHeartbeat(options: HeartbeatOptions): () => void {
   const { clock, ask, failed } = options;
   const pauseMs = options.timeoutMs / TICKS_MIN;
-  /** Since the last answer. */
+  /** The time since the last answer. */
   let quietMs = pauseMs;
   let askedMs = 0;
   let processorWaitMs = 0;

@@ -5,8 +5,8 @@
  * client of that server. If the owner has ended or is unresponsive, the guests try to take over. Ownership of
  * the directory ensures that only one of them succeeds (`engine/file/owner.ts`).
  *
- * Neither connections nor timers of a membership keep the process running, so that a program without further
- * work can end. Its calls do; see `MultiProcessEngine`.
+ * Neither connections nor timers of a membership keep the process running, so that a program without further work can
+ * end. Only pending calls keep it running; see `MultiProcessEngine`.
  */
 import { join } from 'node:path';
 import { linkAbort } from '../base/abort.ts';
@@ -39,9 +39,9 @@ export interface Loss {
 export interface Membership {
   readonly role: 'owner' | 'guest';
   readonly engine: Engine;
-  /** Identifies the store. A store that was deleted and created again has another one. */
+  /** Identifies the store. A store that was deleted and created again has a different id. */
   readonly storeId: bigint;
-  /** Resolves when the membership has ended, also if this process makes no calls. */
+  /** Resolves when the membership has ended, even if this process makes no calls. */
   readonly lost: Promise<Loss>;
   close(): Promise<void>;
 }
@@ -80,13 +80,14 @@ export async function joinDirectory(path: string, options: JoinOptions): Promise
     }
     const attempt = await becomeGuest(path, options);
     if ('engine' in attempt) return attempt;
-    // On a busy machine, it can take until after the deadline to find out that an owner is unresponsive.
+    // A newly detected unresponsive owner allows another attempt after the deadline, because detection can take that
+    // long on a busy machine.
     const isNew = attempt.unresponsiveSocket && attempt.unresponsiveSocket !== unresponsiveSocket;
     const isOver = systemClock.now() > options.untilMs && !isNew;
     if (isOver || options.signal?.aborted) throw notJoined(attempt.refusal, inUse);
     ({ unresponsiveSocket } = attempt);
     if (unresponsiveSocket) continue;
-    // Many processes that retry often would take the time that the owner needs to open the store.
+    // Backs off, because frequent retries of many processes would slow down the owner while it opens the store.
     await backOff({ clock: systemClock, random: systemRandom }, attempts, RETRY_MS_MAX);
   }
 }
@@ -118,7 +119,7 @@ async function serveGuests(engine: FileEngine, unresponsiveMs: number): Promise<
   const server = await serve({ engine, silent: true, trusted: true, name: 'shared', clock });
   engine.socket.serve((socket) => server.accept(socket.unref()));
   const lost = deferred<Loss>();
-  // Notices a takeover also if this process makes no calls.
+  // Notices a takeover even if this process makes no calls.
   const stop = startHeartbeat({
     clock: systemClock,
     timeoutMs: unresponsiveMs,
@@ -185,7 +186,7 @@ async function becomeGuest(path: string, options: JoinOptions): Promise<Membersh
     const isGone = failure.code === 'unavailable' || failure.code === 'deadline-exceeded';
     if (!isGone) throw failure;
     const refusal = refused(`the owner at ${place} refuses connections`, failure);
-    // The backlog of a stopped owner may be full, so that no heartbeat can begin.
+    // A stopped owner refuses connections once its listen backlog is full, so the heartbeat cannot detect it.
     return isStopped(owner) ? { ...refusal, unresponsiveSocket: owner.socket } : refusal;
   } finally {
     unlink();
@@ -230,7 +231,7 @@ function createGuest({ engine, owner, lost, release }: Guest, options: JoinOptio
   const stop = startHeartbeat({
     ...heartbeatOptions(owner, options),
     ask: () => {
-      // After a takeover, watches continue from the last progress, although what came before may be compacted.
+      // After a takeover, watches resume from their last progress notification. Older revisions may be compacted.
       engine.requestProgress();
       return engine.range(HEARTBEAT);
     },

@@ -52,7 +52,7 @@ const TAKEOVER_MS = 5_000;
 const UNRESPONSIVE_MS = 5_000;
 /** On a busy machine, a healthy process may pause for this long. */
 const UNRESPONSIVE_MS_MIN = 100;
-/** A guest sends so many calls at a time, because its renewals and heartbeats wait behind them on one connection. */
+/** A guest limits its concurrent calls, because its renewals and heartbeats wait behind them on one connection. */
 const GUEST_READS_MAX = 32;
 const OTHER_CALLS_MAX = 256;
 
@@ -74,11 +74,11 @@ export class MultiProcessEngine implements Engine {
   #joining: Promise<Membership> | undefined;
   /** The current membership; `undefined` while this process is joining. */
   #member: Membership | undefined;
-  /** Another store is in the directory. To join again would take it from its own processes. */
+  /** The directory now holds a different store. Joining again could take it over from the processes that use it. */
   #isStoreReplaced = false;
   readonly #leases: ProcessLeases;
   readonly #reads = new ConcurrencyLimit(GUEST_READS_MAX);
-  readonly #others = new ConcurrencyLimit(OTHER_CALLS_MAX);
+  readonly #otherCalls = new ConcurrencyLimit(OTHER_CALLS_MAX);
   readonly #closed = new AbortController();
   #closing: Promise<void> | undefined;
 
@@ -264,25 +264,25 @@ export class MultiProcessEngine implements Engine {
   }
 
   #limited<T>(engine: Engine, { signal }: CallOptions, send: () => Promise<T>): Promise<T> {
-    return engine.synchronous ? send() : this.#others.run(send, signal);
+    return engine.synchronous ? send() : this.#otherCalls.run(send, signal);
   }
 
-  /** Not `async`, because every request would pay for the promise. */
+  /** Not `async`, because that would allocate an extra promise for every request. */
   #call<T>(repeat: Repeat, signal: AbortSignal | undefined, run: Run<T>): Promise<T> {
     const member = this.#member;
     if (!member || this.#closing || signal?.aborted) {
-      return keepRunning(() => this.#carryOut(repeat, signal, run));
+      return keepRunning(() => this.#callWithRetries(repeat, signal, run));
     }
     // The file operations of an owner keep the process running.
     const first =
       member.role === 'owner' ? run(member.engine) : keepRunning(() => run(member.engine));
     return first.catch((error) =>
-      keepRunning(() => this.#carryOut(repeat, signal, run, { member, error })),
+      keepRunning(() => this.#callWithRetries(repeat, signal, run, { member, error })),
     );
   }
 
   /** Repeats a call on the next owner, for as long as a takeover may last. */
-  async #carryOut<T>(
+  async #callWithRetries<T>(
     repeat: Repeat,
     signal: AbortSignal | undefined,
     run: Run<T>,
@@ -300,7 +300,7 @@ export class MultiProcessEngine implements Engine {
     }
   }
 
-  /** Leaves a lost owner. Throws the error unless the call may be repeated on the next one. */
+  /** Joins again if the owner is lost. Throws unless the call may be repeated on the next owner. */
   #rejoinOrThrow(
     { member, error }: Failed,
     repeat: Repeat,
@@ -337,7 +337,7 @@ export class MultiProcessEngine implements Engine {
     if (this.#isStoreReplaced) throw storeReplaced(this.#path);
     const { signal } = this.#closed;
     const joining = joinOptions(this.#options, unresponsiveSocket);
-    // A store that was deleted is not replaced by a new one, whose tokens would be lower.
+    // Does not recreate a deleted store, because the tokens of a new store would be lower.
     const store = { ...joining.store, create: false };
     const member = await joinDirectory(this.#path, { ...joining, store, signal });
     if (member.storeId === this.#storeId) return member;
@@ -347,7 +347,7 @@ export class MultiProcessEngine implements Engine {
     throw storeReplaced(this.#path);
   }
 
-  /** Uses a new membership, and joins again when it ends, also if there are no calls. */
+  /** Uses a new membership, and joins again when it ends, even if there are no calls. */
   #trackMembership(joining: Promise<Membership>): Promise<Membership> {
     joining.then(
       (member) => {
@@ -406,7 +406,7 @@ function ownerLost({ code, outcome, message, cause }: HoldfastError): HoldfastEr
   );
 }
 
-/** Whether the owner is lost, and the request itself may be valid. */
+/** Whether the error means that the owner is lost, rather than that the request is invalid. */
 function isGone({ code, details }: HoldfastError): boolean {
   const hasLeft = code === 'unavailable' || code === 'closed';
   return hasLeft || code === 'storage-failed' || details.isStopped === true;

@@ -94,7 +94,7 @@ describe('two engines on one directory', () => {
     await expect(put(guest, 'k'.repeat(70_000))).rejects.toMatchObject({ code: 'key-too-large' });
   });
 
-  // `status` takes half a second, and many owners of a busy directory have left by then.
+  // `status` takes half a second, and an owner that runs a short job may have exited by then.
   test('a guest joins without asking for the status', async () => {
     const asked = vi.spyOn(EtcdEngine.prototype, 'status');
     await member();

@@ -1,4 +1,4 @@
-/** Opens the engine for `file:` URLs: a directory for several processes, or with `exclusive` for one. */
+/** Opens the engine for `file:` URLs: a directory that processes share, unless `exclusive` is set. */
 import type { Engine } from '../engine/contract.ts';
 import { pathOf } from '../engine/directory-url.ts';
 import { EMBEDDED_OPTIONS } from '../engine/embedded-options.ts';

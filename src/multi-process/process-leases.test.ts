@@ -35,7 +35,7 @@ async function open(path: string): Promise<Client> {
   return client;
 }
 
-/** A process that holds "a", and says what `before` and `more` say, which run before and after it gets the lock. */
+/** Starts a process that runs the code `before`, acquires "a", and runs the code `more`. `said` is its output. */
 async function holder(
   path: string,
   { before = '', more = '', ttl = TTL } = {},
@@ -88,7 +88,7 @@ it('is free at once if the holder ends in the same turn in which it gets the loc
 
 const START = `console.log(spawn('sleep', ['600'], { detached: true, stdio: 'ignore' }).pid);`;
 
-/** The child of a holder that has printed its id. It is killed after the test. */
+/** Parses the pid of a holder's child from the holder's output, and kills that child after the test. */
 function childOf(said: string): number {
   const pid = Number.parseInt(said, 10);
   onTestFinished(() => {
@@ -133,7 +133,7 @@ it('a socket that a dead process left without a lease is removed', async () => {
   const path = await directory();
   await (await open(path)).lock('a').acquire();
   const left = join(path, 'process-00');
-  // A connection to it is refused as one to a socket whose process has ended.
+  // A plain file refuses connections, like the socket of a process that has ended.
   await writeFile(left, '');
   await eventually(() => !existsSync(left), 'the socket to be removed');
   expect(readdirSync(path).filter((name) => name.startsWith('process-'))).toHaveLength(1);
@@ -233,7 +233,7 @@ it('a detached lease counts from its last renewal, by any process, and only if b
   const { id } = await first.grantLease({ ttlMs: 10_000 });
   await first.detachLease(id);
   await first.close();
-  /** Opens the store at so many seconds after the grant. */
+  /** Opens the store `seconds` after the grant, and returns whether the lease is alive. */
   const isAlive = async (seconds: number, uptimeMs: number, renew = false): Promise<boolean> => {
     const later = new ManualClock({ nowMs: uptimeMs, wallMs: clock.wall() + seconds * 1_000 });
     await using engine = await openFileEngine(path, { clock: later });

@@ -28,7 +28,7 @@ const SOCKET_ID_BYTES = 8;
 const SOCKET_LENGTH = 'process-'.length + 2 * SOCKET_ID_BYTES;
 const VARIABLE = 'HOLDFAST_PROCESSES';
 const SWEEP_EVERY_MS = 250;
-/** With more than ten processes, sweeps are rarer. Otherwise hundreds of them would keep the machine busy. */
+/** Sweeps are less frequent with over ten processes, because probing hundreds would keep the machine busy. */
 const SWEEP_MS_PER_PROCESS = 25;
 /** PF_KTHREAD, among the flags in `/proc/PID/stat`. */
 const KERNEL_THREAD = 0x00200000;
@@ -37,7 +37,7 @@ export class ProcessLeases {
   readonly #path: string;
   readonly #engine: Engine;
   readonly #isOwner: () => boolean;
-  /** Resolves when this process listens, and the leases of processes that had ended before are revoked. */
+  /** Resolves when this process listens and the first sweep for leases of ended processes has finished. */
   readonly ready: Promise<unknown>;
   readonly #socket: Promise<LocalSocket>;
   /** The value of all keys of this process; see `mayHaveChildren`. */
@@ -51,7 +51,7 @@ export class ProcessLeases {
     this.#isOwner = isOwner;
     this.#socket = this.#listen();
     this.#identity = this.#socket.then(describeProcess);
-    // If this process cannot listen, `bind` reports it. All that needs no lease works.
+    // If this process cannot listen, `bind` reports the error. Operations that need no lease still work.
     this.ready = Promise.allSettled([this.#identity, this.#sweep()]);
   }
 
@@ -67,7 +67,7 @@ export class ProcessLeases {
     this.#cancel();
     const socket = await this.#socket.catch(() => undefined);
     if (!socket) return;
-    // Child processes inherit the names, and the length of an environment variable is limited.
+    // Removes the socket name, because child processes inherit the variable and its length is limited.
     const names = (process.env[VARIABLE] ?? '').split(' ');
     process.env[VARIABLE] = names.filter((name) => name !== socket.name).join(' ');
     await socket.close();
@@ -85,7 +85,7 @@ export class ProcessLeases {
     try {
       if (this.#isOwner()) processes = await this.#revokeLeasesOfEnded();
     } catch {
-      // There is a takeover. The next sweep comes soon.
+      // A takeover is in progress. The next sweep tries again.
     }
     if (this.#closed) return;
     const pauseMs = Math.max(SWEEP_EVERY_MS, processes * SWEEP_MS_PER_PROCESS);
@@ -95,14 +95,14 @@ export class ProcessLeases {
 
   /** Returns how many processes it has looked at. */
   async #revokeLeasesOfEnded(): Promise<number> {
-    // Looks for keys, because some systems have the sockets elsewhere, and for files, because a process may
-    // have ended without a lease.
+    // Takes the socket names from both keys and files. Some systems keep the sockets outside the directory, and a
+    // process without a lease has no key.
     const found = new Set([...(await this.#boundNames()), ...(await readdir(this.#path))]);
     const names = [...found].filter((name) => SOCKET.test(name));
     const ended: string[] = [];
     for (const name of names)
       if ((await probeSocket(this.#path, name)) === 'refused') ended.push(name);
-    // These processes start no more children, so one reading of each environment serves for all of them.
+    // Ended processes start no more children, so each environment is read only once per sweep.
     const environments: Environments = new Map();
     for (const name of ended) {
       const bound = prefixRange(utf8(`${PREFIX}${name}/`));
@@ -110,14 +110,14 @@ export class ProcessLeases {
       if (first && (await mayHaveChildren(text(first.value), '/proc', environments))) continue;
       const { kvs } = await this.#engine.range(bound);
       await Promise.allSettled(kvs.map(({ lease }) => this.#engine.revokeLease(lease)));
-      // Without the socket, a later sweep could not prove that the process has ended.
+      // Keeps the socket while leases remain, because a later sweep needs it to prove that the process has ended.
       const { count } = await this.#engine.range({ ...bound, countOnly: true });
       if (count === 0) removeSocket(this.#path, name);
     }
     return names.length;
   }
 
-  /** The sockets that have leases. Reads one key for each, however many leases it has. */
+  /** The socket names of the processes that have leases. Reads only one key per process. */
   async #boundNames(): Promise<string[]> {
     const names: string[] = [];
     const all = prefixRange(utf8(PREFIX));
@@ -151,7 +151,7 @@ async function pidNamespace(proc: string): Promise<string> {
   return await readlink(`${proc}/self/ns/pid`).catch(() => '');
 }
 
-/** By process id; `undefined` if this process may not read it. */
+/** The environment of each process by its id; `undefined` if this process may not read that environment. */
 type Environments = Map<string, string | undefined>;
 
 /**
@@ -185,8 +185,8 @@ interface EndedProcess {
 }
 
 /**
- * Whether a process with an unreadable environment may descend from an ended one. Linux passes orphans to an ancestor
- * of their parent. So a job of another old process, such as the cron daemon, is no descendant.
+ * Whether a process with an unreadable environment may descend from an ended one. Linux reparents orphans to an
+ * ancestor of their parent. So the child of any other older process, such as the cron daemon, is not a descendant.
  */
 async function mayDescend(proc: string, pid: number, ended: EndedProcess): Promise<boolean> {
   let stat = await readStat(`${proc}/${pid}`);

@@ -2,10 +2,10 @@
  * A watch that continues when its engine is replaced. It is created again on the next engine, from the first
  * revision that it has not delivered.
  *
- * The inner watch always requests progress notifications, also if the reader does not want them. Otherwise a
- * watch without events would start again from a revision that was compacted long ago. The last notification comes
- * when the engine is closed or has failed. A process that uses the store of another one may miss it, so its heartbeat
- * also requests progress (`membership.ts`).
+ * The inner watch always requests progress notifications, even if the reader does not want them. Otherwise a watch
+ * without events would start again from a revision that was compacted long ago. The last notification comes when the
+ * engine is closed or has failed. A guest process may miss that notification, so its heartbeat also requests progress
+ * (`membership.ts`).
  */
 import { HoldfastError } from '../model/errors.ts';
 import type { Revision } from '../model/transaction.ts';
@@ -22,7 +22,7 @@ import { supportListener } from '../model/watch-relay.ts';
 export interface WatchSource {
   /** Opens the watch on the current engine. Waits if there is none. */
   open(request: WatchRequest): Promise<Watch>;
-  /** Whether the engine is lost, and the watch was not refused. */
+  /** Whether the error means that the engine is lost, rather than that it refused the watch. */
   isGone(error: HoldfastError): boolean;
 }
 
@@ -80,7 +80,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
   }
 
   #requestFromHere(): WatchRequest {
-    // The engine refuses a negative revision.
+    // Passes a negative revision on unchanged, so that the engine refuses it.
     if ((this.#request.startRevision ?? 0) < 0) return this.#request;
     return { ...this.#request, startRevision: this.#next, progressNotify: true };
   }
@@ -90,7 +90,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
   }
 
   onBatch(batch: WatchBatch): void {
-    const fresh = this.#fresh(batch);
+    const fresh = this.#filterBatch(batch);
     if (fresh) this.queue.push(fresh);
   }
 
@@ -104,7 +104,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
   /**
    * Removes events that were already delivered, and progress notifications that the reader did not request.
    */
-  #fresh(batch: WatchBatch): WatchBatch | undefined {
+  #filterBatch(batch: WatchBatch): WatchBatch | undefined {
     const [first] = batch.events;
     if (first === undefined) {
       this.#next = Math.max(this.#next, batch.header.revision + 1);

@@ -18,7 +18,7 @@ import { joinDirectory } from './membership.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 import { open } from './open.ts';
 
-/** The time from a stop to the next write, on a busy machine. */
+/** The longest allowed time from stopping the owner to the next successful write, on a busy machine. */
 const TAKEOVER_MS_MAX = 10_000;
 const TEST_MS_MAX = 90_000;
 
@@ -47,8 +47,8 @@ async function member(options: MultiProcessOptions = {}): Promise<MultiProcessEn
 const put = (engine: Engine, key: string): ReturnType<Engine['txn']> =>
   engine.txn({ success: [{ type: 'put', key: utf8(key) }] });
 
-/** Repeats the work as long as it fails with errors that the contract allows. */
-async function putAtLast(engine: Engine, key: string): Promise<number> {
+/** Retries a put after any error, for up to `TAKEOVER_MS_MAX`. Returns the elapsed milliseconds. */
+async function putWithRetries(engine: Engine, key: string): Promise<number> {
   const beganMs = performance.now();
   for (;;) {
     try {
@@ -201,7 +201,7 @@ describe('an owner that was stopped', () => {
       expect(await guest.role()).toBe('guest');
       const held = await owner.ask('held');
       await owner.stop();
-      expect(await putAtLast(guest, 'while-it-stands')).toBeLessThan(TAKEOVER_MS_MAX);
+      expect(await putWithRetries(guest, 'while-it-stands')).toBeLessThan(TAKEOVER_MS_MAX);
       expect(owner.isStopped).toBe(true);
       expect(await guest.role()).toBe('owner');
 
@@ -221,9 +221,9 @@ describe('an owner that was stopped', () => {
       const owner = await peer(CLIENT);
       const guest = await member();
       await owner.ask('flood');
-      await putAtLast(guest, 'before');
+      await putWithRetries(guest, 'before');
       await owner.stop();
-      await putAtLast(guest, 'taken');
+      await putWithRetries(guest, 'taken');
       owner.kill('SIGCONT');
       await becomes(owner, 'guest');
       const outcomes = JSON.parse(await owner.ask('outcomes')) as [string, string][];
@@ -284,7 +284,7 @@ describe('an owner with a blocked event loop', () => {
       const owner = await peer(CLIENT);
       const { client, grant } = await connected(1_000);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
-      await putAtLast(client.engine, 'taken');
+      await putWithRetries(client.engine, 'taken');
       expect(grant.held).toBe(true);
       expect(await client.engine.txn({ compare: [grant.ownership()] })).toMatchObject({
         succeeded: true,
