@@ -1,18 +1,19 @@
 /**
- * A set with add and remove (OR-Set), for copies that change while they are offline and are merged later. A removal concerns
- * the additions that its copy has seen. So if one copy removes an element and another one adds it at the same time, it stays.
- * To remove an element permanently, call `revoke`.
+ * A set with add and remove (OR-Set), for copies that change while they are offline and are merged later. A removal
+ * affects only the additions that its copy has seen. So if one copy removes an element and another adds it
+ * concurrently, the element stays. To remove an element permanently, call `revoke`.
  *
- * Removed elements leave nothing behind. Each copy has an id, its actor, and numbers its additions: a1, a2, … It knows the
- * highest number of each actor that it has seen. If it has seen an addition and does not have the element, it was removed.
+ * Removed elements leave no tombstones. Each copy has an id, its actor, and numbers its additions: a1, a2, … It knows
+ * the highest number of each actor that it has seen. If a copy has seen an addition but does not have the element, the
+ * element was removed.
  *
  *   a adds x          a: x by a1, seen a1
  *   b merges a        b: x by a1, seen a1
  *   b removes x       b:          seen a1
  *   a merges b        a:          seen a1    b has seen a1 and has no x
  *
- * This requires that no two additions have the same number. So a copy has a random actor of its own. `parse` reuses the
- * saved actor. So merge a backup, or the state of another machine, into a new set.
+ * This requires that no two additions have the same number. So each new copy gets a random actor. `parse` reuses the
+ * saved actor, so do not change a parsed backup or the parsed state of another machine: merge it into a new set.
  */
 
 import { toHex } from '../base/bytes.ts';
@@ -21,8 +22,8 @@ import { systemRandom } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { checkElement, corrupt, GrowOnlySet, isTexts, parseJson } from './grow-only-set.ts';
 
-/** The number of the newest addition that was seen of each actor. */
-type Seen = Map<string, number>;
+/** For each actor, the highest addition number that a copy has seen. */
+type VersionVector = Map<string, number>;
 
 /** The additions of one element that no copy has removed yet: actor and number. At most one for each actor. */
 type Additions = ReadonlyMap<string, number>;
@@ -34,7 +35,7 @@ export interface ObservedRemoveSetOptions {
 export class ObservedRemoveSet implements Iterable<string> {
   #actor: string;
   readonly #random: Random;
-  readonly #seen: Seen = new Map();
+  readonly #seen: VersionVector = new Map();
   readonly #elements = new Map<string, Additions>();
   readonly #revoked = new GrowOnlySet();
 
@@ -45,8 +46,8 @@ export class ObservedRemoveSet implements Iterable<string> {
   }
 
   /**
-   * Continues with the copy that `String(set)` has saved on this machine. Only for the newest text: merge a backup, and a text of
-   * another machine, into a new set. Errors: `corrupt`.
+   * Continues with the copy that `String(set)` has saved on this machine. Change the result only if `text` is the
+   * newest saved state. Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
    */
   static parse(text: string, options?: ObservedRemoveSetOptions): ObservedRemoveSet {
     const saved = parseJson(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
@@ -85,7 +86,7 @@ export class ObservedRemoveSet implements Iterable<string> {
     return true;
   }
 
-  /** Removes an element. It comes back if another copy adds it, or has added it before it heard of this removal. */
+  /** Removes an element. A merge restores it if the other copy has an addition of it that this copy has not seen. */
   remove(element: string): void {
     this.#elements.delete(element);
   }
@@ -153,17 +154,21 @@ export class ObservedRemoveSet implements Iterable<string> {
 }
 
 /** Drops the additions that the other copy has seen and removed. */
-function remaining(additions: Additions, others: Additions, seen: Seen): [string, number][] {
+function remaining(
+  additions: Additions,
+  others: Additions,
+  seen: VersionVector,
+): [string, number][] {
   return [...additions].filter(
     ([actor, number]) => others.get(actor) === number || number > newest(seen, actor),
   );
 }
 
-function newest(seen: Seen, actor: string): number {
+function newest(seen: VersionVector, actor: string): number {
   return seen.get(actor) ?? 0;
 }
 
-/** Two elements with the same addition would each count as removed by the other copy. */
+/** Throws if two elements share an actor and number. A merge would treat each as removed by the other copy. */
 function checkActors(...copies: readonly ReadonlyMap<string, Additions>[]): void {
   const elementOf = new Map<string, string>();
   for (const [element, additions] of copies.flatMap((copy) => [...copy])) {

@@ -24,8 +24,8 @@ type Step = {
 };
 
 /**
- * The definition of the set, with a name for each addition and all removed names. Its size grows with each change, which the real
- * set avoids.
+ * The reference model of the set. It gives each addition a unique name and keeps the names of all removed additions.
+ * Unlike the real set, it grows with each change.
  */
 class Model {
   readonly additions = new Map<string, string>();
@@ -155,7 +155,7 @@ describe('a set with add and remove', () => {
     one.remove('a');
     one.merge(two);
     expect([...one]).toEqual([]);
-    // A new set has its own name.
+    // A new set has its own actor.
     const [three, four] = [merged(two), merged(two)];
     three.add('c');
     four.add('d');

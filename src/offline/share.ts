@@ -1,9 +1,9 @@
 /**
- * A share of a stock: the right to take a number of units without asking the authority, for any time and also offline.
- * `hf.stock(name).share(size)` hands it out.
+ * A share of a stock: the right to take a number of units without asking the authority, without a time limit and even
+ * offline. `hf.stock(name).share(size)` hands it out.
  *
- * Each share is a lock of its own to guards, such as `seats/9f86d081884c7d65`. If the authority takes the rights of a lost
- * process back, a newer token of this lock refuses everything that the process has not recorded by then.
+ * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the authority reclaims the share of
+ * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
  */
 import { HoldfastError } from '../model/errors.ts';
 import { formatGrant, parseGrant, readGrant } from '../model/grant.ts';
