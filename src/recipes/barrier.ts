@@ -74,7 +74,8 @@ function wasOpen(change: RangeUpdate, closed: State | undefined): boolean {
   if (change.type !== 'state') return change.events.some(({ type }) => type === 'delete');
   const [kv] = change.kvs;
   if (!kv) return true;
-  // The events since the last read may be compacted. Within one history, a newer key shows that the old one was deleted.
+  // The delete event may have been compacted. Within one era, a higher create revision shows that the key was deleted
+  // in between.
   const isSameEra = closed?.header.era === change.header.era;
   return isSameEra && kv.createRevision > closed.kvs[0]!.createRevision;
 }

@@ -48,7 +48,7 @@ it('calls that wait for one lock share the reads for their reports', async () =>
   const calls = Array.from({ length: 300 }, () => hf.lock('one').run(() => {}, { onWait }));
   await eventually(() => places.length === calls.length, 'the reports');
   expect(places.toSorted((a, b) => a - b)).toEqual(calls.map((_, i) => i + 1));
-  // One for each claim. A read of the line takes up to five.
+  // One transaction for each claim. A read of the line takes up to five.
   expect(engine.transactions).toBeLessThan(2 * calls.length);
   await holder.release();
   await Promise.all(calls);

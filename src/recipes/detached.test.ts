@@ -56,7 +56,7 @@ const isMove = ({ compare = [], success = [] }: TxnRequest): boolean =>
   compare.some(({ target }) => target === 'mod') &&
   success.some((one) => one.type === 'put' && text(one.key).startsWith('a/'));
 
-/** Cuts the connection when the claim moves to its own lease. `first` decides about this request. */
+/** Cuts the connection when the claim moves to its own lease. `first` is the verdict for the request that moves it. */
 function cutAtMove(first: Verdict = dropRequest()): InstalledFault {
   let isCut = false;
   return network.inject((call) => {

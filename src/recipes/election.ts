@@ -56,7 +56,7 @@ export interface Leader {
   readonly token: Token;
 }
 
-/** How long the work of `lead` may go on after a loss without a warning. */
+/** `lead` logs an error if its work is still running this long after the leadership was lost. */
 const LATE_WORK_MS = 10_000;
 /** The errors with which work ends when it is told to stop. */
 const STOP_CODES: readonly string[] = ['cancelled', 'grant-lost', 'closed'];
@@ -110,7 +110,7 @@ export class Election {
   ): Promise<void> {
     checkWork(work);
     for (;;) {
-      /** Set if the work fails. Its error may concern another grant or client, so its code does not count. */
+      /** Set if the work fails. The error code is ignored, because it may concern another grant or client. */
       let failure: { readonly wasLost: boolean } | undefined;
       let hasResigned: boolean | undefined;
       try {
@@ -143,7 +143,7 @@ export class Election {
     }
   }
 
-  /** Until the work ends, this process is no candidate. Returns a function that cancels the warning. */
+  /** This process does not campaign again until the work ends. Returns a function that cancels the warning. */
   #warnIfWorkGoesOn(leadership: Leadership): () => void {
     const { authority, log } = this.#context;
     const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
@@ -199,7 +199,7 @@ export class Election {
       const claims = [...keys.values()].filter((kv) => isClaim(prefix, kv));
       const [first] = claims.sort((a, b) => a.createRevision - b.createRevision);
       let leader: Leader | undefined;
-      // A leader that has gone meanwhile is left out: the next update tells who leads then.
+      // Skips a leader whose claim is gone by now. The next update shows its successor.
       try {
         leader = await withLimits(
           context,
@@ -254,8 +254,8 @@ export class Leadership extends Grant {
 }
 
 /**
- * Whether the leadership was lost. Asks the authority while it seems to be held, because a guard may refuse the work
- * before the session notices that an operator has deleted the claim.
+ * Whether the leadership was lost. If it still seems to be held, this asks the authority, because a guard may refuse
+ * the work before the session notices that an operator has deleted the claim.
  */
 async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
   if (leadership.held) {

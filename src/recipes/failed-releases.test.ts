@@ -74,7 +74,7 @@ describe('a release that fails is repeated while the session lives', () => {
 
   it('also if hundreds of them were refused', async () => {
     const connection = new Refusing(engine);
-    // With the time of a busy machine, the session could be lost before the first release.
+    // With the real clock on a busy machine, the session could be lost before the first release.
     const clock = new ManualClock();
     const hf = connect('a', connection, { ttl: 60_000, clock });
     const names = Array.from({ length: 300 }, (_, i) => `order-${i}`);

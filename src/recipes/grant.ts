@@ -61,7 +61,10 @@ export interface GrantInit {
    * Ensures that no copy of the request that made the claim can make it again. Absent if the grant cannot be detached.
    */
   readonly closeAttempt?: (() => Promise<unknown>) | undefined;
-  /** Keeps later claims from getting the same key. Returns false if it is too late, because the claim was deleted. */
+  /**
+   * Prevents later claims from reusing the key. Returns false if the claim was deleted and its key is already free for
+   * reuse.
+   */
   readonly reserveKey?: (() => boolean) | undefined;
   readonly beforeRevoke?: Holding['beforeRevoke'];
 }
@@ -136,7 +139,7 @@ export class Grant implements AsyncDisposable {
     return this.session.authority.namespace + this.name;
   }
 
-  /** Only for resumed grants: guards refuse earlier holders of the same grant by it. */
+  /** Only for resumed grants: guards use it to refuse earlier holders of the same grant. */
   get order(): number | undefined {
     return this.#init.order;
   }
@@ -201,8 +204,8 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * A comparison for transactions on the same authority. It is true while the grant exists. It is also true when a permit
-   * has passed on, or when this session has resumed the grant after `detach`: use `ownerships()` then.
+   * A comparison for transactions on the same authority. It is true while the grant exists. It stays true after
+   * `detach` if the grant is a permit, or if this session has resumed it. Use `ownerships()` in these cases.
    */
   readonly ownership = (): Compare =>
     this.#canPassOn && this.kind !== 'semaphore' && this.#init.reserveKey?.() !== false
@@ -220,7 +223,7 @@ export class Grant implements AsyncDisposable {
     return this.#init.closeAttempt !== undefined;
   }
 
-  /** A grant that passes on keeps its key and the create revision, and moves to another lease. */
+  /** A detached or resumed claim keeps its key and create revision, but moves to another lease. */
   #isOnLease(): Compare {
     return { key: this.key, target: 'lease', result: '=', value: this.session.id };
   }
@@ -268,9 +271,10 @@ export class Grant implements AsyncDisposable {
   }
 
   /**
-   * Ends this grant, but keeps the lock. Returns a text with which a later process continues: `client.resume(text)`. Await all
-   * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks that are reentrant or
-   * have a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other errors change nothing.
+   * Ends this grant, but keeps the lock. Returns a text that a later process passes to `client.resume(text)`. Await all
+   * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks that are
+   * reentrant or have a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other
+   * errors change nothing.
    */
   async detach(options: DetachOptions = {}): Promise<string> {
     const { session, name } = this;
@@ -287,9 +291,9 @@ export class Grant implements AsyncDisposable {
     const call = new Interruption().limit(session.authority.clock, options);
     if (call.interrupted) call.dispose();
     call.throwIfInterrupted();
-    // The claim ends with the session, and the client may have been closed.
+    // Fails the call when the session is lost or the client closes, because the claim ends with the session.
     call.on((fail) => session.onLoss(fail));
-    // Without its grant, the client could close the session as unused.
+    // Once the grant has ended, the client could otherwise close the session as idle.
     session.activeCalls++;
     // The signal must abort before another process can use the lock.
     this.#end('released', 'the grant was detached');
@@ -310,9 +314,9 @@ export class Grant implements AsyncDisposable {
   }
 
   /**
-   * Call this if a guard refuses a fresh grant, with the mark of the guard. If the authority has lost a part
-   * of its history, as after a restore, and the mark is `trusted`, it raises its era. Acquire again afterwards.
-   * Errors: `era-regressed` if the era would have to be raised for a mark that a client may have invented.
+   * Call this with the guard's mark if a guard refuses a fresh grant. If the authority has lost a part of its history,
+   * as after a restore, and the mark is `trusted`, it raises its era. Acquire again afterwards. Errors: `era-regressed`
+   * if the era would have to be raised for a mark that a client may have invented.
    */
   reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
     return reportStale(this.session.authority, mark, this.session.identity, options);

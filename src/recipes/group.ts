@@ -174,7 +174,10 @@ function isLeaving(kv: KeyValue): boolean {
   return parseRecord(kv.value)?.leaving === true;
 }
 
-/** The mark is only information: if it is refused, for instance by a full store, the member leaves without it. */
+/**
+ * The `leaving` flag is only informative. If the write is refused, for instance by a full store, the member leaves
+ * without it.
+ */
 async function markAsLeaving({ session, key, ownership }: Membership): Promise<void> {
   const value = encodeMember(session, '', true);
   const put = { type: 'put', key, value, lease: session.id } as const;

@@ -46,8 +46,8 @@ export interface TickStart {
 export interface TickEnd {
   readonly schedule: string;
   /**
-   * `skipped` and `missed`: the tick, or all ticks of a period. `missed`: no process could run it in time. `refused`: an
-   * attempt of this process has lost its lock, so its result does not count.
+   * `skipped` and `missed` may stand for one tick or for all ticks of a period. `missed`: no process could run the tick
+   * in time. `refused`: an attempt of this process has lost its lock, so its result does not count.
    */
   readonly result: 'done' | 'failed' | 'cancelled' | 'skipped' | 'missed' | 'refused';
 }

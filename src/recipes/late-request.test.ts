@@ -24,7 +24,7 @@ class LateTxnEngine extends EngineWrapper {
   }
 }
 
-/** The same for the first request for a lease. */
+/** Like `LateTxnEngine`, but for the first lease request. */
 class LateLeaseEngine extends EngineWrapper {
   arrive: (() => Promise<unknown>) | undefined;
 
@@ -236,7 +236,7 @@ it('a claim is repeated if its session ends just after its request was refused',
     };
     await holder.release();
     const grant = await waiting.catch((error: unknown) => error);
-    // With a living session, the refusal is the answer.
+    // If the session is still alive, the call fails with the refusal.
     if (HoldfastError.is(grant, 'compacted')) expect(grant.outcome).toBe('rejected');
     else await (grant as Grant).release();
   }

@@ -15,7 +15,7 @@ import { eventually, within } from '../testing/waiting.ts';
 import type { Grant } from './grant.ts';
 import type { AcquireOptions, WaitReport } from './line/lock-claim.ts';
 
-/** Does not answer while it is `silent`. Applies the requests all the same if they `arrive`. */
+/** Does not answer while it is `silent`. Still applies the requests if `arrive` is set. */
 class SilentEngine extends EngineWrapper {
   silent: boolean | 'but reads' = false;
   arrive = false;
@@ -63,7 +63,7 @@ describe('while no session can be opened', () => {
     const { connection, connect } = await setUp({ clock });
     connection.silent = true;
     const hf = connect('a');
-    /** The end of the call, which must take less than the second after `ms`. */
+    /** Advances the clock until the call ends, and expects that to take less than `ms` plus one second. */
     const endAfter = async (ms: number, work: Promise<unknown>) => {
       const call = trackSettlement(work);
       const untilMs = clock.now() + ms + 1_000;

@@ -86,12 +86,12 @@ export class Lock {
   }
 
   /**
-   * Takes the lock for a time such as `'1h'`, also if the process ends earlier. Returns false if the lock is not free. For
-   * work that may happen once in this time. After an error the lock is released. Errors: `unsupported` if the lock is
-   * reentrant or has a lock-delay.
+   * Takes the lock for a time such as `'1h'`, even if the process ends earlier. Returns false if the lock is not free.
+   * For work that may run at most once in this time. After an error the lock is released. Errors: `unsupported` if the
+   * lock is reentrant or has a lock-delay.
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
-    // Such a time is often minutes or hours, which are large numbers also as seconds.
+    // Requires a unit: a cooldown often lasts minutes or hours, so even a large number may be meant as seconds.
     const ttlMs = longMilliseconds(time, 'cooldown', Number.POSITIVE_INFINITY);
     if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'cooldown: expected more than 0');
     if (this.#reentrant || this.#delayMs > 0) {

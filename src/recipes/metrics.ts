@@ -10,7 +10,7 @@ export interface LockMetrics {
   holdEnded(heldMs: number): void;
 }
 
-/** The names of locks are no labels, because their number is unbounded. */
+/** Lock names are not used as labels, because their number is unbounded. */
 function lockMetrics(metrics: Metrics): LockMetrics {
   let waiters = 0;
   const total = metrics.counter('holdfast_acquire_total', 'Attempts to acquire, by their result.', [

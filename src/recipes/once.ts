@@ -1,8 +1,7 @@
 /**
- * Permanent unique claims, such as user names or invoice numbers. The first claimant keeps the name until it
- * releases it. Claiming again with the same `by` returns the same token until the era rises. In a restored
- * or copied store, the revision may be below the marks of guards, and the token with the new era is above
- * them.
+ * Permanent unique claims, such as user names or invoice numbers. The first claimant keeps the name until it releases
+ * it. Claiming again with the same `by` returns the same token until the era rises. In a restored or copied store, the
+ * revision may be below the marks of guards, so the token uses the new era to stay above them.
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';

@@ -247,7 +247,7 @@ describe('a waiting call whose end is not confirmed has an unknown outcome', () 
     'for a permit': (hf, options) => hf.semaphore('a', 1).acquire(options),
   };
 
-  /** Starts a call, ends it when it waits and gets no more answers, and returns its error. */
+  /** Starts a call. Once the call waits, silences the authority and calls `end`. Returns the error of the call. */
   async function errorOf(
     call: (onWait: () => void) => Promise<unknown>,
     end: () => unknown,

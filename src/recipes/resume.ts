@@ -30,7 +30,10 @@ interface Found {
   readonly claim: KeyValue;
 }
 
-/** Voids the text. After an error with an unknown outcome, the lock may have been released. Errors: `grant-lost`, `token-invalid`, `wrong-lock`. */
+/**
+ * Takes over a detached grant, which invalidates its text. After an error with an unknown outcome, the lock may have
+ * been released. Errors: `grant-lost`, `token-invalid`, `wrong-lock`.
+ */
 export function resume(
   context: ClientContext,
   text: string,
@@ -39,7 +42,7 @@ export function resume(
   return withDetached(context, text, options, resumeOn, false);
 }
 
-/** Extends the time of a detached grant to its whole TTL, which it returns. The text stays valid. */
+/** Renews a detached grant for its full TTL, and returns that TTL in ms. The text stays valid. */
 export function renewDetached(
   context: ClientContext,
   text: string,
@@ -114,12 +117,12 @@ async function resumeOn(
   const { key, createRevision } = claim;
   const deleteClaim = deleterOf(session, claim);
   const value = utf8(JSON.stringify({ ...parseRecord(claim.value), ...identity }));
-  // The text is void then, so no process could release the lock.
+  // If the move is applied after the call has failed, the text is invalid, and no process could release the lock.
   const onAppliedLate = (): void => void deleteClaim().catch(() => {});
   const move = { to: { lease: id, value }, onAppliedLate };
   const order = await moveClaim(session, claim, move, interruption);
   if (order === undefined) throw endedError(detached);
-  // It has no keys any more.
+  // The lease of the detached claim has no keys any more.
   void revokeLeases(authority, [Promise.resolve(claim.lease)]);
   const { kind, name, mode, slot } = detached;
   const init: GrantInit = {
@@ -146,7 +149,10 @@ function deleterOf(session: Session, { key, createRevision }: KeyValue): () => P
   return () => session.sendCleanup(end);
 }
 
-/** The leases of a restored store cannot be renewed. Their texts are void, because they may have been used since the backup. */
+/**
+ * The leases of a restored store cannot be renewed. The texts of its detached grants are invalid, because they may have
+ * been used since the backup.
+ */
 async function ensureRenewable(
   session: Session,
   lease: LeaseId,

@@ -60,7 +60,7 @@ export function scheduleMetrics(
     'When a tick last succeeded, in any process.',
     samples(({ name, lastDone }) => time(name, lastDone)),
   );
-  // All results are there from the start, so that a rate includes the first tick.
+  // Every result has a series from the start, so that a rate includes the first tick.
   metrics.observableCounter(
     'holdfast_schedule_ticks_total',
     'Ticks whose result this process has recorded.',

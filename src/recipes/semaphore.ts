@@ -154,7 +154,9 @@ export class Semaphore {
     return this.#take(call, emptyLine(call.line.prefix), call.interruption);
   }
 
-  /** Each call reads all permits, and again after it has lost a race for a slot. */
+  /**
+   * Applies the join limit, because each call reads all permits, and reads them again after losing a race for a slot.
+   */
   #takeFreeInTurn(call: Call): Promise<Permit | undefined> {
     return call.line.joinLimit.run(() => this.#takeFree(call), call.interruption);
   }
@@ -224,7 +226,7 @@ export class Semaphore {
     }
   }
 
-  /** `waiters`: the number of calls that wait longer than this one. */
+  /** `waiters`: the number of calls ahead of this one in the line. */
   #reportWait({ session, permits, onWait }: Call, waiters = 0): void {
     session
       .call(() => this.#readHeld(permits))
@@ -321,7 +323,7 @@ export class Semaphore {
       .filter((slot) => slot < this.permits)
       .sort((a, b) => a - b);
     if (taken.length >= this.permits) return undefined;
-    // The place among the free slots becomes the number of the slot: each taken one before it adds one.
+    // Picks an index among the free slots, then converts it to a slot number by skipping the taken slots.
     let slot = random.integer(0, this.permits - taken.length);
     for (const other of taken) if (other <= slot) slot++;
     return slot;

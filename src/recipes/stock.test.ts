@@ -218,7 +218,7 @@ describe('a share that is taken back', () => {
 
     expect(await seats.reclaim(lost.id, (fence) => count(sales, fence))).toBe(5);
     expect(await seats.inspect()).toEqual({ free: 7, shares: [] });
-    // The process has been paused, and does not know.
+    // The process was paused, and does not know that its share was reclaimed.
     expect(lost.take()).toBe(true);
     await expect(sales.append(String(lost), lost.id, 'x')).rejects.toMatchObject({ code: 'stale' });
     await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'grant-lost' });

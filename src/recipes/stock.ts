@@ -2,9 +2,9 @@
  * A stock: a counter that never falls below zero. It hands out its units in shares, and a process takes from its own share
  * without asking the authority, also offline.
  *
- * The authority stores the number of free units and the size of each share. It does not know how many units of a share are
- * used. So a share of a lost process is taken back in two steps: a newer token refuses the process at the place where used units
- * are recorded, and only then they are counted there.
+ * The authority stores the number of free units and the size of each share. It does not know how many units of a share
+ * are used. So a share of a lost process is taken back in two steps: first a newer token fences the process off from
+ * the resource that records used units, and then the units are counted there.
  */
 import { backOff } from '../base/backoff.ts';
 import { type Bytes, text, toHex } from '../base/bytes.ts';
@@ -98,8 +98,8 @@ export class Stock {
   }
 
   /**
-   * Returns what is left of a share to the stock. Nothing can be taken from it afterwards, also if the call fails; then call it
-   * again. Await first until all taken units are recorded.
+   * Returns what is left of a share to the stock. Wait until all taken units are recorded before you call this. Nothing
+   * can be taken from the share afterwards, even if the call fails. If it fails, call it again.
    */
   async release(share: Share, options: WaitOptions = {}): Promise<void> {
     const id = this.#idOf(share);
@@ -110,9 +110,9 @@ export class Stock {
   /**
    * Takes back the share of a lost process, and returns how many units come back: 0 if there is no such share.
    *
-   * `countUsed` shows the grant `fence` to the guard of the place where used units are recorded, and returns how many are
-   * recorded under this share. From then on the guard refuses the lost process. If the call fails, call it again. Errors:
-   * `grant-lost` if another process reclaims the same share; those of `countUsed`.
+   * `countUsed` must present the grant `fence` to the guard of the resource that records used units, and return how
+   * many are recorded under this share. From then on the guard refuses the lost process. If the call fails, call it
+   * again. Errors: `grant-lost` if another process reclaims the same share; any error of `countUsed`.
    */
   async reclaim(
     id: string,
@@ -186,8 +186,9 @@ export class Stock {
   }
 
   /**
-   * Returns the units of a share that no caller got. Its request may still arrive, but not after the next write of this client.
-   * Repeats this after any error until the client closes, because no other process knows that the share is unused.
+   * Returns the units of a share that no caller got. The request that creates the share may still arrive, but not after
+   * the next write of this client. Repeats this after any error until the client closes, because no other process knows
+   * that the share is unused.
    */
   async #returnLater(id: string): Promise<void> {
     const work = (transaction: Transaction): Promise<void> => this.#return(transaction, id, 0);
@@ -240,7 +241,7 @@ export class Stock {
     return share.left;
   }
 
-  /** Ends the changes of the record, and makes a newer token for the lock of the share. */
+  /** Marks the share as reclaimed, which freezes its size, and creates a newer token for its lock. */
   async #fence(
     id: string,
     interruption: Interruption,
@@ -258,7 +259,7 @@ export class Stock {
     return { share, revision: applied!.revision };
   }
 
-  /** What has been reclaimed, or is being reclaimed, is counted where the used units are recorded. */
+  /** Skips a share that was or is being reclaimed, because `reclaim` counts its used units at the resource. */
   async #return(transaction: Transaction, id: string, used: number): Promise<void> {
     const record = parseShare(await transaction.get(this.#key(id)));
     if (record && !record.reclaimed) await this.#end(transaction, id, used);

@@ -63,7 +63,7 @@ export interface Commit<T> {
   readonly applied: Applied | undefined;
 }
 
-/** Returns the revision of the commit, too. */
+/** Like `transactWithin`, but also returns the revision of the commit. */
 export async function commitWithin<T>(
   context: ClientContext,
   work: (transaction: Transaction) => T | Promise<T>,
@@ -88,7 +88,7 @@ export async function commitWithin<T>(
     }
     const commit = await run.commit();
     if (commit !== 'conflict') return { result, applied: commit };
-    // The pauses grow quickly, because with many writers most runs fail until these come one after the other.
+    // The backoff grows quickly, because with many writers most runs conflict until they no longer overlap.
     await interruption.race(backOff(context.authority, 2 * attempt + 1)).catch((error) => {
       throw interruption.timedOut ? conflictError(attempt + 1) : withOutcome(error, 'rejected');
     });
@@ -189,7 +189,7 @@ class Run implements Transaction {
   async commit(): Promise<Applied | undefined | 'conflict'> {
     // The writes that depend on this read would be missing.
     if (this.isReading) throw endedError();
-    // The comparisons hold for an earlier grant, too, if this client has detached and resumed it.
+    // Also checked locally: the comparisons may still hold for a grant that this client has detached and resumed.
     for (const grant of this.#grants) grant.ensureHeld();
     const compare: Compare[] = [...this.#requirements];
     for (const [name, read] of this.#reads) {

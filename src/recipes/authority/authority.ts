@@ -53,7 +53,10 @@ export function canResumeWatch(error: unknown): boolean {
 /** A request without an answer is sent again after this time. */
 export const ANSWER_MS_MAX = 5_000;
 
-/** The most requests of `retryUntilAnswered` in flight. More would time out in a queue, and their copies would keep it full. */
+/**
+ * Limits the requests that `retryUntilAnswered` has in flight. Further requests would time out in a queue, and their
+ * retries would keep that queue full.
+ */
 const RETRIED_MAX = 512;
 const LIMITS = new WeakMap<object, ConcurrencyLimit>();
 
@@ -92,7 +95,7 @@ function sharedLimitOf(authority: object): ConcurrencyLimit {
   return limit;
 }
 
-/** Reads a range together with the current era, for tokens. The era of `Engine.range` may be an earlier one. */
+/** Reads a range together with the current era, for tokens. `Engine.range` may report an earlier era. */
 export async function readWithEra(
   { engine }: Pick<Authority, 'engine'>,
   range: RangeRequest,

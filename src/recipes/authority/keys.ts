@@ -1,12 +1,12 @@
 /**
  * The layout of the keys of recipes.
  *
- * Locks and elections use etcd's layout, `<name>/<lease in hex>`, so that `etcdctl lock` and Go's
- * `concurrency` package wait in the same line. Read-write locks and semaphores use `<name>.holdfast/<kind>/…`.
- * The namespace precedes the name in both, so that clients of different namespaces exclude each other whenever
- * guards see the same name. These keys end with a lease. Keys that last would block `etcdctl lock` on a name
- * above them, so all others are below `.holdfast/` in the namespace. There, names are escaped, so that `a` and
- * `a/b` never share a prefix.
+ * Locks and elections use etcd's layout, `<name>/<lease in hex>`, so that `etcdctl lock` and Go's `concurrency` package
+ * wait in the same line. Read-write locks and semaphores use `<name>.holdfast/<kind>/…`. The namespace precedes the
+ * name in both, so that clients of different namespaces exclude each other whenever guards see the same name. These
+ * keys are deleted when their lease ends. A permanent key would block `etcdctl lock` on a parent name, so the keys of
+ * all other recipes are below `.holdfast/` in the namespace. There, names are escaped, so that `a` and `a/b` never
+ * share a prefix.
  */
 import { allocate } from '../../base/allocate.ts';
 import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
@@ -17,12 +17,12 @@ import type { LeaseId } from '../../model/transaction.ts';
 
 const RESERVED = '.holdfast/';
 
-/** Whether keys below this name, with its namespace, can belong to other recipes. No lock has such a name. */
+/** Whether keys below this name (including its namespace) can belong to other recipes. No lock has such a name. */
 export function isReservedName(name: string): boolean {
   return name.includes(RESERVED);
 }
 
-/** Guards and keys have the name with its namespace, so both count. */
+/** Guards and keys use the name with its namespace, so the checks for length and reserved names include it. */
 export function checkName(name: string, namespace: string): string {
   const isValid =
     typeof name === 'string' &&
@@ -70,8 +70,8 @@ export function reservedKey(namespace: string, kind: string, name: string, rest?
 }
 
 /**
- * The key of a note about a forced release, or the prefix of all notes for one lease. They are beside the attempt
- * keys, where the holder may read and write, and other users only with a permission of their own.
+ * The key of a note about a forced release, or the prefix of all notes for one lease. Notes are stored beside the
+ * attempt keys. The holder may read and write there, while other users need an explicit permission.
  */
 export function forcedReleaseKey(namespace: string, leaseHex: string, note = ''): Bytes {
   return reservedKey(namespace, 'attempt', leaseHex, `broken/${note}`);
@@ -85,7 +85,7 @@ export interface AttemptKeys {
 }
 
 const ATTEMPT_KEY = /^(.*?)\.holdfast\/attempt\/([1-9a-f][0-9a-f]{0,15})\//s;
-/** More than the longest namespace needs. A server checks keys of any length. */
+/** Long enough for any namespace. The limit is needed because a server passes keys of any length. */
 const ATTEMPT_PREFIX_BYTES_MAX = 4_096;
 
 /** Returns the attempt keys to which a key belongs. */

@@ -41,8 +41,8 @@ const RECORD_LIFE_MS = 86_400_000;
 const LEASE_REUSE_MS = RECORD_LIFE_MS / 24;
 const WRITE_INTERVAL_MS = 1_000;
 /**
- * Records on one lease. Stale holders are few, but a client that invents tokens could otherwise fill the
- * store through a guard that accepts tokens without a seal.
+ * The maximum number of records on one lease. Stale holders are few, but a client that invents tokens could otherwise
+ * fill the store through a guard that accepts tokens without a seal.
  */
 const RECORDS_MAX = 100;
 
@@ -94,7 +94,7 @@ export class RefusalReporter {
   #recordFor(token: Token, about: string): PendingRecord | undefined {
     const nowMs = this.#authority.clock.now();
     if (nowMs >= this.#resetAtMs) {
-      // The written records stay until their lease ends. A stale holder that returns gets a new one.
+      // The written records stay until their lease ends. A stale holder that returns gets a new record.
       this.#records.clear();
       this.#lease = undefined;
       this.#resetAtMs = nowMs + LEASE_REUSE_MS;

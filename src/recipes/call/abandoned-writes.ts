@@ -14,10 +14,14 @@ import {
 import { type Interruption, withTimeout } from './interruption.ts';
 
 /**
- * After these errors the write is refused, too, because its attempt has ended. Any other refusal may be over when the write
- * arrives.
+ * If closing fails with one of these errors, the attempt has ended, so the write will be refused too. Any other error
+ * may have cleared by the time the write arrives.
  */
-const FINAL: ReadonlySet<string> = new Set(['lease-not-found', 'session-lost', 'closed']);
+const ATTEMPT_ENDED_CODES: ReadonlySet<string> = new Set([
+  'lease-not-found',
+  'session-lost',
+  'closed',
+]);
 
 /** Ensures that the write can no longer be applied. May be called several times. */
 type Close = () => Promise<object>;
@@ -56,7 +60,7 @@ class AbandonedWrites {
       const answer = await withTimeout(this.#authority.clock, close(), ANSWER_MS_MAX);
       if (!answer) throw noAnswerError();
     } catch (error) {
-      if (!FINAL.has(HoldfastError.from(error).code)) throw error;
+      if (!ATTEMPT_ENDED_CODES.has(HoldfastError.from(error).code)) throw error;
     }
     this.#unclosed.delete(close);
   }

@@ -93,7 +93,7 @@ export async function applyOnceWithin(
     return result;
   } catch (error) {
     if (!unknownOutcomeError) throw error;
-    // This error would advise to start again, although the lost request may have been applied.
+    // `compacted` would tell the caller to start again, although the lost request may have been applied.
     throw HoldfastError.is(error, 'compacted') && !request.idempotent
       ? unknownOutcomeError
       : withOutcome(error, 'unknown');
@@ -178,7 +178,7 @@ async function closeAndReadOutcome(
 ): Promise<ApplyResult | undefined> {
   const { authority } = session;
   const { engine } = authority;
-  // Keeps the comparison of now, because another attempt may reuse the key.
+  // Captures the current comparison, because another attempt may reuse the key.
   const { openCondition } = attempt;
   let result: ApplyResult | undefined;
   let hasFailed = false;

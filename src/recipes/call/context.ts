@@ -25,7 +25,7 @@ export interface ClientContext {
   readonly log: Log;
   /** Absent if the client has neither an observer nor a tracer. */
   readonly instrumentation: Instrumentation | undefined;
-  /** The shared session with this TTL, synchronously if it is open. Rejects if it cannot be opened soon. */
+  /** Returns the shared session with this TTL, synchronously if it is open. Rejects if it cannot be opened soon. */
   readonly session: (ttl?: Duration) => Session | Promise<Session>;
   /**
    * Registers an open call, which keeps the process running. Calls `fail` when the client closes. Returns a
@@ -33,8 +33,9 @@ export interface ClientContext {
    */
   readonly beginCall: (fail: (error: unknown) => void) => () => void;
   /**
-   * Undefined until the client closes. Settles after `close` has resolved and its caller has continued. Errors of
-   * calls wait for it: an error that is not caught would end the program before its own `process.exit()`.
+   * Undefined until the client closes. Settles after `close` has resolved and its caller has continued. Failing calls
+   * wait for this promise before they throw, because an uncaught error would end the program before it reaches its own
+   * `process.exit()`.
    */
   readonly closing: () => Promise<void> | undefined;
 }
@@ -57,8 +58,8 @@ export function instrumented<G extends Grant | undefined>(
 }
 
 /**
- * Runs one call, which ends with its time limit, with its signal, or when the client closes. `names` are those
- * of all its options.
+ * Runs one call, which ends with its time limit, with its signal, or when the client closes. `names` lists all options
+ * that the call accepts.
  */
 export async function withLimits<T>(
   { authority, beginCall, closing }: ClientContext,
@@ -79,9 +80,9 @@ export async function withLimits<T>(
   }
 }
 
-/** Options of readers of events. */
+/** Options for methods that yield a stream of events. */
 export interface FollowOptions {
-  /** Ends the reading without an error. */
+  /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -135,7 +136,10 @@ export interface SessionRetry {
   readonly onLost?: ((error: HoldfastError) => void) | undefined;
   /** Whether the work may start again after it has failed with this error. Default: yes. */
   readonly mayRetry?: (error: HoldfastError) => boolean;
-  /** Otherwise the work waits while the process is unhealthy, so that it does not take back what it has just lost. */
+  /**
+   * Lets the work run while the process is unhealthy. By default the work waits, so that the process does not take back
+   * a grant that it has just lost.
+   */
   readonly takesNoGrant?: boolean;
 }
 
@@ -172,13 +176,14 @@ export async function withSession<T>(
       // The caller may end the process with this error, so the locks of the session must be free by then.
       if (session?.lossReason === 'closed') await session.close();
       const lost = HoldfastError.is(error, 'session-lost');
-      // Whatever has made the work fail, it may have had an effect. At the end of a call, the work finds that out itself.
+      // Failed work may have had an effect, whatever the cause. If the call was only interrupted, the work determines
+      // the outcome itself.
       const hasFailed = lost || !interruption?.interrupted;
-      const ofWork = session && hasFailed && mayPass(error) ? error : undefined;
-      isInDoubt ||= ofWork?.outcome === 'unknown';
+      const workError = session && hasFailed && isRetryable(error) ? error : undefined;
+      isInDoubt ||= workError?.outcome === 'unknown';
       if (interruption && isInDoubt) interruption.hasUnknownWrite = true;
-      const isOver = interruption?.interrupted || !mayPass(error);
-      if (isOver || (ofWork && mayRetry?.(ofWork) === false)) {
+      const isOver = interruption?.interrupted || !isRetryable(error);
+      if (isOver || (workError && mayRetry?.(workError) === false)) {
         // The session may have been lost long before the limit has ended the call.
         const reason = lost && interruption?.interrupted ? interruption.error : error;
         throw isInDoubt ? withOutcome(reason, 'unknown') : reason;
@@ -194,7 +199,7 @@ export async function withSession<T>(
 }
 
 /** Whether a later attempt may succeed. After a restore, an operator may be about to raise the era. */
-function mayPass(error: unknown): error is HoldfastError {
+function isRetryable(error: unknown): error is HoldfastError {
   return (
     isTransient(error) ||
     HoldfastError.is(error, 'session-lost') ||
@@ -203,8 +208,8 @@ function mayPass(error: unknown): error is HoldfastError {
 }
 
 /**
- * Logs the first failure of a call, each loss of its session, and once that it has failed for long. If another store has
- * replaced the authority, it logs an error, because only an operator can end that.
+ * Logs the first failure of a call, each loss of its session, and one more failure after `LONG_WAIT_MS`. If another
+ * store has replaced the authority, the level is `error`, because only an operator can fix that.
  */
 export function retryLogger(
   clock: Clock,

@@ -12,7 +12,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** For times that may be short, such as `wait`, which may be the rest of another one. */
+/** For durations that may be short. A `wait`, for example, may be the remainder of an earlier timeout. */
 export function milliseconds(duration: Duration, what: string): number {
   const isText = typeof duration === 'string';
   const ms = typeof duration === 'number' ? duration : parse(String(duration));

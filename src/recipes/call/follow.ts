@@ -25,8 +25,8 @@ export type RangeUpdate =
   | { readonly type: 'events'; readonly header: Header; readonly events: readonly Event[] };
 
 /**
- * Ends without an error only when `signal` aborts. `onWatch` receives each new watch, so that the caller can
- * request progress. There are then also updates without events.
+ * Ends without an error only when `signal` aborts. `onWatch` receives each new watch, so that the caller can request
+ * progress. With `onWatch`, some updates contain no events.
  */
 export async function* follow(
   authority: Authority,
@@ -38,7 +38,8 @@ export async function* follow(
   let latest: Header = { revision: 0, era: 0 };
   let resumeAt: Revision | undefined;
   let era = 0;
-  // Engines fail only the watches that are open when history is lost, and the reader may take long between two updates.
+  // Engines fail only the watches that are open when history is lost. A slow reader may have no watch open at that
+  // moment, so each new watch checks the era.
   const checkEra = (created: Header): void => {
     const isNew = created.era > Math.max(era, latest.era);
     era = Math.max(era, created.era);

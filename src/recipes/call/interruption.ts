@@ -31,7 +31,7 @@ export function checkSignal(signal: AbortSignal | undefined): void {
 /** The time that the authority has to answer a call that does not wait for other holders. */
 export const TRY_TIMEOUT_MS = 2_000;
 
-/** After its end, a call waits at most this long in total for confirmations of the authority. */
+/** After an interruption, a call waits at most this long in total for confirmations from the authority. */
 export const CONFIRMATION_MS = 75;
 
 /** The state of one call. The interruptions of its parts share it. */
@@ -52,7 +52,7 @@ export class Interruption {
   readonly #listeners = new Set<(error: unknown) => void>();
   readonly #cleanups: (() => void)[] = [];
 
-  /** The interruption of `call` also interrupts this one. */
+  /** If `call` is interrupted, this instance is interrupted too. */
   constructor(call?: Interruption) {
     this.#state = call ? call.#state : newCallState();
     if (call) this.on(call.onInterrupt);

@@ -12,20 +12,20 @@ export type LevelLogger = Readonly<
   Record<LogLevel, (fields: Record<string, unknown>, message: string) => unknown>
 >;
 
-/** Shorter waits are not logged. A wait of this time is reported also without a log. */
+/** Shorter waits are not logged. A wait this long is reported even if the client has no log; see `warnOnce`. */
 export const LONG_WAIT_MS = 2_000;
 
 /**
- * The log of a client without one. The first long wait causes a warning of the process, because a forgotten
- * release or a stopped authority would otherwise look like a program that hangs. So does each error of a schedule or
- * a leader, which no call of the program returns, and a store that has replaced the authority.
+ * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
+ * authority would otherwise look like a program that hangs. It also warns about each error of a schedule or a leader,
+ * since no call returns these errors, and when another store has replaced the authority.
  */
 function warnOnce(): Log {
   let hasWarned = false;
   let replacedMessage: string | undefined;
   return (level, message, { waitedMs, isStandby, schedule, election, error }) => {
     if (HoldfastError.is(error, 'era-regressed')) {
-      // Each waiting call logs it.
+      // Every waiting call logs this error, so repeats are suppressed.
       if (error.message !== replacedMessage) process.emitWarning(message, 'HoldfastWarning');
       replacedMessage = error.message;
       return;
@@ -48,7 +48,7 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
     const text = 'log: expected a function (level, message, fields) => …, or a logger such as pino';
     throw new HoldfastError('invalid-argument', text);
   }
-  // Its methods have the same names, but take the message first.
+  // A winston logger has the same method names, but takes the message first.
   if ('transports' in target) {
     const text =
       'log: for winston, pass (level, message, fields) => logger.log(level, message, fields)';

@@ -54,7 +54,7 @@ export async function runWithGrant<G extends Grant, T>(
 ): Promise<T> {
   checkWork(work);
   const grant = await acquire();
-  // The work may wait only for its signal.
+  // Keeps the process running, because the work may be waiting for nothing but its signal.
   refProcess();
   grant.onEnd(unrefProcess);
   const unlink = grant.abortWith(signal);

@@ -18,9 +18,9 @@ export function candidateKey(
 }
 
 /**
- * Returns the claim with its record as the value. It is empty for clients of etcd, which have none. The header
- * has the current era. Without a claim there is no record either, and after a restore the current era is not that of
- * the claim.
+ * Returns the claim with the candidate's record as its value. The value is empty for etcd clients, which write no
+ * record. The header has the current era. If the claim is gone, `record` is absent: the era of the claim is then
+ * unknown, and after a restore it is not the current era.
  */
 export async function readCandidate(
   authority: Authority,

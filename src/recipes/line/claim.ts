@@ -37,14 +37,14 @@ export interface ClaimState {
   readonly delayed?: boolean | undefined;
 }
 
-/** JSON fields that the value of a user in an election does not contain by chance. */
+/** Field names that a user's value in an election will not contain by accident. */
 const HELD = 'holdfast-held';
 const DELAYED = 'holdfast-delayed';
 const HELD_FIELD = new RegExp(`[{,]"${HELD}":-?\\d`);
 const OPENING_BRACE = 0x7b;
 const TILDE = 0x7e;
 
-/** Caches the last values of an identity, because each acquire needs two and formatting them is slow. */
+/** Caches the last encoded claims of an identity, because each acquire needs two and formatting them is slow. */
 interface Cache {
   /** The JSON of the identity, without the closing brace. */
   readonly json: string;
@@ -121,14 +121,14 @@ export function isClaim(prefix: Bytes, kv: KeyValue): boolean {
   if (kv.lease === 0n || !hasClaimForm(prefix, kv)) return false;
   const isNamedByLease = leaseOfClaim(prefix, kv.key) === kv.lease;
   if (isNamedByLease && !isDelayKey(prefix, kv)) return true;
-  // A detached claim has another lease than the one in its key. Not parsed: a server asks this, too, and a client can
-  // store JSON that takes a second.
+  // A detached claim is attached to a different lease than its key names. The value is matched, not parsed: servers run
+  // this check too, and a client can store JSON that takes a second to parse.
   return kv.value[0] === OPENING_BRACE && HELD_FIELD.test(text(kv.value));
 }
 
 /** Whether a claim could have this key. */
 export function hasClaimForm(prefix: Bytes, { key }: KeyValue): boolean {
-  // Claims of other kinds than locks have reserved names, and other forms.
+  // Claims of other recipes than locks are below a reserved prefix, where their keys have other forms.
   return leaseOfClaim(prefix, key) !== undefined || isReservedName(binaryString(prefix));
 }
 

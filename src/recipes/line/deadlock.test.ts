@@ -71,7 +71,7 @@ it('a nested lock waits behind separate claims of one client on both locks', asy
 it('a nested lock waits before a later claim on both locks', async () => {
   const held = await other.lock('b').acquire();
   const outside = deferred<void>();
-  // It begins outside of the async context of the holder, where it would be refused.
+  // The multi-lock starts outside the async context of the holder. Inside that context it would be refused.
   const both = outside.promise.then(() => other.locks(['a', 'b']).run(() => 'done'));
   await one.lock('a').run(async () => {
     const nested = one.lock('b').acquire();

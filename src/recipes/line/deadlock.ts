@@ -1,10 +1,12 @@
 /**
- * Finds the deadlock of a nested lock with a claim on several locks, which has its place in all of its lines while it waits.
+ * Detects a deadlock between a nested lock and a multi-lock claim. A multi-lock claim keeps its place in all of its
+ * lines while it waits.
  *
  *   line of a    the outer grant    locks([a, b])
  *   line of b    locks([a, b])      the nested claim
  *
- * That claim joins all lines at once. So the cycle is complete when the nested claim joins, and one check is enough.
+ * The multi-lock claim joins all its lines atomically. So the cycle is complete when the nested claim joins, and one
+ * check is enough.
  */
 import { type Bytes, binaryString, fromBinaryString } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -16,7 +18,7 @@ import { allGrantsOfCall } from './call-grants.ts';
 import { isClaim } from './claim.ts';
 import { readClaims } from './read-claims.ts';
 
-/** The check reads whole lines, and most waits are shorter. */
+/** The check is delayed by this time, because it reads whole lines and most waits end sooner. */
 export const DEADLOCK_CHECK_MS = 1_000;
 /** The kinds whose lines may contain claims on several locks. */
 const EXCLUSIVE: ReadonlySet<GrantKind> = new Set(['lock', 'multi-lock', 'election']);
@@ -24,7 +26,7 @@ const EXCLUSIVE: ReadonlySet<GrantKind> = new Set(['lock', 'multi-lock', 'electi
 interface WaitingClaim {
   readonly session: Session;
   readonly name: string;
-  /** Of its lines. */
+  /** The prefixes of the lines in which the claim waits. */
   readonly prefixes: readonly Bytes[];
   readonly createRevision: Revision;
   readonly interruption: Interruption;
@@ -40,11 +42,11 @@ export function failOnDeadlock(claim: WaitingClaim): () => void {
     if (outer) interruption.interrupt(deadlockError(name, outer.name));
   };
   const { clock } = session.authority;
-  // The wait notices by itself if the authority fails.
+  // Errors of the check are ignored, because the wait itself detects a failing authority.
   return clock.wakeAt(clock.now() + DEADLOCK_CHECK_MS, () => void check().catch(() => {}));
 }
 
-/** Returns a grant for which a claim before this one waits. */
+/** Returns a grant from `held` that blocks a claim ahead of `claim`. */
 async function findAwaitedGrant(
   claim: WaitingClaim,
   held: readonly Grant[],

@@ -1,9 +1,10 @@
 /**
- * Locks that outlive their process. `detach` moves the claim of a grant from the lease of its session to a lease of its own,
- * which no process renews by itself. A later process finds the claim with a text.
+ * Locks that outlive their process. `detach` moves the claim of a grant from the lease of its session to a lease of its
+ * own, which is not renewed automatically. A later process finds the claim through the text that `detach` returns.
  *
- * Each move rewrites the key of the claim, and so raises its version. The text has the version, and only one process can move
- * the claim from there on. Guards see the version as the order of the operations, and refuse those of earlier holders.
+ * Each move rewrites the key of the claim, and so raises its version. The text contains the version, and only one
+ * process can move the claim from that version. Guards see the version as the order of the operations, and refuse the
+ * operations of earlier holders.
  */
 import { utf8 } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -24,7 +25,7 @@ export interface DetachedGrant extends GrantRecord {
 
 /** Errors: `token-invalid`. */
 export function parseDetached(text: string): DetachedGrant {
-  // The name of a lock is a frequent mistake.
+  // Callers often pass the name of the lock by mistake.
   const parsed = /^\{/.test(text) ? (parseGrant(text) as Partial<DetachedGrant>) : {};
   if (typeof parsed.key === 'string' && parsed.order) {
     readGrant(parsed as DetachedGrant);
@@ -44,7 +45,7 @@ export async function detachClaim(
 ): Promise<string> {
   const { authority } = session;
   const claim = await readClaim(session, grant, interruption);
-  // A lease whose answer was lost has no keys, and expires.
+  // If an answer is lost, the lease that it granted stays without keys and expires.
   const lease = await session.call(() => authority.engine.grantLease({ ttlMs }), interruption);
   const { id } = lease;
   try {
@@ -54,7 +55,7 @@ export async function detachClaim(
     if (order === undefined) throw endedError(grant);
     return formatGrant({ ...grant, order });
   } catch (error) {
-    // Otherwise the lock would stay taken for this time if the session is lost now, and no process has the text.
+    // Otherwise, if the session is lost now, the lock could stay taken for `ttlMs` although no process has the text.
     void revokeUntilAnswered(authority, lease);
     throw error;
   }
@@ -77,12 +78,14 @@ async function readClaim(
   interruption: Interruption,
 ): Promise<KeyValue> {
   const { engine } = session.authority;
-  // A transaction also reads the era of etcd. A claim must not move to a session that the next answer would end.
+  // Uses a transaction, because on etcd that also reads the current era. The claim must not move to a session of an old
+  // era, which the next answer would end.
   const request = { success: [{ type: 'range', key: utf8(grant.key) } as const] };
   const { header, results } = await session.call(() => engine.txn(request), interruption);
   session.ensureAlive(header);
   const [claim] = results.flatMap((result) => (result.type === 'range' ? result.kvs : []));
-  // The era rises at a failover of the store, and the claim may still be there. `resume` then releases it.
+  // Ignores the era of the token, because the claim may survive a failover that raises the era. `resume` then releases
+  // the claim.
   const createRevision = tokenRevision(BigInt(grant.token));
   if (claim?.createRevision === createRevision) return claim;
   throw endedError(grant);

@@ -70,7 +70,7 @@ export function parseClaimKey({ key: bytes, lease, value }: KeyValue): ClaimKey 
   const [, prefix = '', rest = '', hex] = LOCK_KEY.exec(key) ?? [];
   const name = prefix.slice(0, -1);
   if (lease === 0n || isReservedName(name)) return undefined;
-  // A detached grant has another lease than the one in its key.
+  // A detached claim is attached to a different lease than its key names.
   if (hex !== leaseHex(lease) && decodeClaim(value).heldSinceMs === undefined) return undefined;
   return { prefix, kind: 'lock', name, rest };
 }
@@ -170,7 +170,7 @@ function isSecondKey(claim: Claim, before: Claim | undefined): boolean {
   return before?.createRevision === claim.createRevision;
 }
 
-/** How many claims from the head of the line hold, or a test for those that do. */
+/** Returns the number of holders at the head of the line, or a predicate that selects the holders. */
 function holdersIn(kind: Kind, claims: readonly Claim[]): number | ((claim: Claim) => boolean) {
   if (kind === 'group') return claims.length;
   if (kind === 'semaphore') return ({ rest }) => rest.startsWith('permit/');

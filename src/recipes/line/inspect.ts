@@ -82,7 +82,10 @@ export function readLine(
 
 const SHARED_READS = new WeakMap<Session, SharedReads<ClaimStatus[]>>();
 
-/** The claims before one that waits. Waiters share their reads, because each would otherwise read all of the others. */
+/**
+ * Reads the holder and the number of claims ahead of a waiter. Waiters share their reads, because each would otherwise
+ * read the whole line.
+ */
 export async function readClaimsAhead(
   { session, prefix, blocks }: Line,
   createRevision: Revision,

@@ -25,7 +25,7 @@ test('a burst of calls on a semaphore reads its permits in parts', async () => {
   await using hf = new Client(counting, { ttl: LONG_TTL });
   const burst = () =>
     Promise.all(Array.from({ length: 3 * JOINS_MAX }, () => hf.semaphore('s', 500).acquire()));
-  // The first one raises the limit to its maximum.
+  // The first burst raises the limit to its maximum.
   await burst();
   await burst();
   expect(reads.most).toBe(JOINS_MAX);

@@ -1,6 +1,6 @@
 /**
- * Limits how many requests of a session make the authority sort one line at a time, such as those that join it. Too
- * many would delay the renewals of all clients until their sessions are lost.
+ * Limits, per session and line, the concurrent requests that make the authority sort the line, such as joins. Too many
+ * would delay the renewals of all clients until their sessions are lost.
  *
  * The cost of a request depends on the number of keys below the name. So the limit begins low, rises with each
  * fast answer, and falls with each slow one.
@@ -34,8 +34,8 @@ export class JoinLimit {
 
   /**
    * Like `run`, for the requests with which a claim joins the line. If the line is probably empty, `send` may first try
-   * a shorter request. Later claims wait for it then, because they would overtake its second request. If the
-   * short request is lost, they also wait until the session has sent it again.
+   * a shorter request. Later claims then wait until `send` has finished, because they could overtake its second
+   * request. If the short request is lost, they also wait until the session has sent it again.
    */
   async join<T extends { readonly isFirst: boolean } | undefined>(
     send: (isProbablyEmpty: boolean) => Promise<T>,
@@ -70,7 +70,7 @@ export class JoinLimit {
     } finally {
       const isSlow = this.#clock.now() - sentAtMs > this.#slowMs;
       if (isSlow) limit.max = Math.max(limit.max - 1, JOINS_MIN);
-      // A limit that was never reached has not been tested.
+      // Raises the limit only if this request had to wait, because a limit that was not reached is untested.
       else if (place) limit.max = Math.min(limit.max + 1, JOINS_MAX);
       limit.leave();
     }

@@ -155,7 +155,7 @@ export function joinLines(session: Session, entry: LineEntry): Promise<Place | u
 export function joinEmptyLines(session: Session, entry: LineEntry): Promise<Place | undefined> {
   const request = { compare: comparisonsToHold(entry), success: entry.holdWrites };
   return send(session, entry, request, () => {
-    // This one was answered, so it is no longer on its way.
+    // The short request was answered, so it no longer counts as in flight.
     entry.attempt.timesSent--;
     return sendJoin(session, entry);
   });
@@ -229,7 +229,7 @@ async function joined(
     return await joinLines(session, entry);
   }
   const own = claims[0];
-  // A restore has brought an earlier claim back. Taking it for this one would repeat its token.
+  // A restore has brought an earlier claim back. Mistaking it for the new claim would repeat its token.
   if (own && own.createRevision <= entry.freeSince) throw session.abandon();
   if (!mayWait && !own) {
     attempt.reopen();
@@ -249,7 +249,7 @@ async function joined(
 }
 
 /**
- * Deletes the rest of a claim on several locks, of which a part was removed before the client knew of it. The
+ * Deletes the remaining keys of a multi-lock claim that lost a key before the client learned that the claim exists. The
  * comparisons keep a late copy of the request from deleting a newer claim.
  */
 async function deleteClaims(
@@ -303,7 +303,7 @@ export async function findPredecessor(
   };
   const known = read && findIn(read);
   if (known || (read && read.kvs.length < CLAIMS_READ)) return known;
-  // Thousands of claims may need this at once, when those before them give up.
+  // Limited, because thousands of claims may need this read at the same time when their predecessors give up.
   return await line.joinLimit.run(async () => {
     const request = { ...line.newest, maxCreateRevision: createRevision - 1 };
     const newest = await session.call(() => engine.range(request), interruption);

@@ -1,6 +1,6 @@
 /**
- * A claim from its first request to its grant or its end: on a lock, on several locks at once, or of a
- * candidate in an election.
+ * The life cycle of a claim, from its first request to its grant or its end. A claim is for one lock, several locks, or
+ * an election.
  *
  * One transaction puts a claim into the lines of all its locks, so it has the same create revision in each of
  * them. It waits only for older claims. So claims on several locks cannot deadlock with each other.
@@ -133,10 +133,10 @@ export class LockClaim {
   readonly #onWait: OnWait | undefined;
   #predecessor: KeyValue | undefined;
   readonly #name: ClaimName;
-  /** No later claim may get its keys. */
+  /** If set, no later claim may reuse the name, and so the keys, of this claim. */
   #keepsName: boolean;
   #isEnding = false;
-  /** Its keys may belong to a newer claim. */
+  /** The name was freed for reuse, so the keys of this claim may now belong to a newer claim. */
   #isNameFree = false;
 
   /** `lines`: at least one. `mayWait`: whether the claim waits if the lock is taken. */
@@ -148,7 +148,7 @@ export class LockClaim {
     this.#mayWait = mayWait;
     this.#onWait = onWait;
     this.#attempt = session.beginAttempt(mayWait);
-    // Of a claim with several keys, a late request may make a part again.
+    // A claim with several keys never shares its name, because a late request may recreate some of those keys.
     this.#keepsName = lines.length > 1 || target.delayLease !== undefined || this.#isCandidate;
     this.#name = this.#attempt.takeName(!this.#keepsName);
     this.#parts = lines.map((line) => ({ line, key: claimKey(line.keyPrefix, this.#name.text) }));
@@ -159,7 +159,7 @@ export class LockClaim {
   async take(call: Interruption | undefined): Promise<GrantInit | undefined> {
     const session = this.#session;
     try {
-      // A claim that may not wait leaves nothing in the line, so it needs no turn.
+      // A claim that may not wait leaves nothing in the line, so it bypasses the join limit.
       const join = (isProbablyEmpty = false) => this.#join(call, isProbablyEmpty);
       let place = await (this.#mayWait ? this.#parts[0]!.line.joinLimit.join(join, call) : join());
       if (!place) {
@@ -206,8 +206,9 @@ export class LockClaim {
   }
 
   /**
-   * Closes the attempt. Otherwise a late copy could make the key again after an operator has deleted it, and the holder
-   * would take it for its own. That may have happened already, so the claim is confirmed like one that has waited.
+   * Closes the attempt. Otherwise a late copy could recreate the key after an operator has deleted it, and the holder
+   * would mistake the new key for its claim. That may have happened already, so the claim is confirmed like one that
+   * has waited.
    */
   async #refuseCopies(place: Place, call: Interruption | undefined): Promise<Place> {
     const closing = this.#attempt.end([]);
@@ -226,7 +227,7 @@ export class LockClaim {
       key: parts[0]!.key,
       otherKeys: parts.length > 1 ? parts.slice(1).map(({ key }) => key) : undefined,
       createRevision,
-      // `confirmHold` has written it once more.
+      // After a wait, `confirmHold` has written the key a second time.
       version: isFirst ? 1 : 2,
       deleteClaim: () => this.#end(),
       reserveKey: () => this.#keepName(),
@@ -259,14 +260,14 @@ export class LockClaim {
         const first = await findPredecessor(line, createRevision, read, interruption);
         // The older keys below this name belong to locks with longer names.
         if (!first) continue;
-        // A call may hold some permits of a semaphore, which checks for itself that they are not all.
+        // A call may wait for a permit while it holds others. The semaphore checks that the call does not hold all.
         const [held] = this.#target.kind === 'semaphore' ? [] : grantsOfCall(line);
         if (held) throw selfDeadlockError(this.#target, held.token);
         interruption.startWaiting(session);
         await waitForTurn(line, createRevision, first, { interruption, onChange });
         hasWaited = true;
       }
-      // After a wait, a lock stores in its claim since when it is held. A candidate does not.
+      // After a wait, a lock records in its claim when the hold began. A candidate does not.
       const hold = this.#isCandidate ? [] : this.#writes(session.authority.clock.wall());
       return await confirmHold(session, this.#parts, createRevision, hold, interruption);
     } finally {
@@ -286,7 +287,7 @@ export class LockClaim {
     if (parts.length === 1) return () => {};
     const session = this.#session;
     const lose: Holding['lose'] = (reason, message) => {
-      // The interruption notices the end of the session by itself.
+      // The interruption already listens for the loss of the session.
       if (reason !== 'broken') return;
       const text = `"${this.#target.name}": ${message}`;
       interruption.interrupt(new HoldfastError('grant-lost', text, { reason }));
@@ -339,7 +340,7 @@ export class LockClaim {
   /** Deletes the claim and closes the attempt, even if the first request has not arrived yet. */
   #end(): Promise<TxnResult> {
     if (this.#isNameFree) return this.#attempt.end([]);
-    // The deletion that is answered first cannot keep the other one from arriving.
+    // After a second deletion the name cannot be reused: one deletion may still arrive after the other was answered.
     this.#keepsName ||= this.#isEnding;
     this.#isEnding = true;
     const deletes = this.#parts.map(({ key }): Operation => ({ type: 'delete', key }));
@@ -365,7 +366,7 @@ export class LockClaim {
     if (!this.#session.alive) return this.#lossError(error, call);
     const isUnsent = !this.#attempt.isBegun && this.#attempt.timesSent === 0;
     const ending = isUnsent ? undefined : this.#end();
-    // Only so that its key can be used again. The caller need not wait for that.
+    // Closes the attempt only so that its key can be reused. The caller need not wait for that.
     if (isUnsent && this.#attempt.isOpen) this.#attempt.end([]).catch(() => {});
     const reading = call.timedOut ? this.#readFirstClaim() : undefined;
     const ended =
@@ -393,7 +394,7 @@ export class LockClaim {
     return sessionLossError(this.#attempt, lost);
   }
 
-  /** Reads the first claim that blocks this one. Returns `undefined` also if the read fails. */
+  /** Reads the first claim that blocks this one. Returns `undefined` if there is none or the read fails. */
   async #readFirstClaim(): Promise<KeyValue | undefined> {
     const { authority } = this.#session;
     const reads = this.#parts.map(async ({ line, key }) => {

@@ -1,6 +1,6 @@
 /**
- * Reads the claims of a line. The keys of other locks and any other data may have the same prefix. So of a long range only the
- * keys are read, and then the values of claims.
+ * Reads the claims of a line. The keys of other locks and any other data may have the same prefix. So a long range is
+ * first read without values, and then only the values of claims are fetched.
  */
 import type { Bytes } from '../../base/bytes.ts';
 import { keyAfter, prefixRange } from '../../model/range.ts';
@@ -24,9 +24,9 @@ const VALUES_READ = 100;
 type Txn = (request: TxnRequest) => Promise<TxnResult>;
 
 export interface ClaimsRead {
-  /** That of the first request, so that a watch from there misses no change. */
+  /** The header of the first request, so that a watch from its revision misses no change. */
   readonly header: Header;
-  /** Oldest first. Some may be no claims after all; see `isClaim`. */
+  /** Oldest first. May include keys that are not claims; see `isClaim`. */
   readonly kvs: readonly KeyValue[];
 }
 
@@ -51,7 +51,9 @@ export async function readClaims(txn: Txn, prefix: Bytes): Promise<ClaimsRead> {
   return { header: whole.header, kvs };
 }
 
-/** Reads one claim, and whether it waits for an older one. Holds one page of keys and one other value at a time. */
+/**
+ * Reads one claim, and whether it waits for an older one. Keeps at most one page of keys and one other value in memory.
+ */
 export async function readOneClaim(
   txn: Txn,
   prefix: Bytes,
@@ -101,7 +103,10 @@ async function* candidatePages(txn: Txn, prefix: Bytes): AsyncGenerator<readonly
   }
 }
 
-/** Leaves out the keys that are known to have no lease. etcd 3.7 shows none with `keysOnly`, so a comparison asks. */
+/**
+ * Leaves out the keys that are known to have no lease. etcd 3.7 omits leases with `keysOnly`, so a comparison checks
+ * whether any key has a lease.
+ */
 async function mayHaveLeases(txn: Txn, kvs: readonly KeyValue[]): Promise<readonly KeyValue[]> {
   const leased = kvs.filter(({ lease }) => lease !== 0n);
   if (leased.length > 0 || kvs.length === 0) return leased;

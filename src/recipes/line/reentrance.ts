@@ -2,7 +2,7 @@
 import { Grant, type GrantInit } from '../grant.ts';
 
 /** Functions that create another grant on the same claim. */
-const AGAIN = new WeakMap<Grant, () => Grant>();
+const GRANT_FACTORIES = new WeakMap<Grant, () => Grant>();
 
 /** Returns the first grant on a claim that can have several. */
 export function grantShared(init: GrantInit): Grant {
@@ -14,7 +14,7 @@ export function grantShared(init: GrantInit): Grant {
     };
     const grant: Grant = new Grant({ ...init, deleteClaim, closeAttempt: undefined });
     grants.add(grant);
-    AGAIN.set(grant, add);
+    GRANT_FACTORIES.set(grant, add);
     return grant;
   };
   return add();
@@ -22,5 +22,5 @@ export function grantShared(init: GrantInit): Grant {
 
 /** Returns another grant on the same claim, or `undefined` if the lock is not re-entrant. */
 export function grantAgain(held: Grant | undefined): Grant | undefined {
-  return held && AGAIN.get(held)?.();
+  return held && GRANT_FACTORIES.get(held)?.();
 }

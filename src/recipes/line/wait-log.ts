@@ -4,13 +4,13 @@ import type { Session } from '../session/session.ts';
 import { type ClaimRecord, describeClaim } from './claim.ts';
 
 /** When a wait is logged for the second time, and how often after that. */
-const SECOND_MS = 10_000;
-const EVERY_MS = 60_000;
+const SECOND_REPORT_MS = 10_000;
+const REPORT_EVERY_MS = 60_000;
 /**
- * Two such tasks, or a single one, may wait for each other for ever. The claim may also belong to a lost session, most
- * often because of a lock-delay.
+ * A hint for a wait behind a claim of the same process. Two of its tasks may wait for each other for ever, or one task
+ * for itself. The claim may also belong to a lost session, most often because of a lock-delay.
  */
-const OWN =
+const SAME_PROCESS_HINT =
   ', a task of this same process: does it wait for this one? If it has lost its session, this wait ends by itself';
 
 interface Wait {
@@ -33,14 +33,15 @@ export function logWait(session: Session, { name, predecessor, isStandby }: Wait
     if (isOver) return;
     const waitedMs = Math.round(clock.now() - sinceMs);
     const behind = claim ? `, behind ${describeClaim(claim)}` : '';
-    const own = claim?.host === identity.host && claim.pid === identity.pid ? OWN : '';
+    const own =
+      claim?.host === identity.host && claim.pid === identity.pid ? SAME_PROCESS_HINT : '';
     const { holder, heldSinceMs } = claim ?? {};
     const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };
     log('info', `waiting for "${name}"${behind}${isStandby ? '' : own}`, fields);
   };
   const next = (atMs: number): void => {
     cancel = clock.wakeAt(atMs, () => {
-      next(atMs < sinceMs + SECOND_MS ? sinceMs + SECOND_MS : atMs + EVERY_MS);
+      next(atMs < sinceMs + SECOND_REPORT_MS ? sinceMs + SECOND_REPORT_MS : atMs + REPORT_EVERY_MS);
       report().catch(() => {});
     });
   };

@@ -1,5 +1,5 @@
 /**
- * Attempts make requests safe that arrive late or twice.
+ * Attempts make it safe for requests to arrive late or twice.
  *
  * Each attempt has an attempt key. The write that begins the attempt compares the version of this key, and
  * the end of the attempt raises the version. From then on, a copy of the first write changes nothing,
@@ -9,20 +9,21 @@
  *   acquire   if attempt key 0 has version 7: put orders/42/7a3f-12
  *   release   delete orders/42/7a3f-12; if attempt key 0 has version 7, raise it to 8
  *
- * So the same request ends an attempt that was given up and one that is over, whether or not its first write
- * has arrived. Each attempt has a new name, so a late release cannot delete a newer claim.
+ * So the same request ends an abandoned attempt and a completed one, whether or not the first write has arrived. Each
+ * attempt has a new name, so a late release cannot delete a newer claim.
  *
- * On etcd, every key that a lock ever had makes it slower until the next compaction. There, names are used
- * again. A batch of releases then has an attempt key of its own, so that its copies change nothing.
+ * On etcd, every deleted key of a lock slows that lock down until the next compaction, so names are reused there. A
+ * batch of releases then has an attempt key of its own, so that its copies change nothing.
  *
  * Claims that begin in the same turn of the event loop share an attempt key, and the releases of one turn
  * are sent in one batch. So 64 locks that are taken and released at once cost one additional write, and not
  * 64.
  *
- * An end that fails is sent again after each renewal of the session. Otherwise an unused claim would exist
- * for as long as the session. This includes ends that the authority refused, because it may allow them later,
- * for instance when a permission is granted again. A full store accepts deletes, but no writes. There the
- * claim is deleted at once, and the attempt key is raised when the store has room again.
+ * If an "end" (the request that ends an attempt) fails, it is sent again after each session renewal. Otherwise an
+ * unused claim would exist for as long as the session. This includes ends that the authority refused, because it may
+ * allow them later, for instance when a permission is granted again. A full store accepts deletes, but no writes. In
+ * that case the claim is deleted immediately, and the version of the attempt key is raised when the store has room
+ * again.
  */
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -62,7 +63,7 @@ class AttemptKey {
   }
 }
 
-/** Attempt keys whose version is to be raised if the comparison holds, so if the attempt is still open. */
+/** Attempt keys to close. Each version is raised only if its comparison shows that the attempt is still open. */
 type KeysToClose = Map<AttemptKey, Compare>;
 
 /** The final operations of all attempts that end in one turn. */
@@ -109,7 +110,7 @@ export class Attempts {
     this.session = session;
     const { operationsMax, scansDeletedKeys = false } = session.authority.engine.capabilities;
     this.#reusesNames = scansDeletedKeys;
-    // The batch's own attempt key takes one.
+    // The batch's own attempt key needs one operation.
     this.#operationsMax = Math.min(BATCH_OPERATIONS_MAX, operationsMax - Number(scansDeletedKeys));
   }
 
@@ -200,9 +201,9 @@ export class Attempts {
   }
 
   /**
-   * Sends a request that ends something. After a failure it is sent again until it succeeds or the session
-   * ends. If the store is full, only `deletes` are applied at first. `claim` identifies what ends, so that a
-   * release that the caller repeats is kept once.
+   * Sends a request that ends a claim or an attempt. After a failure it is sent again until it succeeds or the session
+   * ends. If the store is full, only `deletes` are applied at first. `claim` identifies what ends, so that a refused
+   * release is stored only once, even if the caller repeats it.
    */
   sendCleanup(
     claim: object,
@@ -241,7 +242,7 @@ export class Attempts {
     }
   }
 
-  /** Stops at the first failure that is no refusal. The next call continues there. */
+  /** Retries all refused ends, and the failed ends until one fails again. The next call retries that end last. */
   async retryFailedEnds(): Promise<void> {
     void this.#retryRefusedEnds();
     for (let end = this.#failedEnds.pop(); end; end = this.#failedEnds.pop()) {
@@ -267,7 +268,7 @@ export class Attempts {
     // An operator may have deleted the attempt key.
     if (!wasApplied(answer, open)) return await this.#close(operations, toClose);
     this.#onRaised(own, open);
-    // Version 0 would be true again if an operator deleted the attempt key.
+    // Not final at version 0: that comparison would hold again if an operator deleted the attempt key.
     if (open.value > 0) for (const listener of onFinal) listener(answer.header.revision);
     return answer;
   }
@@ -307,7 +308,10 @@ export class Attempts {
   }
 }
 
-/** Whether a request that raises this version was applied, possibly by an earlier copy. Its other branch reads the key. */
+/**
+ * Whether a request that raises this version was applied, possibly by an earlier copy. The failure branch of the
+ * request reads the key.
+ */
 function wasApplied({ succeeded, results: [read] }: TxnResult, open: VersionCompare): boolean {
   return succeeded || (read?.type === 'range' && read.kvs[0]?.version === open.value + 1);
 }
@@ -325,7 +329,7 @@ export class Attempt {
   timesSent = 0;
   readonly #attempts: Attempts;
   #key: AttemptKey;
-  /** Not that of the key, which changes when another claim of the same turn ends. */
+  /** A snapshot of `#key.open`, which changes when another claim of the same turn ends. */
   #open: VersionCompare;
 
   constructor(attempts: Attempts, attemptKey: AttemptKey) {

@@ -48,7 +48,7 @@ export class DelayLeases {
     } while (clock.now() - beganMs > this.#sessionTtlMs / 3);
   }
 
-  /** All at the same time, so that their number does not delay the renewal of the session. */
+  /** Renews the leases concurrently, so that their number does not delay the renewal of the session. */
   async #renewOnce(keepAlive: (id: LeaseId) => Promise<unknown>): Promise<void> {
     const renewing = [...this.#byDelay].map(async ([delayMs, { id }]) => {
       try {

@@ -15,7 +15,7 @@ export interface SessionOptions {
    */
   readonly drift?: number | undefined;
   readonly health?: HealthCheck | undefined;
-  /** The session before it was lost as unhealthy. This one counts as unhealthy until its first renewal. */
+  /** The previous session was lost as unhealthy. The new session counts as unhealthy until its first renewal. */
   readonly wasUnhealthy?: boolean | undefined;
   readonly identity: Identity;
   /** Starts a watchdog, which the session stops at its end. */

@@ -10,7 +10,7 @@ interface Request extends Indexed {
   readonly fail: (error: unknown) => void;
 }
 
-/** With more requests in flight, they may be slow because they wait for each other. */
+/** Above this number of requests in flight, slow answers may be caused by queueing. */
 const FEW_REQUESTS = 32;
 
 /**
@@ -76,8 +76,9 @@ export class Requests {
   }
 
   /**
-   * Fails the requests that have had no answer for `limitMs`. While the authority works through a long queue, they get
-   * twice the time of its answers: copies would fill that queue, until it answers only requests that were given up.
+   * Fails the requests that have had no answer for `limitMs`. While the authority works through a long queue, the limit
+   * rises to twice the time of its slowest answer. Otherwise retries would fill that queue until the authority answers
+   * only abandoned requests.
    */
   failOverdue(limitMs: number, error: () => unknown): void {
     const untilMs = this.#clock.now() - Math.max(limitMs, 2 * this.#slowestMs);

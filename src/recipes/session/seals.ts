@@ -12,7 +12,10 @@ import { jsonable } from '../call/jsonable.ts';
 import type { Session } from './session.ts';
 
 export interface SealOptions {
-  /** Request a new seal, even if the cached one is valid. For a guard that no longer knows its key. */
+  /**
+   * Request a new seal, even if the cached one is valid. For a guard that no longer knows the key that signed the
+   * cached seal.
+   */
   readonly refresh?: boolean | undefined;
 }
 

@@ -62,8 +62,8 @@ export async function revokeLeases(
 }
 
 /**
- * Revokes a lease whose claim no process can use. Repeats this during an outage until the lease has expired by itself, also if
- * the client was closed meanwhile. It does not keep the process running.
+ * Revokes a lease whose claim no process can use. During an outage, retries until the TTL has passed, even if the
+ * client has closed meanwhile. Does not keep the process running.
  */
 export async function revokeUntilAnswered(
   { engine, clock, random }: Authority,

@@ -48,9 +48,12 @@ export interface Holding extends Indexed {
   readonly beforeRevoke?: (() => Promise<void>) | undefined;
 }
 
-/** The number of renewals in flight. More would not help while the authority does not answer. */
+/** The most renewals in flight. More would not help while the authority does not answer. */
 const RENEWALS_MAX = 4;
-/** Enough for them to arrive first, also on a slow network. The revocation matters more, and needs the rest of the time. */
+/**
+ * How long `close` waits for the `beforeRevoke` writes: enough even on a slow network. The revocation matters more, and
+ * needs the rest of the time.
+ */
 const LAST_WRITES_MS_MAX = 100;
 /** The times between renewals, and between the retries of one, as parts of the TTL. */
 const USUAL = { renew: 1 / 3, retry: 1 / 10 };
@@ -193,7 +196,10 @@ export class Session implements AsyncDisposable {
     return () => this.#renewalListeners.delete(listener);
   }
 
-  /** For work that is ended well before the deadline, such as a command. It then outlasts an outage of half the TTL, too. */
+  /**
+   * Renews more often, so that work that is stopped well before the deadline, such as a command, still survives an
+   * outage of half the TTL.
+   */
   renewOften(): void {
     if (this.#intervals === FREQUENT) return;
     this.#intervals = FREQUENT;
@@ -227,7 +233,7 @@ export class Session implements AsyncDisposable {
   abandon(why = 'the authority has lost a part of its history'): unknown {
     const { clock } = this.authority;
     const revoke = (): void => void revokeLeases(this.authority, [Promise.resolve(this.id)]);
-    // Holders get time to stop before their successors begin. `holdfast run` kills its command within it.
+    // Holders get time to stop before their successors begin. `holdfast run` kills its command within that time.
     if (this.#holdings.size > 0) clock.wakeAt(clock.now() + this.ttlMs / 4, revoke, true);
     else if (!this.#lost) revoke();
     return lostInFlight(this.#lose('revoked', why));
@@ -272,8 +278,8 @@ export class Session implements AsyncDisposable {
   }
 
   /**
-   * Closes a lost session, whose lease continues if the authority was restarted. If the TTL has not passed, this
-   * happens later in the background, because work that was told to stop may need the rest of it.
+   * Closes a lost session, because its lease may live on if the authority was restarted. Before the TTL has passed, the
+   * close is deferred to the background, because work that was told to stop may need the remaining time.
    */
   async closeExpired(): Promise<void> {
     const { clock } = this.authority;
@@ -283,7 +289,7 @@ export class Session implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    // The lock-delays of a lost session must pass.
+    // A lost session keeps the leases of its lock-delays, because the delays must run their full time.
     const delayLeases = this.alive ? this.#delayLeases.all() : [];
     const lastWrites = [...this.#holdings].flatMap(({ beforeRevoke }) => beforeRevoke?.() ?? []);
     this.#lose('closed', 'the session was closed');
@@ -350,7 +356,7 @@ export class Session implements AsyncDisposable {
   #scheduleRenewal(atMs: number): void {
     this.#cancelRenewal();
     if (this.#lost) return;
-    // After a slow answer the time may have passed, which is no lag of the event loop.
+    // After a slow answer, `atMs` may already have passed. That must not count as event-loop lag.
     this.#renewalDueMs = Math.max(atMs, this.authority.clock.now());
     this.#cancelRenewal = this.authority.clock.wakeAt(atMs, () => void this.#onRenewalDue(), true);
   }
