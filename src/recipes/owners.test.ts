@@ -33,6 +33,21 @@ it('a deleted permit is lost, also if another task of the client has taken its s
   expect((await engine.range({ key: second.key })).count).toBe(1);
 });
 
+it('a nested lock waits behind a claim on both locks until that claim gives up', async () => {
+  const [one, other] = [connect('one'), connect('other')];
+  const waitersOf = async (name: string) => (await one.lock(name).inspect()).waiters.length;
+  const giveUp = new AbortController();
+  await using _outer = await one.lock('a').acquire();
+  const both = other.locks(['a', 'b']).acquire({ signal: giveUp.signal });
+  await expect.poll(() => waitersOf('a')).toBe(1);
+  const inner = one.lock('b').acquire();
+  await expect.poll(() => waitersOf('b')).toBeGreaterThan(0);
+  expect(await Promise.race([inner, pause(50)])).toBeUndefined();
+  giveUp.abort();
+  await expect(both).rejects.toMatchObject({ code: 'cancelled' });
+  expect((await inner).held).toBe(true);
+});
+
 describe('a re-entrant lock', () => {
   it.each([
     { isBound: true, isSameToken: false },

@@ -25,14 +25,10 @@ export function grantsOfCall({
   session,
   lockPrefix,
 }: Pick<Line, 'session' | 'lockPrefix'>): Grant[] {
-  return allGrantsOfCall(session).filter((grant) => grant.lockPrefixes.includes(lockPrefix));
-}
-
-/** The grants that the current call holds on the engine of this session. */
-export function allGrantsOfCall({ authority }: Line['session']): Grant[] {
   const found: Grant[] = [];
   for (const { grant } of RUNS.getStore() ?? []) {
-    if (grant?.held && grant.session.authority.engine === authority.engine) found.push(grant);
+    if (!grant?.held || !grant.lockPrefixes.includes(lockPrefix)) continue;
+    if (grant.session.authority.engine === session.authority.engine) found.push(grant);
   }
   return found;
 }

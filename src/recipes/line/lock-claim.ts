@@ -33,7 +33,6 @@ import type { Holding, Session } from '../session/session.ts';
 import { grantsOfCall } from './call-grants.ts';
 import { candidateKey, readCandidate } from './candidate.ts';
 import { type ClaimRecord, describeClaim, encodeClaim, toClaim } from './claim.ts';
-import { failOnDeadlock } from './deadlock.ts';
 import { readClaimsAhead } from './inspect.ts';
 import {
   type ClaimPart,
@@ -246,8 +245,6 @@ export class LockClaim {
     });
     const stopWatching = this.#failWhenBroken(place.createRevision, interruption);
     const { createRevision, header, newest } = place;
-    const prefixes = this.#parts.map(({ line }) => line.prefix);
-    const stopChecking = failOnDeadlock({ session, name, prefixes, createRevision, interruption });
     let hasWaited = false;
     try {
       for (const [i, { line }] of this.#parts.entries()) {
@@ -273,7 +270,6 @@ export class LockClaim {
     } finally {
       stopLog();
       stopWatching();
-      stopChecking();
       interruption.dispose();
     }
   }
