@@ -3,7 +3,7 @@ import { inBackground, ManualClock } from '../base/clock.ts';
 import { seededRandom } from '../base/random.ts';
 import { attempts } from './attempts.ts';
 
-/** The time of the eighth attempt, on a clock whose pauses end at once. */
+/** The time of the eighth attempt, on a clock whose pauses end immediately. */
 async function eighthAttemptMs(seed: number): Promise<number> {
   const clock = new ManualClock();
   const startMs = clock.now();

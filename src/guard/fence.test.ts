@@ -108,7 +108,7 @@ describe('the rule of every guard', () => {
   it('names the refused token and the mark', () => {
     expect(refusalText(33n, 34n)).toBe('stale: token 33 < mark 34');
     expect(refusalText(34n, 34n)).toContain('only once');
-    // No era is above that of this number, so another advice is needed.
+    // No era is higher than that of this mark, so the message needs different advice.
     expect(refusalText(5n, TOKEN_MAX)).toMatch(/(?!.*era-at-least).*remove it/);
     expect(refusalText(makeToken(7, 9), makeToken(8, 2))).toContain('--era-at-least 9');
   });

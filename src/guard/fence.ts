@@ -15,7 +15,9 @@ import { ERA_MAX, type Token, tokenEra } from '../model/token.ts';
  */
 export type TokenRule = 'reusable' | 'single-use';
 
-/** Returns the rule of an operation. A mistyped one would act as the other. Errors: `invalid-argument`. */
+/**
+ * Returns the rule of an operation. A mistyped rule would otherwise act as `single-use`. Errors: `invalid-argument`.
+ */
 export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
   if (rule === 'reusable' || rule === 'single-use') return rule;
   const text = `rule: expected 'reusable' or 'single-use', got ${JSON.stringify(rule)}`;
@@ -64,7 +66,7 @@ export function admitWriter(marks: SharedMarks, token: Token, rule: TokenRule): 
   return { admitted: true, marks: { writers: mark, readers: marks.readers } };
 }
 
-/** The message of a refusal of an operation that comes after a later one under the same token. */
+/** The refusal message for an operation that arrives after one with a higher order under the same token. */
 export function staleOrderText(order = 0, highest: number, token: Token): string {
   const [own, last] = [orderOfHolder(order), orderOfHolder(highest)];
   if (own !== last) return `stale: another process has resumed this grant (token ${token})`;

@@ -274,7 +274,7 @@ describe.skipIf(!installed(...postgresCommands))('the job guard in PostgreSQL (D
     };
     const ends = await Promise.allSettled([pay(), pay()]);
     expect(ends.map(({ status }) => status).sort()).toEqual(['fulfilled', 'rejected']);
-    // So does a retry after a commit whose answer was lost.
+    // A retry after a commit whose answer was lost fails, too.
     await expect(pay()).rejects.toThrow('the job k is already finished');
     expect((await pool.query('select * from payment')).rows).toEqual([{ amount: 100 }]);
   });

@@ -2,9 +2,10 @@
  * Guards jobs, such as the ticks of a schedule. Each job has a record, none → started → done, so that it has only one
  * effective run even if a worker is paused and another one takes over.
  *
- * `start` with a newer token takes over a started job, and counts a further attempt. An older token is refused. Only the
- * token that started the job last can `finish` it, and only once. If the effect of the job is in the same database, change
- * both in one transaction: a second one then fails. Otherwise pass the token to the guard of the effect.
+ * `start` with a newer token takes over a started job, and counts a further attempt. An older token is refused. Only
+ * the token that started the job last can `finish` it, and only once. If the effect of the job is in the same database,
+ * change the record and the effect in one transaction: a second such transaction then fails. Otherwise pass the token
+ * to the guard of the effect.
  */
 import { HoldfastError } from '../model/errors.ts';
 import { orderOfHolder } from '../model/grant.ts';
@@ -49,7 +50,7 @@ export type JobStart =
 /** Without `next`, the record does not change. */
 type Decision<T> = { readonly next?: JobRecord; readonly answer: T };
 type Refusal = { readonly mark: Pick<JobRecord, 'token' | 'order'> };
-/** `finished`: by an earlier call. */
+/** `done`: this call has finished the job. `finished`: an earlier call has. */
 type FinishAnswer = 'done' | 'finished' | 'unstarted' | Refusal;
 
 export class JobGuard {
@@ -73,7 +74,7 @@ export class JobGuard {
       decideStart(present, grant, refusal),
     );
     if ('mark' in answer) throw this.#verifier.reportRefused(grant, answer.mark);
-    // Again, because a newer holder may have come in between. It then takes over the job.
+    // Checks the lock's mark again: a newer holder may have arrived meanwhile, and then takes over the job.
     const late = answer.state === 'run' ? await this.#raiseLockMark(grant, id) : undefined;
     if (late) throw this.#verifier.reportRefused(grant, late.mark);
     this.#verifier.reportAdmitted(grant);
@@ -81,8 +82,9 @@ export class JobGuard {
   }
 
   /**
-   * If a lock protects many jobs, an older holder must not start a job that the newer one has not started. The mark is a
-   * record without attempts. While the lock belongs to one job, its `result` is the id of that job, so that both can be removed.
+   * If a lock protects many jobs, an older holder must not start a job that the newer one has not started. So the lock
+   * has a mark, stored as a job record with 0 attempts. While the lock protects only one job, `result` holds the id of
+   * that job, so that `forget` can remove both records.
    */
   async #raiseLockMark(grant: VerifiedGrant, id: string): Promise<Refusal | undefined> {
     const { token, lock, lockMark = '' } = grant;
@@ -90,7 +92,7 @@ export class JobGuard {
       if (present) ensureComparable(present, grant);
       if (present && (token < present.token || isOutOfOrder(grant, present)))
         return { answer: { mark: present } };
-      // Own numbers apply to one job, not to the whole lock.
+      // Operation numbers apply to one job, not to the whole lock.
       const order = orderOfHolder(grant.order);
       const result = this.#hasLockForEach && (!present || present.result === id) ? id : undefined;
       const isSame =
@@ -135,7 +137,7 @@ export class JobGuard {
   }
 }
 
-/** With the `refusal` of the lock's mark, the answer can only be that the job was finished before. */
+/** `refusal` is set if the lock's mark has refused the grant. A finished job is still reported as `done` then. */
 function decideStart(
   present: JobRecord | undefined,
   grant: VerifiedGrant,
@@ -149,7 +151,7 @@ function decideStart(
   const mark = markOf(present, grant);
   if (token < mark) return { answer: { mark: { token: mark } } };
   if (present && isOutOfOrder(grant, present)) return { answer: { mark: present } };
-  // A resumed grant has an order also if this operation has no number.
+  // A resumed grant has an order even if this operation has no number.
   const stored = token === present?.token ? present.order : undefined;
   const order = stored === undefined ? grant.order : Math.max(stored, grant.order ?? 0);
   // The same token again is a retry of the same attempt, because the answer may have been lost.
@@ -220,7 +222,8 @@ export class FileJobs implements JobStore {
   }
 
   /**
-   * Removes the records of finished jobs that never come again. All records are in memory, and a job without one can run again.
+   * Removes the records of finished jobs, because all records are held in memory. `isOver` must select only jobs that
+   * never come again: a job without a record can run again.
    */
   async forget(isOver: (id: string) => boolean): Promise<void> {
     const entries = await this.#table.entries();

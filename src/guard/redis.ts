@@ -19,7 +19,7 @@ import type { PresentedGrant } from './grants/presented-grant.ts';
 import { ensureCanWrite } from './grants/verified-grant.ts';
 import { ensureComparable } from './marks/mark.ts';
 
-/** How many runs of one guard for one mark may be without an answer. */
+/** The most unanswered runs that one guard may have for one mark. */
 const RUNS_OPEN_MAX = 32;
 /** Lua passes at most 8,000 values to a function, some of which the script itself needs. */
 const WORDS_MAX = 7_900;
@@ -27,14 +27,14 @@ const WORDS_MAX = 7_900;
 const IDLE_MS_MAX = 3_600_000;
 
 /**
- * KEYS: the mark; the mark that tells the lock, which is another one for permits; the mark of the lock, which may protect
- * many resources; then the user's. ARGV: token, rule, holder, wall ms, order, authority, lock,
- * number of the run, lowest number without an answer, field of the guard's runs, then each command as count, words.
- * Orders are doubles, and below 2^53.
+ * KEYS: the mark; the mark that stores the declared lock, which differs from the first only for a permit; the mark of
+ * the lock, which may protect many resources; then the user's. ARGV: token, rule, holder, wall ms, order, authority,
+ * lock, number of the run, lowest number without an answer, field of the guard's runs, then each command as count,
+ * words. Orders are doubles, and below 2^53.
  *
- * A client sends a run again after a lost answer, and the first copy may arrive at any later time. So the field holds
- * the time, the lowest number that had no answer, and the numbers from there on that are done. A lower number is
- * refused: its caller has an answer, or an error.
+ * A client sends a run again after a lost answer, and the first copy may arrive at any later time. So the field of the
+ * guard's runs holds the time, the lowest unanswered number, and the numbers from there on that were carried out. A
+ * lower number is refused: its caller already has an answer, or an error.
  *
  * Returns 0 if the token is stale, 1 with the answers of the commands, 2 if the grant is of another lock, 3 if this
  * run was already carried out, and 4 with the number and the error of a command that has failed.
@@ -161,7 +161,7 @@ export class RedisGuard {
   readonly #options: RedisGuardOptions;
   readonly #runsField = newRunsField();
   #runs = 0;
-  /** For each mark the runs from the oldest one without an answer on. */
+  /** For each mark, the oldest unanswered run and all later runs. */
   readonly #open = new Map<string, OpenRun[]>();
 
   private constructor(send: Send, options: RedisGuardOptions) {
@@ -196,7 +196,7 @@ export class RedisGuard {
       wordsOf(command, 'a command'),
     );
     const userKeys = wordsOf(effect.keys, 'keys');
-    // Within the script it would fail after the commands before it.
+    // Checked here, because in the script such a command would fail after the earlier ones were applied.
     if (commands.some(({ length }) => length === 0 || length > WORDS_MAX)) {
       const text = `a command has 1 to ${WORDS_MAX} words: divide it into several`;
       throw new HoldfastError('invalid-argument', text);
@@ -246,7 +246,10 @@ export class RedisGuard {
     return mark === null ? 0n : parseToken(String(mark));
   }
 
-  /** Numbers the run, and waits while too many before it have no answer: the mark remembers all from the oldest on. */
+  /**
+   * Numbers the run, and waits while too many earlier runs are open. This limits the size of the mark, which remembers
+   * every run since the oldest unanswered one.
+   */
   async #inTurn<T>(
     mark: string,
     run: (number: number, lowestOpen: number) => Promise<T>,
@@ -275,8 +278,8 @@ function listOf(list: unknown, what: string): unknown[] {
 }
 
 /**
- * The script finds each command by the number of words before it. Some clients spread a word that is a list, and its
- * items would then be run as a command.
+ * The script finds each command by the number of words before it. So a word must not be a list: some clients would
+ * flatten it, and its items would then be run as a command.
  */
 function wordsOf(list: unknown, what: string): RedisWord[] {
   return listOf(list, what).map((word) => {
@@ -390,7 +393,7 @@ async function probeScript(send: Send, markKey: (resource: string) => string): P
     if (await attempt(9n, 'reusable')) throw unsuitable('it compares tokens as text');
     if (!(await attempt(above, 'reusable'))) throw unsuitable('it forgot the mark');
   } finally {
-    // Its error would hide that of the test, as on a replica.
+    // Ignores an error of `DEL`, as on a replica, because it would hide the error of the probe.
     await send(['DEL', key]).catch(() => {});
   }
 }

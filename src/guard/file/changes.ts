@@ -4,7 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 
 /** The guard's own folder. */
 export const PRIVATE = '.holdfast';
-/** Begins the names of the files with which a guard tests the directory. */
+/** The name prefix of the temporary files with which a guard tests the directory. */
 export const PROBE_PREFIX = '.holdfast-';
 
 /** `path` is the name of a file directly in the directory. */
@@ -23,7 +23,7 @@ export function checkChanges(changes: readonly FileChange[]): void {
     if (type === 'delete' || typeof data === 'string' || ArrayBuffer.isView(data)) continue;
     throw invalid('data: expected text or bytes');
   }
-  // Some disks take two spellings for one name.
+  // Some file systems treat two spellings of a name as the same file.
   const names = changes.map(({ path }) => foldCase(path));
   if (new Set(names).size === names.length) return;
   const text = `a file occurs more than once in this commit (${names.join(', ')}), or in two spellings: use several commits`;
@@ -42,7 +42,7 @@ export function checkName(name: unknown): asserts name is string {
   throw invalid(text);
 }
 
-/** Maps all names that are equal on a disk without case to one spelling: `σ`, `ς` and `Σ`, or `s` and `ſ`. */
+/** Maps all names that are equal on a case-insensitive disk to one spelling: `σ`, `ς` and `Σ`, or `s` and `ſ`. */
 export function foldCase(name: string): string {
   return name.toUpperCase().toLowerCase().normalize();
 }

@@ -7,7 +7,7 @@ import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { PROBE_PREFIX } from './changes.ts';
 
-/** Within this time, a file can change twice without another time of its last change. */
+/** Timestamps are coarse: within this time, a file can change twice and keep the same `ctime`. */
 const SETTLED_MS = 1_000;
 
 export interface FileState {
@@ -17,8 +17,8 @@ export interface FileState {
   readonly sha256: string;
 }
 
-interface Known {
-  /** Empty if the file was changed just before. */
+interface CachedState {
+  /** Inode, size and `ctime`. Empty if the file had changed within the last `SETTLED_MS`. */
   readonly version: string;
   readonly state: FileState;
 }
@@ -26,7 +26,7 @@ interface Known {
 export class FileStates {
   readonly #root: string;
   readonly #clock: Clock;
-  #known: ReadonlyMap<string, Known> = new Map();
+  #known: ReadonlyMap<string, CachedState> = new Map();
 
   constructor(root: string, clock: Clock) {
     this.#root = root;
@@ -37,12 +37,12 @@ export class FileStates {
   async read(): Promise<readonly FileState[]> {
     const files = readdirSync(this.#root, { withFileTypes: true }).filter(
       (entry) =>
-        // Another process that opens the directory creates such a file for a moment.
+        // Another process that opens the directory briefly creates a probe file.
         entry.isFile() && !entry.name.startsWith(PROBE_PREFIX),
     );
-    const found = new Map<string, Known>();
+    const found = new Map<string, CachedState>();
     for (const name of files.map((file) => file.name).sort()) {
-      // Node.js returns this character for bytes that are no text, and does not find the file by it.
+      // Node.js decodes invalid UTF-8 in a name as U+FFFD, and then cannot find the file under that name.
       if (name.includes('\uFFFD') && !existsSync(join(this.#root, name))) throw notUtf8(name);
       const { ino, size, ctimeNs, ctimeMs } = lstatSync(join(this.#root, name), { bigint: true });
       const isSettled = this.#clock.wall() - Number(ctimeMs) > SETTLED_MS;

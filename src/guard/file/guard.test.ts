@@ -331,7 +331,7 @@ describe('a fenced directory', () => {
       { type: 'append', path: 'new log', data: 'x' },
       { type: 'delete', path: 'gone' },
     ];
-    // Applying has 6 steps, and so has undoing.
+    // Applying takes 6 steps, and undoing takes another 6.
     for (const crashAt of [undefined, 2, 6, 7, 9, 12]) {
       const path = join(root, `${crashAt}`);
       const base = await FencedDirectory.open(path, { lock: 'r' });

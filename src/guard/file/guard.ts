@@ -61,7 +61,7 @@ interface Action {
   /** The length of the file before the commit. Absent if there was no file. */
   readonly size?: number;
   /**
-   * The marks that count if the changes are undone: older holders stay refused, and a single-use token stays unused.
+   * The marks to restore if the changes are undone: older holders stay refused, and a single-use token stays unused.
    * Only the first action has them, because older versions read the intent as a list of actions.
    */
   readonly unused?: readonly StoredMark[];
@@ -71,8 +71,8 @@ export type FileStep = 'staged' | 'marked' | 'applying' | 'applied' | 'cleared';
 
 export interface FencedDirectoryOptions extends GuardOptions {
   /**
-   * The lock that protects a file: `orders/{name}`, where `{name}` is the file's name without its ending.
-   * Without `{name}`, one lock protects the directory. The lock is stored, and every process must use the same.
+   * The lock that protects a file: `orders/{name}`, where `{name}` is the file's name without its extension. Without
+   * `{name}`, one lock protects the directory. The lock is stored, and every process must use the same.
    */
   readonly lock: string;
   readonly random?: Random | undefined;
@@ -225,7 +225,7 @@ export class FencedDirectory {
 
   /**
    * Reads a file. With a grant, the read fails if a newer holder has written before it ends, and afterwards no older
-   * holder can write. It also includes the commit of a crashed process.
+   * holder can write. Such a read first finishes the commit of a crashed process.
    */
   async read(path: string, as?: PresentedGrant): Promise<Buffer> {
     const grant = as === undefined ? undefined : await this.#verify(as, this.#lockOf(path));
@@ -255,8 +255,8 @@ export class FencedDirectory {
   }
 
   /**
-   * The size and hash of each file, between two commits, which wait meanwhile. Only files that have changed since the last
-   * call are read.
+   * The size and hash of each file, taken between two commits. Commits wait until it returns. Only files that have
+   * changed since the last call are read.
    */
   async state(): Promise<readonly FileState[]> {
     return await this.#table.transact(async (table) => {
@@ -286,7 +286,9 @@ export class FencedDirectory {
     return lockOfPath(this.#lock, path);
   }
 
-  /** Returns undefined if there is no such file. A link is refused, because the file may have another lock. */
+  /**
+   * Returns undefined if there is no such file. A symbolic link is refused, because its target may have another lock.
+   */
   #statOf(path: string): Stats | undefined {
     checkName(path);
     try {
@@ -415,7 +417,7 @@ export class FencedDirectory {
     else await append(target, size, await readFile(this.#staging.pathOf(staged)));
   }
 
-  /** Also for changes that were not applied. */
+  /** Is safe to call for a change that was never applied. */
   async #undo({ type, staged, size }: Action, target: string): Promise<void> {
     const present = lstatSync(target, { throwIfNoEntry: false });
     if (size === undefined) {
@@ -439,7 +441,7 @@ export class FencedDirectory {
   }
 }
 
-/** Writes behind the first `size` bytes, and cuts off what follows. */
+/** Truncates the file to `size` bytes, and then appends `data`. */
 async function append(target: string, size: number, data: Data): Promise<void> {
   const file = await open(target, APPEND_FLAGS, 0o644);
   try {
@@ -469,7 +471,7 @@ function contentLost(path: string, staged: string): HoldfastError {
   return new HoldfastError('corrupt', text);
 }
 
-/** An intent that can be neither applied nor undone keeps all others out. */
+/** An intent that can be neither applied nor undone blocks all further commits. */
 function blocked(root: string, failure: HoldfastError, second: HoldfastError): HoldfastError {
   const text = `an earlier commit is half applied (${failure.message}) and cannot be undone (${second.message}). The next use of ${root} tries again. If the cause cannot be removed, end every process that holds a lock of it, compare its files with a backup, and delete ${join(root, PRIVATE)}`;
   return new HoldfastError('storage-failed', text, { cause: second });

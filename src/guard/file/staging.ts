@@ -28,8 +28,8 @@ import { PRIVATE, PROBE_PREFIX } from './changes.ts';
 
 export class StagingFolder {
   /**
-   * The directory with the data: an absolute path without symbolic links. The files and the marks must stay together
-   * when a link leads elsewhere later.
+   * The directory with the data: an absolute path without symbolic links. So the files and the marks stay together even
+   * if a link gets another target later.
    */
   readonly root: string;
   readonly #path: string;
@@ -54,14 +54,14 @@ export class StagingFolder {
       const root = realpathSync(directory);
       const path = join(root, PRIVATE, 'stage');
       const folders = [join(root, PRIVATE), path];
-      // The modes of another directory would be changed.
+      // Through a symbolic link, `chmod` below would change the mode of another directory.
       const link = folders.find((own) =>
         lstatSync(own, { throwIfNoEntry: false })?.isSymbolicLink(),
       );
       if (link) throw new Error(`${link} is a symbolic link`);
       makeDirectory(path);
-      // Others must not replace the marks, nor read new contents of private files.
-      // With the bit setgid, new files get the group of the directory.
+      // Other users must not replace the marks, nor read the staged contents of private files. The setgid bit is kept,
+      // so that new files get the group of the directory.
       const mode = 0o700 | (statSync(root).mode & 0o2000);
       for (const own of folders) chmodSync(own, mode);
       folder = new StagingFolder(root, path, await listenIn(path, toHex(random.bytes(12))));
@@ -121,7 +121,7 @@ export class StagingFolder {
     try {
       renameSync(link, target);
     } finally {
-      // It remains after an error, and if both are already links to one file.
+      // `rename` leaves the link behind if it fails, or if `target` is already a link to the same file.
       rmSync(link, { force: true });
     }
   }
@@ -132,11 +132,11 @@ export class StagingFolder {
     try {
       const own = await file.stat();
       let mode = present.mode & 0o777;
-      // Only root can do this, and has to: a program that owns the file could not open it any more.
+      // Only root can change the owner. It must do so, or the previous owner could no longer open the file.
       if (own.uid !== present.uid) await file.chown(present.uid, -1).catch(() => {});
       if (own.gid !== present.gid) {
         await file.chown(-1, present.gid).catch(() => {
-          // This process may not use the group, and another one must not get its rights.
+          // This process may not assign that group. The staged file keeps another group, which must get no permissions.
           mode &= 0o707;
         });
       } else if (own.uid === present.uid && mode === (own.mode & 0o777)) return;

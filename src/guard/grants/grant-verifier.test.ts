@@ -151,7 +151,7 @@ describe('a verifier', () => {
       expect(await isFresh({ ...sent, grant: JSON.stringify(fresh) })).toBe(false);
     }
     expect(await isFresh({ grant: sealToken(keys, claims), fresh: true })).toBe(true);
-    // Here this process says so, and not the client.
+    // Here `fresh` comes from this process, not from the client's text.
     const text = { grant: JSON.stringify(grant), fresh: true };
     expect(await verifier.verify(text, 'orders/42')).toMatchObject({ fresh: true });
   });

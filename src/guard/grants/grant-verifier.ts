@@ -17,7 +17,7 @@ import { type ParsedGrant, type PresentedGrant, parsePresented } from './present
 import type { VerifiedGrant } from './verified-grant.ts';
 
 const HOLDER_LENGTH_MAX = 200;
-/** The names of marks that belong to no resource begin with this. No name of a lock does. */
+/** The name prefix of marks that belong to no resource. No lock name begins with it. */
 const RESERVED = '.holdfast/';
 
 /** The content of a grant, from its seal if that was verified. */
@@ -73,8 +73,8 @@ export class GrantVerifier {
   }
 
   /**
-   * Verifies a grant for a guard whose marks belong to locks. Returns one result for each lock of the grant. With
-   * `lock`, or `kind` in the options, other grants are refused.
+   * Verifies a grant for a guard whose marks belong to locks. Returns one result for each lock of the grant. If `lock`
+   * or the option `kind` is set, grants of other locks or kinds are refused.
    */
   async verifyAny(
     presented: PresentedGrant,
@@ -136,7 +136,7 @@ export class GrantVerifier {
     return error;
   }
 
-  /** The span ends with the decision of the guard. If there is none, it is not recorded. */
+  /** Starts a span that ends with the guard's decision. If the guard never decides, the span is not recorded. */
   async #traced(resource: string, verify: () => Promise<VerifiedGrant>): Promise<VerifiedGrant> {
     if (!this.#spans) return await verify();
     const attributes = { 'holdfast.guard': this.#guard, 'holdfast.resource': resource };
@@ -170,7 +170,8 @@ export class GrantVerifier {
       const content = await this.#checkSeal(parsed as ParsedGrant, lock);
       const { locks, kind, slot, token, authority, isSealed = false } = content;
       this.#checkLock(locks, kind, lock);
-      // A client could claim it for an old or invented grant, and raise a false alarm.
+      // A client's claim of `fresh` counts only with a seal. Otherwise a client could raise a false alarm with an old
+      // or invented grant.
       const fresh = parsed.fresh === true || (parsed.fresh === 'claimed' && isSealed);
       const holder = shorten(content.holder);
       const isReader = mode === 'read';
@@ -205,14 +206,14 @@ export class GrantVerifier {
       throw new HoldfastError('token-unsealed', text, { seal: 'missing' });
     }
     if (seal === undefined || !rule) {
-      // A guard without keys accepts a token beside a seal, but none that only the seal contains.
+      // A guard without keys accepts a plain token that comes with a seal, but reads no token from the seal itself.
       if (locks && token !== undefined)
         return { locks, kind, slot, token, holder, authority: authorityName };
       throw new HoldfastError('token-unsealed', 'this guard has no keys to verify a seal with', {
         seal: 'unknown-key',
       });
     }
-    // The order is not signed. That of a later holder would shut out the rightful one.
+    // The order is not signed. A forged order in the range of a later holder would lock out the real holder.
     if (orderOfHolder(parsed.order) !== undefined) {
       throw new HoldfastError('token-invalid', 'order: too large for a sealed token');
     }
@@ -260,7 +261,7 @@ function raisedBy({ holder, atMs }: Mark): string {
 }
 
 function callHook<E>(hook: ((event: E) => void) | undefined, event: E): void {
-  // A hook only observes: its error must not make an effect look failed that has happened. It may be async.
+  // A hook only observes: its error must not make a completed effect look failed. A hook may be async.
   const call = async (): Promise<void> => hook?.(event);
   call().catch(() => {});
 }

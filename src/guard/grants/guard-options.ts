@@ -28,13 +28,16 @@ export interface SealRule {
   /** Refuse grants without a seal. Otherwise a seal is verified only if there is one. @default false */
   readonly required?: boolean | undefined;
   /**
-   * The tenant whose seals are accepted. Without it, only seals of no tenant are: each tenant chooses the names of its
-   * locks freely.
+   * The tenant whose seals are accepted. By default only seals without a tenant are accepted, because any tenant can
+   * create a lock of any name.
    */
   readonly tenant?: string | undefined;
   /** The largest difference between the clocks of the guard and the authority. @default 0 */
   readonly skewMs?: number | undefined;
-  /** A seal that is valid for longer is refused, because then the guard's clock is late. @default 11 minutes */
+  /**
+   * The longest remaining validity of a seal. A longer one means that the guard's clock is behind, and the seal is
+   * refused. @default 11 minutes
+   */
   readonly lifeMsMax?: number | undefined;
 }
 
@@ -50,8 +53,8 @@ export interface GuardOptions {
   readonly onAdmit?: ((event: AdmissionEvent) => void) | undefined;
   readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
   /**
-   * Called when a token is refused that its holder has just confirmed at the authority. The authority has
-   * then lost history, as after a restore: raise its era above the mark.
+   * Called when a token is refused although its holder has just confirmed it at the authority. The authority has then
+   * lost history, as after a restore: raise its era above the mark.
    */
   readonly onFreshRefused?: ((event: RefusalEvent & { readonly mark: Token }) => void) | undefined;
   readonly seal?: SealRule | undefined;
@@ -103,7 +106,10 @@ function checkSealRule(rule: SealRule): void {
   throw new HoldfastError('invalid-argument', text);
 }
 
-/** For guards with one mark for each resource. Each permit would need its own. Errors: `invalid-argument`. */
+/**
+ * For guards with one mark for each resource. They cannot support semaphores, which need a mark for each permit.
+ * Errors: `invalid-argument`.
+ */
 export function refuseSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources: string): void {
   if (kind !== 'semaphore') return;
   const text = `a semaphore cannot protect ${resources}, because its holders overwrite each other: use a lock`;

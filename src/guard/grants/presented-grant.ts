@@ -17,7 +17,7 @@ import { isSealed } from '../../model/seal.ts';
 export type PresentedGrant = GrantLike | string | GrantWithOptions;
 
 export interface GrantWithOptions {
-  /** The last form is that of a tick. */
+  /** The last form, an object with a `grant`, accepts the tick of a schedule. */
   readonly grant: GrantLike | string | { readonly grant: GrantLike };
   /** The number of an operation under this grant. A guard refuses an operation after one with a higher number. */
   readonly order?: number | undefined;
@@ -30,7 +30,7 @@ export interface GrantWithOptions {
 const OPTIONS = ['order', 'holder', 'fresh'];
 
 export interface ParsedGrant extends ReadGrant {
-  /** `true`, or `claimed` if only a text says so, which any client can write. */
+  /** `true` if this process says so. `claimed` if only the presented text says so, which any client can write. */
   readonly fresh: unknown;
 }
 
@@ -39,15 +39,15 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const added = withOptions(presented);
   // The text that a client has sent may have options, too. A guard adds the holder to it.
   const own = withOptions(added.grant);
-  // That grant may be a tick, which contains the real one.
+  // The inner value may be a tick, which contains the real grant.
   const { grant } = withOptions(own.grant);
   const { order = own.order, holder = own.holder, fresh = own.fresh } = added;
   if (typeof grant !== 'string') {
     const read = readGrant(grant as GrantLike, { order, holder });
     return Object.assign(read, { fresh: fresh ?? (grant as HeldGrant).fresh });
   }
-  // A sealed token. Its content counts only after the signature was verified, but the options are validated here, by
-  // means of a grant that exists only for this.
+  // A sealed token. Its content counts only after the signature is verified. The options are validated now, with a
+  // dummy grant.
   const checked = readGrant({ lock: '-', token: 1 }, { order, holder });
   return { ...checked, locks: undefined, token: undefined, seal: grant, fresh };
 }
@@ -61,7 +61,7 @@ function withOptions(presented: PresentedGrant): GrantWithOptions {
   return parsed;
 }
 
-/** A mistyped `order` would turn ordering off without a word. Errors: `token-invalid`. */
+/** A mistyped `order` would silently turn ordering off. Errors: `token-invalid`. */
 function checkNames(options: GrantWithOptions): void {
   const unknown = Object.keys(options).find((name) => name !== 'grant' && !OPTIONS.includes(name));
   if (unknown === undefined) return;
@@ -80,8 +80,8 @@ function markClaim(name: string, value: unknown): unknown {
 }
 
 /**
- * Converts the text that a client has sent. Clients in other languages may have only a number. It is taken for a token
- * of the `needed` lock.
+ * Converts the text that a client has sent. Clients in other languages may have only a number. A bare number is read as
+ * a token of the `needed` lock.
  */
 export function presentedFromText(
   text: string,

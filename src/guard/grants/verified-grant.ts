@@ -18,8 +18,8 @@ export interface VerifiedGrant {
   /** The resource, for a permit of a semaphore. Each permit has a mark of its own. */
   readonly permitOf?: string | undefined;
   /**
-   * The mark of the lock, so that all resources under it refuse an older holder, also those of other guards. Absent where
-   * marks belong to locks.
+   * The name of the lock's own mark. It makes all resources under the lock refuse an older holder, including the
+   * resources of other guards. Absent where marks belong to locks.
    */
   readonly lockMark?: string | undefined;
   /** The lock is shared with other readers. */

@@ -1,12 +1,17 @@
-/** What the proxies do at the connection of a client, beyond forwarding: wait for its turn, answer, and end a stalled one. */
+/** How the proxies handle a client's connection: queue pipelined requests, send answers, and close it if it stalls. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/system.ts';
 
-/** So many requests of a connection may wait for the answers before theirs. More close it: each takes memory. */
+/**
+ * The most pipelined requests that may wait on one connection. Each takes memory, so one more closes the connection.
+ */
 const PIPELINED_MAX = 100;
-/** How long such a request may wait with an incomplete body. Behind it, Node.js does not see that the client has left. */
+/**
+ * How long a pipelined request may wait with an incomplete body. While a body is unread, Node.js does not notice that
+ * the client has disconnected.
+ */
 const UNREAD_BODY_MS = 5_000;
 const pipelined = new WeakMap<Socket, number>();
 
@@ -18,7 +23,7 @@ const pipelined = new WeakMap<Socket, number>();
 export async function waitForPipeline(response: ServerResponse): Promise<boolean> {
   const { socket } = response.req;
   if (!socket.writable) {
-    // Behind an unread body, Node.js would not see the end of the connection.
+    // Discards the body: while it is unread, Node.js does not notice the end of the connection.
     response.req.resume();
     return false;
   }
@@ -38,7 +43,7 @@ export async function waitForPipeline(response: ServerResponse): Promise<boolean
 const STALL_MS = 100;
 
 /**
- * Closes the connection of an aborted request when the service waits for its client at two checks in a row. The
+ * Closes the connection of an aborted request if two checks in a row find the service waiting for the client. The
  * client may be paused, or send a byte now and then, and would keep newer tokens out for ever.
  */
 export function cutOffWhenStalled(

@@ -21,8 +21,8 @@ export const TOKEN_HEADER = 'holdfast-token';
 export const HOLDER_HEADER = 'holdfast-holder';
 
 /**
- * What a missing or empty route parameter leaves in a name such as `releases/${name}`. Two slashes after a colon belong to
- * an address.
+ * Matches the gap that a missing or empty route parameter leaves in a name such as `releases/${name}`. Two slashes
+ * after a colon are allowed, because they belong to a URL.
  */
 const GAP = /^$|.\/$|[^:]\/\/|(^|\/)undefined(\/|$)/;
 
@@ -55,8 +55,8 @@ export class HttpGuard {
   }
 
   /**
-   * Runs `work` under the grant that the request carries, and returns its result. Requests with newer tokens wait until the
-   * promise of `work` has settled, also if the client has disconnected. Changes that `work` has not awaited are not
+   * Runs `work` under the grant that the request carries, and returns its result. Requests with newer tokens wait until
+   * the promise of `work` has settled, even if the client has disconnected. Changes that `work` has not awaited are not
    * protected. A refusal is an error that frameworks answer with the right status; see `problemOf`.
    */
   async run<T>(
@@ -67,18 +67,19 @@ export class HttpGuard {
   ): Promise<T> {
     checkOptions(options, { rule: true });
     const rule = checkRule(options.rule);
-    if (typeof work !== 'function') throw notWork(`expected a function, got ${typeof work}`);
+    if (typeof work !== 'function')
+      throw invalidWorkError(`expected a function, got ${typeof work}`);
     const { cancel, leave, ...admitted } = await this.#enter(headersOf(request), resource, rule);
     try {
       const working = work(admitted);
       if (typeof working?.then !== 'function')
-        throw notWork('the function returned no promise', 'unknown');
+        throw invalidWorkError('the function returned no promise', 'unknown');
       return await working;
     } catch (error) {
       const { signal } = admitted;
-      const thrown = isAbort(error, signal) ? refusal(signal.reason) : afterWork(error);
-      // `Promise.all` does not wait for the other steps when one has failed. After a success the signal stays as it is: a
-      // returned stream may need it.
+      const thrown = isAbort(error, signal) ? refusal(signal.reason) : withUnknownOutcome(error);
+      // Aborts the steps that still run: `Promise.all` does not wait for them when one has failed. After a success the
+      // signal is not aborted, because a returned stream may need it.
       cancel();
       throw thrown;
     } finally {
@@ -87,8 +88,9 @@ export class HttpGuard {
   }
 
   /**
-   * Resolves when all calls of `run` have ended, also those that wait for older ones, and those whose clients have
-   * disconnected. Await it after the server has closed and before the process ends: another process does not know them.
+   * Resolves when all calls of `run` have ended, including calls that wait for older ones or whose clients have
+   * disconnected. Await it after the server has closed and before the process ends: another process would not know
+   * about the unfinished work.
    */
   async drain(): Promise<void> {
     await this.#turnstile.drain();
@@ -99,7 +101,7 @@ export class HttpGuard {
     return this.#options.clock ?? systemClock;
   }
 
-  /** For the proxy: calls `cutOff` before newer requests are refused because of one that was aborted now. */
+  /** For the proxy, after a request was aborted: calls `cutOff` shortly before the newer requests give up waiting. */
   scheduleCutOff(cutOff: () => void): () => void {
     return this.#turnstile.scheduleCutOff(cutOff);
   }
@@ -128,17 +130,17 @@ function headersOf(request: RequestWithHeaders): IncomingHttpHeaders {
   return isFetchHeaders(headers) ? Object.fromEntries(headers) : headers;
 }
 
-/** By its method, because frameworks bring classes of their own. */
+/** Tests for a method instead of using `instanceof`, because frameworks have their own `Headers` classes. */
 function isFetchHeaders(headers: IncomingHttpHeaders | Headers): headers is Headers {
   return typeof headers.get === 'function';
 }
 
-function notWork(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
+function invalidWorkError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
   const text = `${problem}: write guard.run(request, resource, async () => { … }), and await each change in it`;
   return new HoldfastError('invalid-argument', text, { outcome });
 }
 
-/** Whether work has failed because its signal has aborted: by `ensure()`, or by a call that it gave the signal to. */
+/** Whether the work failed because its signal aborted: in `ensure()`, or in a call that received the signal. */
 function isAbort(error: unknown, { aborted, reason }: AbortSignal): boolean {
   return aborted && (error === reason || (error as Error | undefined)?.cause === reason);
 }
@@ -148,8 +150,9 @@ interface Refusal extends HoldfastError {
 }
 
 /**
- * Adds the answer for `problemOf`, and what frameworks read from an error: Express and Fastify `status` and `headers`, Hono
- * `getResponse`. Not for a 503 after work has begun, because it asks the client to repeat the request.
+ * Adds to an error the answer for `problemOf`, and the fields that frameworks read: `status` and `headers` for Express
+ * and Fastify, `getResponse` for Hono. Do not use it for a 503 after work has begun, because that answer asks the
+ * client to repeat the request.
  */
 export function refusal(reason: unknown): Refusal {
   const error = HoldfastError.from(reason);
@@ -163,7 +166,7 @@ export function refusal(reason: unknown): Refusal {
  * A step that was refused has changed nothing, but the steps before it may have. So the outcome is unknown, and no client is asked
  * to repeat the request.
  */
-function afterWork(error: unknown): unknown {
+function withUnknownOutcome(error: unknown): unknown {
   if (!HoldfastError.is(error)) return error;
   const { code, message, problem } = error as HoldfastError & Partial<Refusal>;
   const more = { ...error.details, outcome: 'unknown', cause: error } as const;
@@ -207,7 +210,7 @@ const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]
   conflict: [503, 'An older operation has not ended'],
 };
 
-/** Work that has failed may have changed something, whatever the outcome of its last step. */
+/** The outcome is `unknown`: failed work may have changed something, whatever the outcome of its last step. */
 const INTERNAL: Problem = {
   status: 500,
   headers: { 'content-type': 'application/problem+json' },
@@ -220,8 +223,8 @@ const INTERNAL: Problem = {
 };
 
 /**
- * Converts a refusal of `run`, or `stale` from any guard, to an answer. Other errors become `500` without details, which may be
- * secret.
+ * Converts a refusal of `run`, or `stale` from any guard, to an answer. Other errors become a bare `500`, because their
+ * details may be secret.
  */
 export function problemOf(error: unknown): Problem {
   if (!HoldfastError.is(error)) return INTERNAL;
@@ -233,7 +236,7 @@ function describeRefusal(error: HoldfastError): Problem {
   const code = error instanceof TokenMissing ? 'token-missing' : error.code;
   const [status, title] = PROBLEMS[code] ?? [503, 'The guard cannot decide now'];
   const { message, details, outcome } = error;
-  // Messages about failures of the guard may have paths of this machine.
+  // Omits the message of an internal failure, because it may contain paths of this machine.
   const detail = PROBLEMS[code] ? message : undefined;
   const numbers = { token: details.token?.toString(), mark: details.mark?.toString() };
   return {

@@ -75,7 +75,7 @@ export const SAFE_METHODS: readonly string[] = ['GET', 'HEAD', 'OPTIONS', 'TRACE
 
 export interface ForwardedRequest {
   readonly headers: Headers;
-  /** Without it, nothing may follow the headers of the forwarded request. */
+  /** If false, nothing may follow the headers of the forwarded request. */
   readonly hasBody: boolean;
 }
 
@@ -95,7 +95,7 @@ export function methodOverrides(request: IncomingMessage): Headers {
   return Object.fromEntries(all.filter(([name]) => /^x-(http-)?method/.test(name)));
 }
 
-/** Node.js leaves out the later ones, which may say that the request has a body. */
+/** Node.js drops the headers beyond this count, and one of them may say that the request has a body. */
 const HEADERS_MAX = 1_000;
 
 /** Errors: `invalid-argument`. */
@@ -141,9 +141,9 @@ function checkOrigin(headers: Headers): void {
 }
 
 /**
- * The form in which Node.js sends headers unchanged. Once it knows the length of a body, it reads `Content-Disposition` as
- * UTF-8 and writes it as Latin-1. That turns some letters into line breaks, with which a client could add a request. A list is
- * encoded at once and in its order, so the length stands last.
+ * Returns the headers as a flat list, which Node.js sends unchanged. Once Node.js knows the length of a body, it reads
+ * `Content-Disposition` as UTF-8 and writes it as Latin-1. That turns some letters into line breaks, with which a
+ * client could add a request. A list is encoded immediately and in order, so `Content-Length` comes last.
  */
 export function toHeaderList({ 'content-length': length, ...others }: Headers): string[] {
   const entries = Object.entries({ ...others, ...(length && { 'content-length': length }) });
@@ -155,8 +155,8 @@ const ABOUT_CLIENT =
   /^(forwarded|x-forwarded-.*|x-real-ip|(x-client|true-client|cf-connecting|x-cluster-client)-ip)$/;
 
 /**
- * Adds the address of the client. Headers about the client are only kept from another proxy in front of this one, because a
- * client could invent them.
+ * Adds the address of the client. Existing headers about the client are kept only with `behindProxy`, because a client
+ * could invent them.
  */
 export function addClientAddress(
   headers: Headers,
@@ -166,7 +166,7 @@ export function addClientAddress(
   if (!behindProxy) {
     for (const name of Object.keys(headers)) if (ABOUT_CLIENT.test(name)) delete headers[name];
   }
-  // A client on a local socket has none.
+  // A client on a local socket has no address.
   const address = remoteAddress?.replace(/^::ffff:/, '');
   const addresses = [headers['x-forwarded-for'], address].flat().filter(Boolean);
   if (addresses.length > 0) headers['x-forwarded-for'] = addresses.join(', ');

@@ -6,13 +6,13 @@ import { refusalText, staleOrderText } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 
-/** What orders operations. */
+/** The fields that decide which of two operations is older. */
 export type Age = Pick<VerifiedGrant, 'resource' | 'token' | 'order'>;
 
 /** What a newer operation waits for. */
 export interface Unfinished {
   readonly ended: Deferred<void>;
-  /** For the message that it has not ended. */
+  /** For the error message if the operation does not end in time. */
   readonly description: string;
   abort(newer: Newer): void;
 }
@@ -20,8 +20,8 @@ export interface Unfinished {
 const END_LISTENERS = new WeakMap<Unfinished, Set<() => void>>();
 
 /**
- * Returns a function that removes the listener. The promise of an operation that hangs would keep each request in memory
- * that has given up waiting for it.
+ * Returns a function that removes the listener. A promise callback cannot be removed, so a hung operation would keep
+ * every request in memory that has given up waiting for it.
  */
 export function whenEnded(operation: Unfinished, listener: () => void): () => void {
   const known = END_LISTENERS.get(operation);
@@ -42,7 +42,7 @@ function callListeners(operation: Unfinished): void {
 
 export type Newer = Pick<Age, 'token' | 'order'>;
 
-/** The id of the directory of the marks, or their store. */
+/** The id of the directory of the marks, or the store itself if it has no directory. */
 export type Place = string | MarkStore;
 
 export function placeOf(marks: MarkStore): Place {
@@ -52,8 +52,8 @@ export function placeOf(marks: MarkStore): Place {
 const OPERATIONS = Symbol.for('holdfast.operations-1');
 
 /**
- * Guards with the same marks wait for each other's operations, also if the process has loaded this module twice, as bundles
- * and test runners do. Rename the symbol when `Operation` changes.
+ * Guards with the same marks wait for each other's operations, even if the process has loaded this module twice, as
+ * bundles and test runners do. Rename the symbol when `Operation` changes.
  */
 const shared = globalThis as { [OPERATIONS]?: Set<Operation> };
 shared[OPERATIONS] ??= new Set();
@@ -132,7 +132,10 @@ export function lockKey({ lockMark, resource }: VerifiedGrant): string {
   return lockMark ?? resource;
 }
 
-/** Of different resources, only the holders of a grant that has passed on are compared, and not their own numbers. */
+/**
+ * Compares the tokens, then the orders. Across resources only the holder's part of an order counts, because operation
+ * numbers apply to one resource.
+ */
 export function isOlder(one: Age, other: Age): boolean {
   if (one.token !== other.token) return one.token < other.token;
   if (one.resource !== other.resource)

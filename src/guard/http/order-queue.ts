@@ -1,6 +1,6 @@
 /**
- * Lets the numbered operations of a holder ask for their admission one after another. Otherwise each would raise the mark
- * when it arrives, and those that came before it, in order, would be refused after their wait.
+ * Admits the numbered operations of a holder one after another. Otherwise each would raise the mark on arrival, and
+ * lower orders that arrived earlier and still wait would then be refused.
  */
 import { HoldfastError } from '../../model/errors.ts';
 import { orderOfHolder } from '../../model/grant.ts';

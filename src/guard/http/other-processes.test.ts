@@ -13,7 +13,7 @@ import { OperationElsewhere } from './other-processes.ts';
 import { Turnstile } from './turnstile.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
-/** Also on a busy machine. */
+/** Long enough even for a busy machine. */
 const SOON = { timeout: 10_000 };
 
 let root: string;
@@ -64,7 +64,10 @@ const HOLDER = `
   process.send('in');
 `;
 
-/** Enters with token 33, and opens all files that it may. The first message closes them, and the second one ends the operation. */
+/**
+ * Enters with token 33, and opens files until it has no free descriptor. The first message closes them, and the second
+ * one ends the operation.
+ */
 const FULL = `
   const { closeSync, openSync } = await import('node:fs');
   const { signal, leave } = await turnstile.enter(held(33), 'r');
@@ -159,7 +162,7 @@ describe('operations in several processes', () => {
       const turnstile = new Turnstile('t', marks, { clock, drainMs: 100 });
       const newer = turnstile.enter(held(34n), 'r');
       await expect.poll(() => clock.pending, SOON).toBe(1);
-      // Connections are accepted in order, so the one of the newer token has been closed before this one.
+      // Connections are accepted in order, so the newer token's connection is closed before this one.
       await once(
         connect(join(root, 'operations', socket!)).on('error', () => {}),
         'close',
@@ -206,7 +209,7 @@ describe('operations in several processes', () => {
     other.kill('SIGCONT');
     other.send(0);
     (await newer).leave();
-    // This answer comes after the end of its operation.
+    // The other process answers this only after its first operation has ended.
     other.send(35);
     expect(await answerOf(other)).toBe('in');
     other.kill('SIGSTOP');

@@ -5,9 +5,9 @@
  * mark, and a newer operation raises the mark before it looks for files. So the newer one finds the file, or the older one
  * finds the mark and is refused.
  *
- * A process with operations listens on a local socket. A newer operation of another process connects to it, and the connection
- * is closed when the older one has ended. Its file tells whether that is so: a process without free file descriptors also
- * closes connections.
+ * A process with operations listens on a local socket. A newer operation of another process connects to it, and the
+ * connection is closed when the older one has ended. Only the removal of the file proves that end, because a process
+ * without free file descriptors also closes connections.
  */
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
@@ -38,23 +38,23 @@ import {
   type Unfinished,
 } from './operations.ts';
 
-/** In the directory of the marks. It has the files of the operations, and the sockets. */
+/** A folder in the directory of the marks. It contains the files of the operations, and the sockets. */
 const FOLDER = 'operations';
 const ASK_AGAIN_MS = 50;
 /** How long a socket without operations remains. */
 const IDLE_MS = 1_000;
 
-/** The names of this process's sockets begin with it. */
-const OWN = `${process.pid}-${toHex(systemRandom.bytes(8))}`;
+/** The name prefix of this process's sockets. */
+const OWN_PREFIX = `${process.pid}-${toHex(systemRandom.bytes(8))}`;
 let count = 0;
 
 /** The name of the open socket in each directory. */
 const sockets = new Map<Place, Promise<string>>();
 
-/** The operations of this process that have files, by their names. */
-const shown = new Map<string, Operation>();
+/** The operations of this process that have files, by file name. */
+const operationsByFile = new Map<string, Operation>();
 
-/** Begins an operation, for which newer ones of all processes then wait. */
+/** Begins an operation. From then on, newer operations of all processes wait for it. */
 export async function beginForAll(
   operation: Operation,
   grant: VerifiedGrant,
@@ -68,9 +68,9 @@ export async function beginForAll(
   const name = fileName(grant, socket);
   const file = join(folder, name);
   writeFileSync(file, '');
-  shown.set(name, operation);
+  operationsByFile.set(name, operation);
   operation.onEnd = () => {
-    shown.delete(name);
+    operationsByFile.delete(name);
     removeFile(file);
   };
 }
@@ -97,7 +97,7 @@ async function listening(folder: string, place: Place): Promise<string> {
 
 async function listen(folder: string, place: Place): Promise<string> {
   makeDirectory(folder, 0o700);
-  const name = `${OWN}-${count++}`;
+  const name = `${OWN_PREFIX}-${count++}`;
   const socket = await listenIn(folder, name);
   socket.serve((asking) => answer(folder, asking));
   const file = join(folder, name);
@@ -116,12 +116,12 @@ function closeWhenIdle(place: Place, socket: LocalSocket): void {
   });
 }
 
-/** Removes what processes have left that were killed. */
+/** Removes the sockets and operation files that killed processes have left behind. */
 async function removeDead(folder: string): Promise<void> {
   const names = readdirSync(folder);
   for (const socket of names) {
     // A name with `~` belongs to a socket that is not ready yet.
-    if (isOperation(socket) || socket.startsWith(OWN) || socket.endsWith('~')) continue;
+    if (isOperation(socket) || socket.startsWith(OWN_PREFIX) || socket.endsWith('~')) continue;
     await removeDeadSocket(join(folder, socket));
     if (existsSync(join(folder, socket))) continue;
     for (const name of names) {
@@ -131,7 +131,7 @@ async function removeDead(folder: string): Promise<void> {
   }
 }
 
-/** Contains what others need to know of an operation, because it appears in one step. */
+/** The name holds all that other processes need to know, because a name appears atomically and content does not. */
 function fileName(grant: VerifiedGrant, socket: string): string {
   const { token, order = '', resource } = grant;
   return [hash(lockKey(grant)), token, order, hash(resource), socket, count++].join('_');
@@ -161,11 +161,11 @@ function hash(text: string): string {
  */
 function answer(folder: string, asking: Socket): void {
   const lines = createInterface({ input: asking.unref() });
-  // It passes on the errors of the socket, which has a listener of its own.
+  // `readline` repeats the errors of the socket, which has its own error listener.
   lines.on('error', () => {});
   lines.on('line', (line) => {
     const [name, token, order] = line.split(' ');
-    const operation = shown.get(name!);
+    const operation = operationsByFile.get(name!);
     if (!operation) {
       removeFile(join(folder, basename(name!)));
       return asking.destroy();
@@ -180,7 +180,7 @@ function answer(folder: string, asking: Socket): void {
 export function olderElsewhere(directory: string, grant: VerifiedGrant): OperationElsewhere[] {
   const folder = join(directory, FOLDER);
   const names = (unlessMissing(() => readdirSync(folder)) ?? []).filter(
-    (name) => !name.includes(OWN),
+    (name) => !name.includes(OWN_PREFIX),
   );
   if (names.length === 0) return [];
   const lock = hash(lockKey(grant));
@@ -195,7 +195,7 @@ export class OperationElsewhere implements Unfinished {
   readonly #folder: string;
   readonly #name: string;
   #description = '';
-  /** All that was sent, for the next connection. */
+  /** All lines sent so far. They are sent again on the next connection. */
   #sent: string;
   #socket: Socket | undefined;
   #isClosed = false;

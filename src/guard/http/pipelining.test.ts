@@ -65,7 +65,7 @@ it('the proxy refuses an upgrade only after the answers before it', async () => 
   expect((await answers).match(/HTTP\/1.1 \d+/g)).toEqual(['HTTP/1.1 200', 'HTTP/1.1 501']);
 });
 
-// Node.js would refuse the others by itself, without a limit.
+// By default Node.js itself refuses an unknown `Expect` or a missing `Host`, and queues these refusals without a limit.
 it.each(['Host: a', 'Host: a\r\nExpect: x', 'A: b'])(
   'a client that sends requests with %j without end loses its connection',
   async (headers) => {

@@ -1,10 +1,11 @@
 /**
  * A reverse proxy that guards a service which cannot be changed. Requests and answers are streamed.
  *
- * A guarded request can be cut off until the service has received all of it. After that the service may act on it at any
- * time, so a newer token waits until it has answered or closed the connection, even if the client disconnects or does not
- * read the answer. If the network fails, the proxy learns neither, and newer tokens are kept out for `workMsMax`. An answer may
- * never end, so after an abort or without its client it is cut off within `abortMs`.
+ * A guarded request can be cut off until the service has received all of it. After that the service may act on it at
+ * any time, so a newer token waits until it has answered or closed the connection, even if the client disconnects or
+ * does not read the answer. If the network fails, the proxy sees neither an answer nor a close, and newer tokens are
+ * kept out for `workMsMax`. An answer may be endless, so it is cut off within `abortMs` after an abort or after its
+ * client has disconnected.
  */
 import {
   type ClientRequest,
@@ -37,15 +38,15 @@ const WORK_MS_MAX = 300_000;
 
 export interface GuardProxyOptions {
   /**
-   * The service itself, without a path: `http://127.0.0.1:4873`. A gateway between them may answer while the service still
-   * works, and the next holder would be let in too early.
+   * The service itself, without a path: `http://127.0.0.1:4873`. A gateway between the proxy and the service may answer
+   * while the service still works, and the next holder would be let in too early.
    */
   readonly upstream: string;
   /** The first route that matches decides. */
   readonly routes?: readonly HttpRoute[] | undefined;
   /**
-   * The resource of unsafe requests without a route. By default it is `http`, or they are refused if a route finds a resource
-   * by its path.
+   * The resource of unsafe requests without a route. By default such requests are refused if any route guards by path.
+   * Otherwise the default is `http`.
    */
   readonly resource?: string | undefined;
   /** Forward the token to the service, for example for its log. @default false */
@@ -56,17 +57,17 @@ export interface GuardProxyOptions {
    */
   readonly behindProxy?: boolean | undefined;
   /**
-   * How long the service may work on one request. If the network fails during a request, newer tokens are kept out for so long,
-   * because the service may still work on it. @default 300,000
+   * How long the service may work on one request. If the network fails during a request, newer tokens are kept out for
+   * this long, because the service may still work on it. @default 300,000
    */
   readonly workMsMax?: number | undefined;
 }
 
-/** Otherwise the connection of a client that has vanished would stay open for as long as its answer is silent. */
+/** Without TCP keep-alive, the connection of a vanished client would stay open as long as its answer sends nothing. */
 const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 60_000 };
 
 /**
- * Returns a server that does not listen yet. It closes only when no client reads an answer, which may never end: call
+ * Returns a server that does not listen yet. Its `close` waits for all answers, and an answer may be endless: call
  * `closeAllConnections()` after a grace period. When it has closed, the service may still work for clients that have
  * disconnected: await `guard.drain()` before the process ends.
  */
@@ -83,13 +84,13 @@ export function createGuardProxy(guard: HttpGuard, options: GuardProxyOptions): 
   const upstream = serviceAddress(options.upstream);
   const { forwardToken = false, behindProxy = false, workMsMax = WORK_MS_MAX } = options;
   const service: Service = { upstream, routes, forwardToken, behindProxy, workMsMax };
-  // An upload may take as long as it needs. A newer token ends one that keeps it waiting.
+  // An upload may take as long as it needs. It is aborted if it keeps a newer token waiting.
   const times = { headersTimeout: HEADERS_MS, requestTimeout: 0 };
   const onRequest = (request: IncomingMessage, response: ServerResponse): void => {
     void serve(guard, service, request, response);
   };
-  // By itself Node.js refuses requests without `Host` and those with an unknown `Expect`. They would wait for earlier
-  // answers without a limit.
+  // By default Node.js itself refuses requests without `Host` or with an unknown `Expect`. Any number of these refusals
+  // could queue behind an earlier answer, so the proxy handles such requests.
   const server = createServer({ ...times, ...KEEP_ALIVE, requireHostHeader: false }, onRequest);
   return server.on('checkExpectation', onRequest);
 }
@@ -145,16 +146,18 @@ interface Limit {
 const NOT_IMPLEMENTED = { status: 501, headers: { connection: 'close' }, body: '' };
 
 /**
- * Refused in turn: an `upgrade` listener would get the connection while an earlier request still needs it. An offer of HTTP/2
- * (`h2c`) is ignored instead. Java's HTTP client makes one by default, and goes on with HTTP/1.1.
+ * Upgrades are refused like other requests, in pipeline order: an `upgrade` listener would get the connection while an
+ * earlier request still needs it. An offer of HTTP/2 (`h2c`) is ignored instead. Java's HTTP client makes one by
+ * default, and goes on with HTTP/1.1.
  */
 function isUpgrade({ headers: { upgrade = 'h2c', connection = '' } }: IncomingMessage): boolean {
   return upgrade.toLowerCase() !== 'h2c' && /\bupgrade\b/i.test(connection);
 }
 
 /**
- * Lets the system notice that the machine of the service has restarted or is gone. Node.js makes it give up 10 s after its first
- * question. So it asks late: most connections outlast a failure of the network, and their requests end as usual.
+ * Enables TCP keep-alive, to notice that the machine of the service has restarted or is gone. With the settings of
+ * Node.js, the system gives up 10 s after the first probe. So probing starts late: most connections then outlast a
+ * network failure, and their requests end as usual.
  */
 function keepAlive(out: ClientRequest, workMsMax: number): void {
   // Linux ignores times below 1 s and above 9 hours.
@@ -162,7 +165,7 @@ function keepAlive(out: ClientRequest, workMsMax: number): void {
   out.once('socket', (socket) => socket.setKeepAlive(true, silentMs));
 }
 
-/** Whether a connection has ended without a sign of the service, which may not know it. */
+/** Whether an open connection failed without a reset from the service, which may then not know of the failure. */
 function hasNetworkFailed({ syscall, code }: NodeJS.ErrnoException): boolean {
   const isOpen = syscall === 'read' || syscall === 'write';
   return isOpen && code !== 'ECONNRESET' && code !== 'EPIPE';
@@ -182,8 +185,8 @@ function exchange(
   let isAnswered = false;
   let isLost = false;
   /**
-   * Whether the service may have the whole request. What the streams of Node.js say is too late: over TLS they report a write as
-   * finished after the service could read it.
+   * Whether the service may have the whole request. Stream events come too late for this: over TLS, the service can
+   * read a write before Node.js reports it as finished.
    */
   let isSent = false;
   let cancelTimer: (() => void) | undefined;

@@ -16,11 +16,15 @@ export interface HttpRoute {
   /** `GET` includes `HEAD`, which servers answer with the same handler. @default all methods */
   readonly methods?: readonly string[] | undefined;
   /**
-   * Matched against the decoded path without the query, first without a slash at its end and then with it. Requests that it may decide about
-   * are refused if services could read their path in several ways. @default all paths
+   * Matched against the decoded path without the query, first without a slash at its end and then with it. If this
+   * pattern is needed to route a request, a path that services could read in several ways is refused.
+   * @default all paths
    */
   readonly path?: RegExp | undefined;
-  /** The resource, or a function that derives it from the match. `false`: the request is not guarded, if its path also matches as it was sent. */
+  /**
+   * The resource, or a function that derives it from the match. `false`: the request is not guarded, provided that the
+   * pattern also matches the raw, undecoded path.
+   */
   readonly resource: string | ((match: RegExpExecArray) => string) | false;
   readonly rule?: TokenRule | undefined;
 }
@@ -37,12 +41,12 @@ const ALL_PATHS = /^/;
 const SAFE: HttpRoute = { methods: SAFE_METHODS, resource: false };
 
 export class RouteTable {
-  /** The routes with their letter case, and without it, because Express ignores it by default. */
+  /** Two copies of the routes: as given, and case-insensitive, because Express ignores case by default. */
   readonly #tables: readonly (readonly HttpRoute[])[];
 
   /**
-   * The first route that matches decides. `resource` is that of unsafe requests without a route. By default they are refused
-   * if the routes find resources by path: the service may know one of these resources by another path, too.
+   * The first route that matches decides. `resource` guards the unsafe requests that match no route. Without it, they
+   * are refused if any route guards by path: the service may know one of these resources by another path, too.
    */
   constructor(routes: readonly HttpRoute[], resource?: string) {
     const own = routes.map(checkRoute);
@@ -72,7 +76,7 @@ export class RouteTable {
 
   #find(method: string, url: string): Target | undefined {
     const tables = this.#tables.map((routes) => routes.filter((one) => isFor(one, method)));
-    // If the first route is for all paths, it decides about each spelling in the same way.
+    // If the first route is for all paths, the spelling of the path does not matter.
     const paths = tables.some(([first]) => first?.path) ? pathReadings(url) : [''];
     const sent = pathAsSent(url);
     const [target, ...others] = tables.flatMap((routes) =>
@@ -105,7 +109,7 @@ function isFor({ methods }: HttpRoute, method: string): boolean {
   return method === 'HEAD' && methods.includes('GET');
 }
 
-/** Returns two targets if the path has one route with its last slash, and another one without it. */
+/** Returns two targets if the path matches one route with its trailing slash, and another route without it. */
 function targetsOf(
   routes: readonly HttpRoute[],
   path: string,
@@ -127,7 +131,10 @@ function targetsOf(
   return isForAllPaths ? [target] : [target, targetOf(route, path)];
 }
 
-/** A pattern for all below `/orders/` also guards `/orders/` itself, unless the resource is named by what is missing there. */
+/**
+ * A pattern for all below `/orders/` also guards `/orders/` itself, unless the resource is derived from a match with an
+ * empty group.
+ */
 function guardsFolder({ path: pattern, resource }: HttpRoute, folder: string): boolean {
   const found = resource !== false && pattern?.exec(folder);
   return found ? typeof resource === 'string' || !found.includes('') : false;

@@ -9,7 +9,7 @@ import { HoldfastError } from '../../model/errors.ts';
 
 /** Scheme and host of an absolute target. Services disagree on where the path begins if the host has other characters. */
 const ORIGIN = /^https?:\/\/([\w.-]+|\[[\da-f:.]+\])(:\d+)?(?=\/)/i;
-/** Services disagree on the encoding of other characters that are sent as they are. */
+/** A raw path must be printable ASCII. Services disagree on the encoding of other unescaped characters. */
 const SENT = /^\/[!-~]*$/;
 /** An escaped letter or digit of ASCII. Express does not decode it when it compares a fixed segment, and others do. */
 const NEEDLESS_ESCAPE = /%(3\d|[46][1-9a-f]|[57][\da])/i;
@@ -19,7 +19,10 @@ const NEEDLESS_ESCAPE = /%(3\d|[46][1-9a-f]|[57][\da])/i;
  */
 const PLAIN = /^(\/(?! )[\p{L}\p{M}0-9_.:@~ -]+(?<![ .]))*\/?$/u;
 
-/** Errors: `invalid-argument`, also for an address with a path. It would be ignored, because requests keep their own. */
+/**
+ * Parses the address of a service. A path is refused, because it would be ignored: requests keep their own paths.
+ * Errors: `invalid-argument`.
+ */
 export function serviceAddress(text: string): URL {
   if (!/^https?:\/\//i.test(text) || !URL.canParse(text)) {
     throw new HoldfastError('invalid-argument', 'expected an address such as http://HOST:PORT');

@@ -49,8 +49,8 @@ export interface Admission {
 
 const DRAIN_MS = 5_000;
 const ABORT_MS = 5_000;
-/** An operation that is cut off in this part of `abortMs` has ended before the newer token gives up. */
-const CUT_OFF_PART = 0.9;
+/** An aborted operation is cut off after this fraction of `abortMs`, so it ends before the newer token gives up. */
+const CUT_OFF_FRACTION = 0.9;
 
 export class Turnstile {
   readonly #verifier: GrantVerifier;
@@ -89,16 +89,22 @@ export class Turnstile {
     }
   }
 
-  /** Resolves when all operations have ended, also those that wait for their admission, and those of other guards with the same marks. */
+  /**
+   * Resolves when all operations have ended, including those that wait for admission and those of other guards with the
+   * same marks.
+   */
   async drain(): Promise<void> {
     for (let left = operationsAt(this.#place); left.length > 0; left = operationsAt(this.#place))
       await left[0]!.ended.promise;
   }
 
-  /** Calls `cutOff` before a newer token gives up that has just aborted an operation. Returns a function that cancels it. */
+  /**
+   * For an operation that was just aborted: calls `cutOff` shortly before the newer token gives up waiting. Returns a
+   * function that cancels it.
+   */
   scheduleCutOff(cutOff: () => void): () => void {
     const { clock } = this.#verifier;
-    return clock.wakeAt(clock.now() + CUT_OFF_PART * this.#abortMs, cutOff);
+    return clock.wakeAt(clock.now() + CUT_OFF_FRACTION * this.#abortMs, cutOff);
   }
 
   get #place(): Place {
@@ -109,7 +115,7 @@ export class Turnstile {
     // This keeps older operations out. A single-use token is not used yet, because this operation may have to give up.
     await this.#raise(grant, rule === 'single-use' ? 'admit' : rule);
     await this.#endOlder(grant);
-    // Newer operations must wait for this one before it reads the mark, or neither would find the other.
+    // This operation must be visible to newer ones before it reads the mark again, or neither would notice the other.
     await beginForAll(operation, grant, this.#verifier.clock.wall(), this.#marks);
     await this.#raise(grant, rule);
   }
@@ -134,9 +140,9 @@ export class Turnstile {
       }),
     );
     try {
-      if (await this.#isOver(all, this.#drainMs)) return;
+      if (await this.#endsWithin(all, this.#drainMs)) return;
       for (const each of older) each.abort(grant);
-      if (await this.#isOver(all, this.#abortMs)) return;
+      if (await this.#endsWithin(all, this.#abortMs)) return;
       throw stillRunning([...older][0]!);
     } finally {
       for (const remove of removeListeners) remove();
@@ -144,7 +150,7 @@ export class Turnstile {
     }
   }
 
-  #isOver(work: Promise<unknown>, withinMs: number): Promise<boolean> {
+  #endsWithin(work: Promise<unknown>, withinMs: number): Promise<boolean> {
     const { clock } = this.#verifier;
     return new Promise((resolve) => {
       const cancel = clock.wakeAt(clock.now() + withinMs, () => resolve(false));

@@ -9,9 +9,9 @@ const NO_LONGER_READ: ReadonlySet<unknown> = new Set(['EPIPE', 'ECONNRESET']);
 type Written = (error?: Error | null) => void;
 
 /**
- * For `agent`: each request to a service has a connection of its own. Otherwise a service could close an idle one at the moment when
- * the next request leaves. One that does not read a body would take it for the next request, and one that logs connections in
- * (RFC 4559, 6) would take the next client for this one.
+ * For `agent`: each request to a service gets its own connection. Reuse has three risks. A service could close an idle
+ * connection just as the next request is sent. A service that does not read a body would parse it as the next request.
+ * A service that authenticates connections (RFC 4559, 6) would mistake the next client for this one.
  */
 export const OWN_CONNECTION = false;
 
@@ -20,8 +20,8 @@ export function forwardBody(request: IncomingMessage, out: ClientRequest): void 
 }
 
 /**
- * Sends all of a body but what completes it: the last piece, or the end of a body without a length. `complete` gets that when the
- * rest has been sent. Until then, the service cannot act on the request.
+ * Sends a body, but holds back its end: the last piece, or the terminator of a body without a length. Calls `complete`
+ * with the last piece, if any, when the rest has been sent. Until then, the service cannot act on the request.
  */
 export function forwardUntilLast(
   request: IncomingMessage,
@@ -55,7 +55,7 @@ export function forwardUntilLast(
   out.once('close', () => request.resume());
 }
 
-/** Resolves when the request has a connection on which it would leave at once. */
+/** Resolves when the connection is established, including TLS, so that a write is sent without delay. */
 export function connected(out: ClientRequest): Promise<void> {
   return new Promise((resolve) => {
     out.once('socket', (socket) => {
@@ -65,9 +65,10 @@ export function connected(out: ClientRequest): Promise<void> {
 }
 
 /**
- * A service that refuses an upload may answer and close the connection at once. Then the next write fails before Node.js has read
- * the answer, and would discard it. So such a write ends only the upload, and the rest of it is dropped. It is unknown how much the
- * service has received, so a newer token still waits for the answer or for the end of the connection.
+ * A service that refuses an upload may answer and close the connection at once. Then the next write fails before
+ * Node.js has read the answer, and would discard it. So the error of such a write is hidden, and the rest of the upload
+ * is dropped. It is unknown how much the service has received, so a newer token still waits for the answer or for the
+ * end of the connection.
  */
 function readAnswerAfterUpload(out: ClientRequest, socket: Socket): void {
   const { _write: write, _writev: writeAll } = socket;

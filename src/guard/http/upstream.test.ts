@@ -134,7 +134,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
         headers: { 'holdfast-token': token },
         ...(method === 'POST' && { body: 'x' }),
       });
-    // Its connection may be used again.
+    // A first request, whose connection the proxy might reuse.
     expect((await send('/first', '1')).status).toBe(200);
     const older = send('/older', '2');
     older.catch(() => {});
@@ -168,7 +168,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
     'its connection outlasts a short failure, but not a restart of the machine',
     async () => {
       const { port } = await begin({}, 100_000);
-      // By default Node.js would begin after 1 s, or not at all, and give up 10 s later.
+      // By default Node.js would begin keep-alive probes after 1 s, or not at all, and give up 10 s later.
       await expect.poll(() => keepAliveMs(port), SLOW).toBeGreaterThan(20_000);
     },
   );
@@ -225,7 +225,7 @@ describe('an endless answer', () => {
     const newer = post(`${url}/short`, '2', '');
     await expect.poll(() => clock.pending, SLOW).toBe(1);
     clock.advance(20);
-    // The cut-off, and the end of the wait.
+    // Two timers: the cut-off, and the end of the newer request's wait.
     await expect.poll(() => clock.pending, SLOW).toBe(2);
     clock.advance(19);
     expect((await newer).status).toBe(200);

@@ -41,7 +41,7 @@ test('outdated lines do not count as its size, and are removed when they are mor
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, reader] = [new MarkFile(root), new MarkFile(root)];
   const text = 'x'.repeat(10_000);
-  // Few lines can be large, as those of long names.
+  // Even a few lines can make a large file, for example with long names.
   for (let i = 0; i < 50; i++) {
     await file.commit([
       ['a', `${text}${i}`],

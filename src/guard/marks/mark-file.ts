@@ -38,7 +38,7 @@ import {
 
 const NAME = 'marks';
 const CHUNK_BYTES = 1 << 18;
-/** The file is rewritten when it is larger than twice its present values and this. */
+/** The file is rewritten when it exceeds twice the size of its present values by more than this. */
 const SPARE_BYTES = 1 << 16;
 
 const readAsync = promisify(read);
@@ -65,7 +65,7 @@ interface Stored {
   readonly sizeBytes: number;
 }
 
-/** The key of a random text that is stored when the file is created, and stays when it is rewritten. */
+/** The key of a random id that is created with the file and survives rewrites. It reveals a recreated file. */
 const HISTORY = 'history';
 
 /** It is unknown whether the changes were stored. */
@@ -76,7 +76,7 @@ export class MarkFile {
   #values = new Map<string, Stored>();
   #sizeBytes = 0;
   #file: OpenFile | undefined;
-  /** The same file as another process has replaced it, before `refresh` has taken it over. */
+  /** The file that another process has put in place of `#file`. `readAhead` reads it, and `refresh` takes it over. */
   #next: Promise<MarkFile | undefined> | undefined;
   /** Kept until the guard is opened again. A second look at the file might not show the damage. */
   #damage: HoldfastError | undefined;
@@ -107,7 +107,8 @@ export class MarkFile {
   }
 
   /**
-   * Reads a file that is new to this process, as far as it is complete. It needs no lock, so the other processes do not wait for it.
+   * Reads the complete lines of a file that this process has not opened yet. This needs no lock, so other processes do
+   * not wait for the read.
    */
   async readAhead(): Promise<void> {
     const now = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
@@ -278,7 +279,7 @@ export class MarkFile {
   }
 }
 
-/** After an error, `refresh` reads the file itself, and reports what is wrong with it. */
+/** Returns undefined after an error. `refresh` then reads the file itself, and reports what is wrong with it. */
 async function readWhole(directory: string): Promise<MarkFile | undefined> {
   const file = new MarkFile(directory);
   try {
@@ -350,7 +351,7 @@ function writeAt(fd: number, bytes: Buffer, at: number): void {
   }
 }
 
-/** A crash may have left one. While it is there, the file does not count as current. */
+/** A crash may have left an incomplete last line. Until it is removed, `isCurrent` is false. */
 function dropIncompleteLine({ fd, end }: OpenFile, size = fstatSync(fd).size): void {
   if (size > end) ftruncateSync(fd, end);
 }

@@ -47,7 +47,8 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, access: Access, atMs: nu
   const verdict = compareWithMark(marks.get(grant.resource), grant, access, atMs);
   const { permitOf, lock, lockMark } = grant;
   if (verdict.admitted && lockMark !== undefined) {
-    // Own numbers and the rule `single-use` apply to one resource, not to the whole lock, which is in the name of this mark.
+    // Operation numbers and the rule `single-use` apply to one resource, not to the whole lock. `lock` is left out,
+    // because the name of this mark contains it.
     const ofLock = { ...grant, order: orderOfHolder(grant.order), lock: undefined };
     const lockAccess = access === 'read' ? 'read' : 'reusable';
     const whole = compareWithMark(marks.get(lockMark), ofLock, lockAccess, atMs);
@@ -84,8 +85,8 @@ function verdictWithoutChange(
 }
 
 /**
- * The size of all marks from which on a grant without a seal cannot add a mark. Marks are never deleted, so a client could fill
- * the disk and the memory with invented names.
+ * Once all marks together reach this size, an unsealed grant from another process cannot add a mark. Marks are never
+ * deleted, so a client could fill the disk and the memory with invented names.
  */
 const NEW_NAMES_BYTES_MAX = 2 ** 28;
 
@@ -178,7 +179,7 @@ export function storedMark(resource: string, mark: Mark): StoredMark {
   return [markKey(resource), encodeMark(mark)];
 }
 
-/** Stores the mark from before a write that was undone. Readers may have raised the present one since. */
+/** Stores the mark from before a write that was undone. Keeps the readers that have raised the mark since. */
 export function restoreMark(table: TableAccess, [key, unused]: StoredMark): void {
   const present = decodeMark(table.get(key)) ?? { token: NO_MARK };
   table.put(key, encodeMark(undoneMark(decodeMark(unused)!, present)));

@@ -14,7 +14,7 @@ import { HoldfastError, type Outcome } from '../../model/errors.ts';
 import { MarkFile, UnknownOutcome } from './mark-file.ts';
 import type { Change } from './mark-lines.ts';
 
-/** How long a transaction waits for the lock, which the others hold for one sync each. */
+/** How long a transaction waits for the lock, which other transactions hold for one sync each. */
 const LOCK_MS = 10_000;
 /** Limits the time for which a batch of updates occupies the event loop. */
 const BATCH_UPDATES_MAX = 256;
@@ -64,7 +64,10 @@ export class MarkTable {
     this.#file = new MarkFile(directory);
   }
 
-  /** With a clock, no transaction may take long. Errors: `resource-unsuitable`, `storage-failed`. */
+  /**
+   * With a clock, the wait for the lock is limited to `LOCK_MS`, so all transactions must be short. Errors:
+   * `resource-unsuitable`, `storage-failed`.
+   */
   static open(place: string | URL, clock?: Clock): MarkTable {
     let directory: string;
     let directoryId: string;
@@ -83,7 +86,10 @@ export class MarkTable {
     return new MarkTable(directory, directoryId, clock);
   }
 
-  /** For marks that are kept apart from what they protect. Warns if they may be lost before it. Errors: those of `open`. */
+  /**
+   * For marks that are kept apart from what they protect. Warns if they are on a temporary file system, where the
+   * resource may outlive them. Errors: those of `open`.
+   */
   static openApart(place: string | URL, clock: Clock = systemClock): MarkTable {
     const table = MarkTable.open(place, clock);
     warnIfTemporary(table.directory);
@@ -120,7 +126,7 @@ export class MarkTable {
   }
 
   /**
-   * Like `transact`, for work that does not wait. Concurrent updates run in their order and share one sync. If one throws,
+   * Like `transact`, for synchronous work. Concurrent updates run in their order and share one sync. If one throws,
    * only its own changes are dropped.
    */
   async update<T>(work: Update<T>): Promise<T> {
@@ -147,7 +153,10 @@ export class MarkTable {
     return { updates, results: results.finally(closeBatch) };
   }
 
-  /** The size of the present values when this process last read or wrote the file, which has at most about twice this size. */
+  /**
+   * The size of the present values when this process last read or wrote the file. The file is at most about twice as
+   * large.
+   */
   get sizeBytes(): number {
     return this.#file.sizeBytes;
   }
@@ -242,7 +251,7 @@ function notStored(directory: string, cause: unknown): HoldfastError {
 
 let hasWarned = false;
 
-/** Once in a process. Tests, and services that lose their data as well, may keep marks there. */
+/** Warns once per process. It is no error: tests, and services whose data is temporary too, may keep marks there. */
 function warnIfTemporary(directory: string): void {
   const name = hasWarned ? undefined : temporaryFileSystem(directory);
   if (!name) return;

@@ -83,7 +83,7 @@ function compareReader(mark: Mark, grant: VerifiedGrant, access: 'read' | 'admit
   const { admitted } = admitReader({ writers, readers: NO_MARK }, token);
   if (!admitted) return { admitted, raised: false, mark };
   const holder = orderOfHolder(grant.order);
-  // Half an order refuses the lower ones, and leaves this one unused.
+  // Storing `order - 0.5` refuses all lower orders, and leaves this order unused.
   const isNumbered = access === 'admit' && grant.order !== undefined && grant.order !== holder;
   const from = isNumbered ? grant.order! - 0.5 : holder;
   const raised = token > highest || (token === highest && (from ?? 0) > highestOrder(mark, token));
@@ -100,7 +100,9 @@ function highestOrder({ token, order = 0, readers, readersFrom = 0 }: Mark, of: 
   return Math.max(of === token ? order : 0, of === readers ? readersFrom : 0);
 }
 
-/** The mark after a write was undone. `unused` is the one from before it, and `present` may have newer readers. */
+/**
+ * The mark after a write was undone. `unused` is the mark from before the write. Newer readers in `present` are kept.
+ */
 export function undoneMark(unused: Mark, present: Mark): Mark {
   const { readers = NO_MARK, readersFrom } = present;
   const highest = highestToken(unused);

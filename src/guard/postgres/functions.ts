@@ -5,14 +5,14 @@ import { HINT_RENAMED, PROTECTION } from './protection.ts';
 /** How long a grant or a job waits for the transaction of an earlier holder, if the session has no `lock_timeout`. */
 const WAIT_MAX = '60s';
 
-/** Before a row is written, the result of the guard's trigger functions would make PostgreSQL skip it silently. */
+/** The error for a guard function in a BEFORE ROW trigger, where its null result would silently skip the row. */
 const MISUSED = `'the trigger %I on %s misuses a function of the guard: drop it'`;
 
 /**
- * Whether the present statement may be the only one of its transaction, given the `stack` of `admit`. Not in two cases: a function
- * that calls `admit` may write in the same statement; and several statements in one text are one transaction, also without "begin".
- * The pattern removes strings and comments, which may contain semicolons. Strings in dollar quotes mean the same without
- * `standard_conforming_strings`.
+ * Whether the present statement may be the only one of its transaction, given the call `stack` of `admit`. It is false
+ * in two cases: a function has called `admit`, and may write in the same statement; or the query text has several
+ * statements, which are one transaction even without "begin". The pattern removes strings and comments, which may
+ * contain semicolons. It is written in dollar quotes, so that it does not depend on `standard_conforming_strings`.
  */
 const MAY_BE_ALONE = `strpos(stack, chr(10)) = 0 and (strpos(current_query(), ';') = 0 or regexp_replace(current_query(),
     $re$(?:'[^']*'|"[^"]*"|--[^\\n]*(?:\\n|$)|/\\*.*\\*/|\\$\\w*\\$.*\\$\\w*\\$){1,1}?$re$, '', 'g') !~ $re$;\\s*\\w$re$)`;

@@ -275,7 +275,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await guard.admit(bare, held('r', 5n));
       await guard.admitRead(bare, held('r', 5n));
       await bare.query('commit');
-      // This one would not raise the mark.
+      // Refused outside of a transaction even though it would not raise the mark.
       await expect(guard.admitRead(bare, held('r', 5n))).rejects.toThrow('outside');
       // Statements that are sent in one text.
       await bare.query('begin');
@@ -563,7 +563,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query(createApp);
     await pool.query('grant all on seat to app');
     await protectTable(pool, 'seat', 'seats');
-    // It could also write in the transaction of a holder.
+    // With its own trigger, the role could also write in the transaction of a holder.
     const ownTrigger = `set role app; create trigger a before insert on seat
       for each row execute function suppress_redundant_updates_trigger()`;
     expect((await server.psql(ownTrigger)).stderr).toContain('permission denied');
@@ -646,7 +646,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await write(readWrite, shared);
     const stale = write(readWrite, { ...shared, token: 5n }, { lock: 'orders' });
     await expect(stale).rejects.toThrow('5 < mark 9');
-    // The lock of the same name is another one, also to a protected table.
+    // A plain lock and a read-write lock of the same name are different locks, for a protected table too.
     await protectTable(pool, 'seat', 'orders');
     await write(guard, held('orders', 3n), { lock: 'orders' });
     const other = write(readWrite, shared, { lock: 'orders' });

@@ -32,7 +32,7 @@ import {
 
 export interface AdmitOptions {
   readonly rule?: TokenRule | undefined;
-  /** Refuses grants of another lock. Protected tables do so by themselves. */
+  /** Refuses grants of another lock. Protected tables refuse them even without this option. */
   readonly lock?: string | undefined;
 }
 
@@ -81,7 +81,8 @@ export class PostgresGuard {
    * Runs `work` in a transaction that begins with `admit`, and commits it. `database` is a pool of `pg`, the `sql` of
    * postgres.js, Kysely, or PGlite. If `work` throws, the transaction is rolled back. Errors: those of `admit` and of
    * `work`; `unavailable` with the outcome `unknown` when the answer to the commit was lost; `deadline-exceeded` when
-   * the transaction was idle for longer than `idleMsMax`; `deadlock` within the work of another one under the same lock.
+   * the transaction was idle for longer than `idleMsMax`; `deadlock` when called within the work of another transaction
+   * under the same lock.
    */
   async transaction<D extends Database, T>(
     database: D,
@@ -114,7 +115,7 @@ export class PostgresGuard {
     }
   }
 
-  /** Checks before a connection is taken, because the pool may have no other. */
+  /** Runs before a connection is taken, because the outer transaction may hold the pool's only connection. */
   async #refuseNested(
     database: Database,
     presented: PresentedGrant,
@@ -151,7 +152,7 @@ export class PostgresGuard {
   async admitRead(tx: Transaction, presented: PresentedGrant): Promise<Token> {
     await ensureBegun(tx);
     const [grant] = await this.#admitAll(tx, presented, undefined, (one) => {
-      // Only the mark of the writers tells the holders of a grant apart that has passed on.
+      // A resumed grant goes through `admit`, because only the writers' mark can tell the holders of one grant apart.
       if (!one.isReader && orderOfHolder(one.order) !== undefined) {
         return admission({ ...one, order: orderOfHolder(one.order) }, 'read');
       }
@@ -247,7 +248,6 @@ async function ensureBegun(tx: Transaction): Promise<void> {
   }
 }
 
-/** Refuses placeholders, because this guard does not know which rows a transaction will write. */
 function admission(
   { resource, token, holder, order, authority }: VerifiedGrant,
   rule: TokenRule | 'read',
@@ -258,6 +258,7 @@ function admission(
   ];
 }
 
+/** Refuses placeholders, because this guard does not know which rows a transaction will write. */
 function checkLock(lock: string | undefined): void {
   if (!lock || !/\{\w*\}/.test(lock)) return;
   const text = `lock: "${lock}" is no single lock: declare the lock of each row with protectTable, and leave this option out`;

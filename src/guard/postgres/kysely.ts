@@ -1,5 +1,5 @@
 /**
- * Runs work in a transaction of Kysely, which by itself is not safe in two cases:
+ * Runs work in a transaction of Kysely, which is unsafe in two cases without this module:
  * - A statement after the end of the work, as after a failure within `Promise.all`, runs on its own or within the next
  *   transaction of the connection. Newer versions refuse it, but only when the commit or rollback has been answered.
  * - If the rollback times out in the client, the connection returns to the pool with its transaction open.
@@ -15,14 +15,14 @@ type Any = any;
 
 const ROLLBACK_PAUSE_MS = 100;
 
-/** Kysely creates another executor for each plugin. */
+/** A plugin that changes nothing. Adding it makes Kysely create a separate executor. */
 const NO_CHANGE = {
   transformQuery: ({ node }: Any) => node,
   transformResult: async ({ result }: Any) => result,
 };
 
 export interface KyselyWork<T> {
-  /** Its statements are refused when it has ended. */
+  /** Statements on `tx` are refused after this work has ended. */
   work(tx: Any): Promise<T>;
   /** Runs `work` within the transaction, and may use the connection before and after it. */
   around(connection: Any, work: () => Promise<T>): Promise<T>;
@@ -44,7 +44,8 @@ export function runOnKysely<T>(db: Any, { work, around }: KyselyWork<T>, clock: 
     try {
       return await transaction.execute(run);
     } catch (error) {
-      // The caller need not wait, but the pool must. Kysely reports the error of the work only after a rollback.
+      // The caller gets the error now, but the connection stays out of the pool until it is rolled back. If Kysely
+      // throws the error of the work, its own rollback has succeeded.
       fail(failure ? failure.error : error);
       if (!failure || failure.error !== error) await rollBack(connection, clock);
       throw error;

@@ -82,7 +82,7 @@ export function drizzleQuery<Q>(
   sql: Tag<Q>,
 ): AnyQuery {
   return async (text, params) => {
-    // Texts of functions contain `$1`, too, and have no parameters.
+    // A text without parameters is not split: the body of an SQL function may contain `$1`, too.
     const parts = params.length === 0 ? [text] : text.split(/\$(\d+)/);
     const strings = parts.filter((_, i) => i % 2 === 0);
     const template = Object.assign([...strings], { raw: strings });

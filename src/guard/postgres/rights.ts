@@ -1,13 +1,14 @@
 /**
- * The rights on the objects of the guard. They can change without an intention: default privileges of the database apply
- * to every new object, also in a restore, and a dump may lack the rights. So `install` sets them whenever they differ, and
- * `open` refuses the database until then. The expressions read only the catalog, and run no code of the schema. `open` has the search path of
- * its caller, so both sides of each operator have the exact type; see `base/schema-owner.ts`.
+ * The rights on the objects of the guard. They can change by accident: default privileges of the database apply to
+ * every new object, also in a restore, and a dump may lack the rights. So `install` sets them whenever they differ, and
+ * `open` refuses the database until then. The expressions read only the catalog, and run no code of the schema. `open`
+ * runs with the search path of its caller, so the operands of each operator must have exactly the operator's types; see
+ * `base/schema-owner.ts`.
  */
 
 import { FUNCTIONS } from './functions.ts';
 
-/** Other roles can put objects into the schema without any right on it, such as extensions. These are left alone. */
+/** Only these objects are managed. Other roles can add more, such as extensions, without any right on the schema. */
 const OWN_TABLES = ['version', 'mark', 'reader', 'job'];
 const OWN_FUNCTIONS = FUNCTIONS.match(/(?<=^create or replace function holdfast_guard\.)\w+/gm)!;
 
@@ -31,18 +32,21 @@ const GRANTED = `(select o.kind, o.name::text, a.grantee, a.privilege_type as pr
   ) o (kind, name, owner, items), pg_catalog.aclexplode(o.items) a
   where a.grantee <> o.owner and a.grantee <> ${OWNER})`;
 
-/** The roles that were named in `install`. A role that may call a private function, too, has got its rights otherwise. */
+/**
+ * The roles that were named in `install`. A role that may also call the private function `refuse` is excluded, because
+ * its rights have another source.
+ */
 const ALLOWED = `(select grantee from ${GRANTED} g where kind = 'function' and name = 'admit' and grantee <> 0::oid
   except select grantee from ${GRANTED} g where kind = 'function' and name = 'refuse')`;
 
-/** True if a role may do more than it should, or if rights of all roles are missing. Reading is harmless. */
+/** True if a role may do more than it should, or if `public` lacks a right that it needs. Reading is harmless. */
 export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee = 0::oid and kind = 'function')
       <> ${PUBLIC_FUNCTIONS.length} or count(*) filter (where grantee = 0::oid and kind = 'schema') = 0
     or bool_or(privilege not in ('USAGE', 'SELECT') and not (kind = 'function' and name = any ('{${PUBLIC_FUNCTIONS}}')) and not (
       grantee in ${ALLOWED} and name in ('admit', 'admit_read', 'job') and privilege not in ('TRIGGER', 'REFERENCES')))
   from ${GRANTED} g)`;
 
-/** A function of another role that can take the place of one of the guard, because it has its name. Null if there is none. */
+/** Another role's function that has the name of a guard function, and so could replace it. Null if there is none. */
 export const FOREIGN_OBJECT: string = `(select pg_catalog.pg_describe_object(tableoid, oid, 0) from pg_catalog.pg_proc
   where pronamespace = ${SCHEMA} and proname = any ('{${OWN_FUNCTIONS}}') and proowner <> ${OWNER} limit 1)`;
 

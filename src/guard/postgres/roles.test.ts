@@ -100,7 +100,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
   it('a role that can only connect cannot keep a service from starting', async () => {
     await pool.query('create role service; create role newcomer');
     await PostgresGuard.install(pool, { roles: ['service'] });
-    // This locks the table, and rights are checked only when it is executed.
+    // Preparing the statement locks the table, but rights are checked only when it is executed.
     await stranger.query('begin; prepare p as delete from holdfast_guard.version');
     try {
       await PostgresGuard.install(pool, { roles: ['service'] });
@@ -385,7 +385,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     } finally {
       await client.end();
     }
-    // What others make of a table is not part of it.
+    // Objects that other roles build on a table, such as views, are not part of it.
     await pool.query('grant select on seat to stranger');
     await stranger.query('create view own.seats as select own.f(id) from seat');
     await PostgresGuard.open(pool);

@@ -14,7 +14,7 @@ import { FOREIGN_OBJECT, HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
 /** Earlier versions were never released. */
 export const SCHEMA_VERSION = 19;
 
-/** In older versions, the catalog does not show reliably which code runs in the transactions of holders. */
+/** Before PostgreSQL 15, the catalog does not show reliably which code runs in the transactions of holders. */
 const IS_TOO_OLD = `pg_catalog.current_setting('server_version_num')::integer < 150000`;
 export const TOO_OLD = 'the guard needs PostgreSQL 15 or newer';
 

@@ -44,12 +44,12 @@ export type TransactionOf<D> = D extends {
         ? T
         : Transaction;
 
-/** The default TTL of leases. */
+/** The default of `idleMsMax`. It equals the default TTL of leases. */
 const IDLE_MS_MAX = 10_000;
 
 /**
- * When the network is lost, the system reports this only after many minutes. A commit may take long, because it checks
- * deferred constraints and may wait for a replica.
+ * How long to wait for an answer, because the system reports a lost network only after many minutes. The limit is
+ * generous: a commit checks deferred constraints and may wait for a replica.
  */
 const ANSWER_MS_MAX = 60_000;
 
@@ -104,11 +104,11 @@ export async function runWork<T>(work: (tx: Any) => Promise<T>, tx: unknown): Pr
 const TRANSACTION_ID = 'select pg_current_xact_id()::text as id';
 
 /**
- * This statement before the commit fails in two cases. The transaction is another one, because the work has ended the
- * first, in whatever way. Or a statement has failed: then the database would answer the commit with a rollback, which
- * drivers ignore.
+ * Returns a statement to run before the commit. It fails in two cases: the work has ended the guard's transaction in
+ * some way; or an earlier statement has failed. In the second case the database would answer the commit with a
+ * rollback, which drivers ignore.
  */
-function ensureSameText(id: string): string {
+function sameTransactionSql(id: string): string {
   return `do $$ begin
     if pg_current_xact_id_if_assigned() is distinct from '${id}' then
       raise exception using errcode = 'HF006', message = 'the work has ended the transaction of the guard. What it '
@@ -122,7 +122,7 @@ async function runThenCheck<T>(tx: Any, work: () => Promise<T>): Promise<T> {
   const [row] = await query(TRANSACTION_ID, []);
   const result = await work();
   // The work may have called `rollback` of PGlite.
-  if (!tx.closed) await query(ensureSameText(String(row?.id)), []);
+  if (!tx.closed) await query(sameTransactionSql(String(row?.id)), []);
   return result;
 }
 
@@ -152,8 +152,9 @@ function unlessLost<T>(step: Promise<T>, lost: AbortSignal): Promise<T> {
 }
 
 /**
- * Runs work with a transaction of PGlite that refuses statements after the work has ended. PGlite refuses them only when
- * the commit or rollback has been answered. One whose turn comes before that would be stored without protection.
+ * Runs work with a transaction of PGlite that refuses statements after the work has ended. PGlite refuses them only
+ * when the commit or rollback has been answered. A statement that is queued before that answer would be stored without
+ * protection.
  */
 async function runOnPgLite<T>(tx: Any, work: (tx: Any) => Promise<T>): Promise<T> {
   let hasEnded = false;
@@ -181,7 +182,7 @@ const TRANSACTION_CONTROL =
  * - those after the work has ended, for example because of a forgotten `await`. The driver would run them within the next
  *   transaction of the connection.
  * - those that begin or end a transaction, as a function with a transaction of its own does. What follows would not be
- *   protected. Within a longer text they are not found here, but only before the commit (`ensureSameText`).
+ *   protected. In the middle of a longer text, only the check before the commit finds them (`sameTransactionSql`).
  */
 async function runGuarded<T>(
   tx: Any,
@@ -238,7 +239,7 @@ function refuseQuery(refusal: HoldfastError, args: readonly Any[]): unknown {
   return isObject ? query : undefined;
 }
 
-/** Otherwise the pool would give the connection to another task, which would write within this transaction. */
+/** After a release, the pool would give the connection to another task, which would write within this transaction. */
 function refuseRelease(): never {
   const text =
     '`release` and `end` are not allowed here: the guard returns the connection to the pool when the work has ended';
@@ -282,7 +283,7 @@ function controlError(text: string): HoldfastError {
 }
 
 /** Begins, sets the limits and reads the id in one message, to save round trips. */
-function beginText(idleMsMax: number): string {
+function beginSql(idleMsMax: number): string {
   if (Number.isInteger(idleMsMax) && idleMsMax >= 0 && idleMsMax < 2 ** 31) {
     // `tcp_user_timeout` applies to a process that is paused while it reads a large result.
     return `begin; set local idle_in_transaction_session_timeout = ${idleMsMax};
@@ -296,7 +297,7 @@ async function runOnPool<T>(
   work: (tx: Any) => Promise<T>,
   { idleMsMax, clock }: { readonly idleMsMax: number; readonly clock: Clock },
 ): Promise<T> {
-  const begin = beginText(idleMsMax);
+  const begin = beginSql(idleMsMax);
   const client = await pool.connect();
   const connection = new AbortController();
   // If the connection fails between two queries, the client emits an event, which would otherwise end the process.
@@ -310,13 +311,13 @@ async function runOnPool<T>(
   try {
     try {
       const results = await send(begin, ANSWER_MS_MAX);
-      // The work may never end without this connection: it may be waiting for the pool to have a free one. The client
-      // refuses its further statements.
+      // Stops waiting for the work when the connection fails. The work may be waiting for a free connection of the
+      // pool, and would then never end. The client refuses its further statements.
       const result = await abortable(runGuarded(client, work), connection.signal);
-      await send(`${ensureSameText(results.at(-1).rows[0].id)}; commit`, ANSWER_MS_MAX);
+      await send(`${sameTransactionSql(results.at(-1).rows[0].id)}; commit`, ANSWER_MS_MAX);
       return result;
     } catch (error) {
-      // After `idleMsMax` the database has rolled back by itself.
+      // After `idleMsMax` the database has already rolled back.
       await send('rollback', idleMsMax || ANSWER_MS_MAX).catch(onError);
       throw isIdleTimeout(connection.signal.reason) || isIdleTimeout(error)
         ? idleError(error)
