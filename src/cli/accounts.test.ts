@@ -25,7 +25,7 @@ async function holdfast(place: string, line: string, input = ''): Promise<Ran> {
   return { code: await exit, out, said };
 }
 
-/** On etcd itself, users need these, too. See docs/engines/etcd.md. */
+/** The additional rights that users need on a real etcd. See docs/engines/etcd.md. */
 const ETCD_RIGHTS = [
   'read .holdfast/era',
   'read .holdfast/authority',

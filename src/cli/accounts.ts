@@ -105,7 +105,7 @@ export async function readUsers(call: Call, prefix = ''): Promise<User[]> {
   return await Promise.all(names.map((name) => readUser(call, name)));
 }
 
-/** Reads it from standard input. At a terminal, asks for it without showing it. */
+/** Reads the password from standard input. On a terminal, prompts for it without echo. */
 export async function readPassword(name: string): Promise<string> {
   const { stdin } = process;
   const password = stdin.isTTY

@@ -30,7 +30,7 @@ interface LockValues {
   readonly permits?: string | undefined;
 }
 
-/** Returns `undefined` if the lock is taken and `--try` was given, and prints the holder. */
+/** If the lock is taken and `--try` was given, prints the holder and returns `undefined`. */
 export async function acquire(
   hf: Client,
   name: string,
@@ -64,7 +64,7 @@ export async function refuseOwnLock(
     .map((text) => parseGrant(text))
     .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'));
   if (own.length === 0) return;
-  // The variables may have outlived the lock, or be of another authority.
+  // The environment variables may have outlived the lock, or belong to another authority.
   const holders = (await readLine(engine, name)).flatMap((line) => line.holders);
   if (!holders.some(({ record }) => own.some(({ holder }) => holder === record.holder))) return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
@@ -90,8 +90,8 @@ function chooseKind(
 }
 
 /**
- * Locks of one name and of different kinds do not exclude each other. Each process looks for the others after it has
- * acquired its own, so of two that begin at once, at least one is refused.
+ * Locks with the same name but of different kinds do not exclude each other. Each process checks for other kinds after
+ * it has acquired its own lock. So if two processes start at the same time, at least one is refused.
  */
 async function refuseOtherKinds(
   hf: Client,

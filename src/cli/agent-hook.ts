@@ -1,8 +1,8 @@
 /**
  * `holdfast agent-hook`: keeps coding agents that share files from editing the same one.
  *
- * Agents run it before each edit. It takes the lock of the file, or renews it, and detaches it, because the lock must outlive
- * this process. All that it knows of earlier edits is in the locks.
+ * Agents run it before each edit. It takes the lock of the file, or renews it, and detaches it, because the lock must
+ * outlive this process. The locks are its only record of earlier edits.
  */
 import { realpathSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
@@ -21,7 +21,7 @@ import { readLines } from './locks.ts';
 const TTL = '10m';
 /** Agents wait a minute for a hook, and then edit all the same. */
 const LIMIT_MS = 40_000;
-/** For each step. Shorter than the limit, because its error says more. */
+/** The time limit of each step. It is below `LIMIT_MS`, because the error of a step is more informative. */
 const WAIT = '30s';
 /** The only exit code with which agents refuse a tool call. They show the model what is on standard error. */
 const REFUSED = 2;
@@ -42,7 +42,7 @@ call with exit code ${REFUSED} and the reason on standard error. At the end of a
     let event: HookEvent | undefined;
     const fail = (reason: string): number => {
       console.error(`holdfast: ${reason}`);
-      // At its end, a session that is refused would go on.
+      // At the end of a session, `REFUSED` would make the agent continue.
       return event && toolInputOf(event) === undefined ? 1 : REFUSED;
     };
     const cancelLimit = clock.wakeAt(clock.now() + LIMIT_MS, () =>
@@ -71,7 +71,8 @@ async function handle(event: HookEvent, { url, ttl = TTL }: ClientValues): Promi
   const input = toolInputOf(event);
   if (input === undefined) await releaseAll(hf, holder);
   const paths = pathsIn(input).map((path) => resolveLinks(resolve(event.cwd ?? '', path)));
-  // Sorted, and all checked first. Otherwise two agents could each keep a file that the other one needs as well.
+  // Checks all files first, and locks them in sorted order. Otherwise two agents could each hold a file that the other
+  // needs.
   const files = [...new Set(paths)].sort();
   for (const path of files) await findOwnClaim(hf, path);
   for (const path of files) await lockFile(hf, path, ttl);
@@ -109,7 +110,7 @@ async function readEvent(): Promise<HookEvent> {
   throw new HoldfastError('invalid-argument', 'there is no JSON on standard input.');
 }
 
-/** A subagent has the name of its session, a slash, and its own one. */
+/** The holder name is the id of the session, or `session/agent` for a subagent. */
 function holderOf({ session_id, sessionId, conversation_id, agent_id }: HookEvent): string {
   const session = session_id ?? sessionId ?? conversation_id;
   if (!session) throw new HoldfastError('invalid-argument', 'the event has no session_id.');
@@ -132,7 +133,7 @@ export function pathsIn(input: unknown, field = ''): string[] {
   return Object.entries(input).flatMap(([name, value]) => pathsIn(value, isList ? field : name));
 }
 
-/** One name for each file. It may not exist yet. */
+/** Resolves symbolic links, so that each file has exactly one name. The file need not exist yet. */
 function resolveLinks(path: string): string {
   try {
     return realpathSync(path);
@@ -203,7 +204,7 @@ async function release({ engine }: Client, lease: LeaseId): Promise<void> {
   }
 }
 
-/** Also those of its subagents. */
+/** Releases the locks of `holder` and of its subagents. */
 async function releaseAll(hf: Client, holder: string): Promise<void> {
   for (const { holders } of await readLines(hf.engine, PREFIX)) {
     for (const { record, lease } of holders) {

@@ -34,7 +34,7 @@ export async function certifyAudit(auditor: Auditor, options: CertifyOptions): P
   await saveFile(save, [utf8(await log.prove(prove - 1, writeEntry(entry)))], { mode: 0o644 });
 }
 
-/** Entry 1 of the audit log is entry 0 of the other one. */
+/** Entry 1 of the audit log becomes entry 0 of the certified log. */
 async function addEntries(auditor: Auditor, log: CertifiedLog): Promise<void> {
   for (let size = await log.size(); ; ) {
     const entries: readonly AuditEntry[] = await auditor.list(size + 1);

@@ -2,7 +2,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { TlsOptions } from 'node:tls';
 
-/** When a file is valid, and its option. */
+/** The validity period of a file, and the command-line option that names the file. */
 export interface Period {
   readonly option: string;
   readonly fromMs: number;
@@ -16,8 +16,8 @@ export function periodsOf({ cert, crl }: TlsOptions): readonly Period[] {
 }
 
 /**
- * Finds "this update" and "next update" in a revocation list, which Node.js cannot parse. They are the only times
- * in it that follow each other directly: only a tag and a length of one byte each are between them.
+ * Finds "this update" and "next update" in a revocation list, which Node.js cannot parse. They are the only adjacent
+ * timestamps in the list: only a tag and a length of one byte each are between them.
  */
 function crlPeriod(pem: string): readonly Period[] {
   const [, base64 = ''] = /-----BEGIN X509 CRL-----([^-]*)/.exec(pem) ?? [];

@@ -34,7 +34,7 @@ export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
     cert: readFile(cert),
     key: readFile(key),
     ...(ca !== undefined
-      ? { ca: authorities(ca), requestCert: true, rejectUnauthorized: true }
+      ? { ca: readCaFile(ca), requestCert: true, rejectUnauthorized: true }
       : {}),
     ...(crl !== undefined ? { crl: revocationLists(readFile(crl)) } : {}),
     ...(ciphers ? { ciphers } : {}),
@@ -51,9 +51,9 @@ export interface CertificateListener {
 
 /**
  * Reports new contents of the files. `used` is what the server has loaded from them: they may have changed since then.
- * Files are compared by content, because Kubernetes replaces the links above them.
- * Invalid contents, such as a new certificate without its key, are reported once, and the former ones remain in use.
- * Returns a function that stops the polling.
+ * Files are compared by content, because Kubernetes updates them by swapping symbolic links in their path. Invalid
+ * contents, such as a new certificate without its key, are reported once, and the former ones remain in use. Returns a
+ * function that stops the polling.
  */
 export function followCertificates(
   files: CertificateFiles,
@@ -95,8 +95,11 @@ export function followCertificates(
   return () => cancel();
 }
 
-/** Node.js accepts a file without certificates, as it is while it is being replaced, and then trusts other authorities or none. */
-function authorities(path: string): Buffer {
+/**
+ * Refuses a CA file without certificates, such as one that is being replaced. Node.js would accept it, and then trust
+ * other CAs or none.
+ */
+function readCaFile(path: string): Buffer {
   const bytes = readFile(path);
   if (bytes.includes('CERTIFICATE-----')) return bytes;
   throw new HoldfastError(
@@ -110,8 +113,8 @@ function fingerprint({ cert, key, ca, crl }: TlsOptions): string {
 }
 
 /**
- * Node.js reads only the first list of a text, so each one gets its own. Lists are often published as DER, which etcd
- * can read, but Node.js cannot.
+ * Returns one PEM string per revocation list, because Node.js reads only the first list of a string. Lists are often
+ * published as DER, which etcd can read, but Node.js cannot.
  */
 function revocationLists(bytes: Buffer): string[] {
   const text = bytes.toString();

@@ -24,7 +24,7 @@ import { GrpcClient } from '../wire/net/grpc-client.ts';
 vi.setConfig({ testTimeout: 180_000 });
 
 const hasIPv6 = networkInterfaces().lo?.some(({ family }) => family === 'IPv6') ?? false;
-/** A terminal whose reads do not wait, as pyserial leaves it. It repeats a request between control characters. */
+/** A terminal with non-blocking reads, as pyserial leaves it. It echoes a request between control characters. */
 const SERIAL_DEVICE = `
 import os, pty, subprocess, time
 device, port = pty.openpty()

@@ -1,4 +1,4 @@
-/** What the commands share that work on locks as a client. */
+/** Options and helpers for the commands that use locks as a client. */
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { toPath } from '../base/directories.ts';
@@ -15,12 +15,12 @@ export const CLIENT_OPTIONS = { url: { type: 'string' }, ttl: { type: 'string' }
 export const CLIENT_USAGE: string = `  --ttl DURATION    how long the lock stays taken if this machine fails (30s)
 ${URL_USAGE}`;
 
-/** Longer than that of the library, because commands can keep the machine so busy that renewals are late. */
+/** Longer than the library's default, because commands can keep the machine so busy that renewals are late. */
 const TTL = '30s';
 /** For the same reason, the command is killed well before another process can get the lock. */
 const DRIFT = 0.1;
 
-/** For a directory, of which another process is the owner. It may be busy, but a retry succeeds in the end. */
+/** How long to retry a directory that another process owns. The owner may be busy, but a retry succeeds in the end. */
 const DIRECTORY_WAIT = '10m';
 
 /** For commands that run as services. After a power cut, their machine may start before the server. */
@@ -52,7 +52,7 @@ export function openClient(values: ClientValues, options: ClientOptions = {}): P
   });
 }
 
-/** For commands that only look. Does not create a directory whose path may be mistyped. */
+/** For read-only commands. Does not create a missing directory, because its path may be mistyped. */
 export function openToRead(values: ClientValues, options: ClientOptions = {}): Promise<Client> {
   const url = values.url ?? process.env.HOLDFAST_URL;
   const isNamed = url !== undefined && isDirectory(url);
@@ -77,7 +77,7 @@ export function passUrlOn({ url = process.env.HOLDFAST_URL }: ClientValues): voi
   if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : url;
 }
 
-/** The same for all working directories, so that jobs of cron and commands of a shell exclude each other. */
+/** Independent of the working directory, so that cron jobs and shell commands exclude each other. */
 function userDirectory(): string {
   try {
     return join(process.env.XDG_STATE_HOME || join(homedir(), '.local', 'state'), 'holdfast');

@@ -1,4 +1,4 @@
-/** Runs a command under a grant, passes the signals of this process on to it, and has its exit code. */
+/** Runs a command under a grant, passes the signals of this process on to it, and provides its exit code. */
 import { constants } from 'node:os';
 import { onAbort } from '../base/abort.ts';
 import type { Grant } from '../recipes/grant.ts';
@@ -50,7 +50,7 @@ export class CommandRunner implements Disposable {
     this.#result = undefined;
   }
 
-  /** Does nothing until the grant ends. Returns false then, and true if a signal asks this process to end before. */
+  /** Resolves to false when the grant ends, or to true if a signal asks this process to end first. */
   wait(grant: Grant): Promise<boolean> {
     return new Promise((resolve) => {
       if (this.stopping.aborted) resolve(true);
@@ -60,8 +60,8 @@ export class CommandRunner implements Disposable {
   }
 
   /**
-   * Runs the command, and resolves when it and all that it started have ended. Returns false if it was ended because the
-   * grant was lost. If the command could not start before that, there is no exit code.
+   * Runs the command, and resolves when it and all that it started have ended. Returns false if it was ended because
+   * the grant was lost. If the grant was lost before the command could start, `exitCode` is not set.
    */
   async run(grant: Grant): Promise<boolean> {
     // A signal came just after the lock was acquired.

@@ -8,16 +8,16 @@ import { suggest } from './suggestion.ts';
 /** All commands by name. Each has its own file, which is loaded only when it is needed. */
 export type Commands = Readonly<Record<string, () => Promise<{ readonly command: Command }>>>;
 
-/** Each file of a command exports one. */
+/** The file of each command exports this as `command`. */
 export interface Command {
   /** One line for `holdfast --help`. Commands that only other commands start have none. */
   readonly about: string | undefined;
   readonly usage: string;
-  /** Resolves to the exit code. `commands` is for those that tell about others. */
+  /** Resolves to the exit code. `commands` is for `help` and `completion`, which list other commands. */
   run(args: readonly string[], commands?: Commands): Promise<number>;
 }
 
-/** Parses its own options, so that options of other verbs are refused and not ignored. */
+/** Each verb parses its own options, so that options of other verbs are refused and not ignored. */
 type Verb = (args: readonly string[]) => Promise<number>;
 
 /** The server or store that a command for operators uses. */
@@ -59,7 +59,7 @@ export function eraOption({ 'era-at-least': era = '0' }: { 'era-at-least'?: stri
   );
 }
 
-/** Refuses options that have no effect without another one. `needs` has the name of the other for each of them. */
+/** Refuses options that have no effect without another one. `needs` maps each option to the option that it requires. */
 export function requireNeeded(values: object, needs: Readonly<Record<string, string>>): void {
   const given = new Map(Object.entries(values).filter(([, value]) => (value ?? false) !== false));
   for (const [name, other] of Object.entries(needs)) {
@@ -79,7 +79,7 @@ export function openExisting(url: string): Promise<Engine> {
   return isDirectory(url) ? openEngine(url, { create: false }) : openPatiently(url);
 }
 
-/** With time for a busy server, because an operator would only try again. */
+/** Uses a long timeout for a busy server, because an operator would only try again. */
 export function openPatiently(url: string): Promise<Engine> {
   return openEngine(url, /^(etcd|postgres)/i.test(url) ? { callTimeoutMs: SERVER_MS_MAX } : {});
 }

@@ -12,7 +12,7 @@ import { type Client, connect } from '../client.ts';
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
 
-/** Completion offers no names after two seconds, which a busy machine may need. */
+/** Completion gives up after two seconds, which a busy machine may exceed. So the tests retry. */
 const PRESS_AGAIN = { timeout: 120_000 };
 
 let home = '';

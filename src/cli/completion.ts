@@ -4,9 +4,9 @@ import { openToRead } from './client-options.ts';
 import type { Command, Commands } from './command.ts';
 import { readLines } from './locks.ts';
 
-/** A person waits for the answer. */
+/** The limit is short, because a person waits for the completion. */
 const MS_MAX = 2_000;
-/** Their first argument is the name of a lock. */
+/** The commands whose first argument is the name of a lock. */
 const LOCK_COMMANDS = ['run', 'lead', 'take', 'cooldown', 'ls', 'who', 'break', 'token'];
 
 /** Each calls `holdfast completion words` with the words of the line, up to the one at the cursor. */
@@ -55,7 +55,7 @@ Then open a new shell.`,
   },
 };
 
-/** Returns what the last word may become. It is empty if the shell should complete the names of files. */
+/** Returns the completions of the last word, or none if the shell should complete file names. */
 async function complete(words: readonly string[], commands: Commands): Promise<string[]> {
   const last = words.at(-1) ?? '';
   const candidates = await candidatesFor(words, commands);

@@ -112,7 +112,7 @@ async function runWorker(
   holder: string,
   { server, printer }: { readonly server: string; readonly printer: string },
 ): Promise<number> {
-  // The worker ends when the demo has ended, even if that was killed, and first resumes the paused worker.
+  // Standard input ends with the demo, even if the demo is killed. The worker then resumes any paused worker and exits.
   process.stdin.resume().once('end', () => {
     process.kill(0, 'SIGCONT');
     process.exit(0);
@@ -125,7 +125,7 @@ async function runWorker(
   });
   const print = (): Promise<void> =>
     hf.lock('printer').run(async (grant) => {
-      // As text, as from another process. Then only the mark shows that the grant has expired.
+      // Passes the grant as text, as another process would. Then only the mark shows that the grant has expired.
       const shown = String(grant);
       await sleep(clock, random.integer(400, 1_500));
       await pages.write(shown, 'page.txt', `printed by ${holder}\n`);

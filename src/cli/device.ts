@@ -17,7 +17,10 @@ import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 
-/** Bytes pass unchanged, and a read waits for one. Unlike `stty raw`, this keeps the flow control, which a printer may need. */
+/**
+ * Bytes pass unchanged, and a read waits for at least one byte. Unlike `stty raw`, this keeps the flow control, which a
+ * printer may need.
+ */
 const TERMINAL_MODE =
   '-icanon -echo -isig -iexten -opost -icrnl -inlcr -igncr -istrip min 1 time 0';
 
@@ -27,7 +30,7 @@ const CLOSE_MS_MAX = 10_000;
 const LOCK_MS_MAX = 2 * CLOSE_MS_MAX;
 /** A controlling terminal could end this process with a signal, and a blocked read would keep it from ending. */
 const OPEN_FLAGS = constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK;
-/** Node.js cannot wait until any kind of device is ready. */
+/** Devices are polled, because Node.js cannot wait for the readiness of an arbitrary device. */
 const POLL_MS = 5;
 const [readFrom, writeTo] = [promisify(read), promisify(write)];
 
@@ -108,7 +111,7 @@ async function closeSocket(socket: Socket): Promise<void> {
 
 function openFile(path: string, delimiter: number | undefined): Device {
   try {
-    // From a FIFO the guard would read its own writes, and a file it would overwrite.
+    // The guard would read its own writes back from a FIFO, and would overwrite a regular file.
     if (!statSync(path).isCharacterDevice()) throw new Error(`${path} is not a character device`);
     const fd = openSync(path, OPEN_FLAGS);
     const isTerminal = isatty(fd) && process.platform !== 'win32';
@@ -137,7 +140,9 @@ function setTerminalMode(path: string): void {
 export class CharacterDevice extends Duplex {
   readonly #fd: number;
   readonly #isTerminal: boolean;
-  /** The descriptor is closed after these, because its number could be used again at once. */
+  /**
+   * The last read and write. The descriptor is closed only after both, because its number can be reused immediately.
+   */
   #reading: Promise<unknown> | undefined;
   #writing: Promise<unknown> | undefined;
   /** The delimiter, once the device is being closed. */
@@ -175,7 +180,7 @@ export class CharacterDevice extends Duplex {
     const buffer = Buffer.allocUnsafe(size);
     const { bytesRead } = await this.#whenReady(() => readFrom(this.#fd, buffer, 0, size, null));
     if (bytesRead > 0) this.push(buffer.subarray(0, bytesRead));
-    // A terminal has hung up. Another device may only take writes.
+    // End of input means that a terminal has hung up. Any other device may just be write-only.
     else if (this.#isTerminal) this.destroy();
     else this.push(null);
   }
@@ -191,7 +196,7 @@ export class CharacterDevice extends Duplex {
     }
   }
 
-  /** Up to where the chunk may be written. */
+  /** The offset up to which the chunk may be written. While the device closes, this is the end of the current frame. */
   #endOf(chunk: Buffer, at: number): number {
     if (this.#lastByte === undefined) return chunk.length;
     if (at === 0 || chunk[at - 1] === this.#lastByte) throw closedError();

@@ -18,7 +18,7 @@ import { table } from './locks.ts';
 
 const WAIT = '10s';
 const CYCLES = 10;
-/** Renewals that take longer come late for the TTL of 10 s that programs have by default. */
+/** With slower cycles, renewals come too late for the default TTL of 10 s. */
 const CYCLE_MS_MAX = 2_000;
 
 const DIRECTORY_ADVICE = 'no lock can be acquired there until this is solved';
@@ -60,7 +60,7 @@ fault, the exit code is ${EXIT.unavailable}.`,
 
 async function examine(url: string, guards: readonly string[]): Promise<Finding[]> {
   const findings = [ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`)];
-  // Before the store is opened, because they may be the reason if it cannot be opened.
+  // Checks the disk and the file system first, because they may explain why the store cannot be opened.
   if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
   try {
     await using hf = await openToRead({ url, wait: WAIT });

@@ -15,7 +15,7 @@ export const EXIT = {
   notFound: 127,
 } as const;
 
-/** What each code means. A command under a lock that ends by itself passes its own code on. */
+/** What each code means. If the command under a lock exits on its own, its exit code is passed on instead. */
 export const EXIT_MEANINGS: Readonly<Record<keyof typeof EXIT, string>> = {
   free: 'there is nothing to show, release or delete: the lock is free, or the key is missing',
   usage: 'the arguments are wrong',

@@ -31,7 +31,7 @@ With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.
       count++;
       if (json) console.log(JSON.stringify(toJson(kv)));
       else if (prefix) console.log(`${text(kv.key)}\t${text(kv.value)}`);
-      // Without a change, because a value may be any bytes.
+      // Except on a terminal, the value is written unchanged, because it may be binary.
       else process.stdout.write(process.stdout.isTTY ? `${text(kv.value)}\n` : kv.value);
     }
     if (count > 0) return 0;

@@ -61,7 +61,7 @@ function findHooks(): string {
   throw new HoldfastError('unsupported', text);
 }
 
-/** Keeps a hook that exists, which is then called first. */
+/** An existing hook is kept under another name, and the new hook calls it first. */
 function installHook(directory: string): void {
   makeDirectory(directory);
   const path = join(directory, HOOK);
@@ -72,7 +72,7 @@ function installHook(directory: string): void {
     throw new HoldfastError('unsupported', text);
   }
   if (isOther) renameSync(path, first);
-  // Never half a file, because another process may commit at this moment.
+  // Replaces the hook atomically, because another process may commit at this moment.
   const draft = `${path}.new`;
   writeFileSync(draft, hookScript(process.execPath, realpathSync(process.argv[1]!)));
   chmodSync(draft, 0o755);

@@ -70,7 +70,7 @@ function isChange(directory: string, { branch, before, after }: Update): boolean
   if (!NONE.test(after)) {
     return after !== git('rev-parse', '--verify', '--quiet', `refs/heads/${branch}`);
   }
-  // Such a deletion leaves the value in the file of packed branches. A real one has locked this file.
+  // Packing a branch looks like a deletion, but leaves the value in `packed-refs`. A real deletion locks that file.
   const packed = join(directory, 'packed-refs');
   const line = `\n${before} refs/heads/${branch}\n`;
   const isPacked = existsSync(packed) && readFileSync(packed, 'utf8').includes(line);
@@ -88,7 +88,8 @@ async function admitAll(
       try {
         await admit(marks, update, grant);
       } catch (error) {
-        // A branch that keeps its value needs no lock. But a holder can refuse earlier ones with it, before it reads the branch.
+        // An update that changes nothing needs no lock. A holder can still use such an update to raise the mark, which
+        // fences off earlier holders before it reads the branch.
         if (update.isChange) throw error;
       }
     }

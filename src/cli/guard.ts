@@ -109,7 +109,7 @@ async function git(args: readonly string[]): Promise<number> {
   return await guardBranches(args);
 }
 
-/** Errors: `unavailable` if it cannot listen, and those of `lost`. */
+/** Errors: `unavailable` if it cannot listen, and the error with which `Running.lost` resolves. */
 async function guardUntilSignal(
   values: Values,
   start: (marks: FileMarks, common: Common) => Running | Promise<Running>,
@@ -145,7 +145,7 @@ async function guardUntilSignal(
 
 interface Running {
   readonly server: Server;
-  /** Resolves when what is guarded has gone for good. */
+  /** Resolves when the guarded resource is gone for good. */
   readonly lost?: Promise<[HoldfastError]>;
   /** Resolves when no request is under way. */
   close(): Promise<unknown>;

@@ -1,4 +1,4 @@
-/** What the commands share that read and write keys. */
+/** Options and helpers for the commands that read and write keys. */
 import { type Bytes, toHex, utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type KeyRange, prefixRange } from '../model/range.ts';
@@ -26,7 +26,7 @@ export function rangeOf([key, ...more]: readonly string[], isPrefix: boolean): K
   return isPrefix ? prefixRange(utf8(key)) : { key: utf8(key) };
 }
 
-/** Keys and values are text. Bytes that are no text get another field, in hexadecimal digits. */
+/** A key or value that is not valid UTF-8 appears in hexadecimal, as `keyHex` or `valueHex`. */
 export function toJson({ key, value, modRevision, lease }: KeyValue): object {
   const held = lease ? { lease: lease.toString() } : {};
   return { ...field('key', key), ...field('value', value), revision: modRevision, ...held };

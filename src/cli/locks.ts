@@ -9,19 +9,21 @@ const PAGE = 1_000;
 /** Keys that begin with a zero byte belong to the store itself. */
 const USER_KEYS = { key: Uint8Array.of(1), end: Uint8Array.of(0) };
 
-/** All locks, elections, semaphores and groups whose names begin with `prefix`, by name. */
+/** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
 export async function readLines(engine: Engine, prefix: string): Promise<Line[]> {
   const lines = await readRanges(engine, [prefix, ...reservedPrefixes(prefix)]);
   return lines.filter(({ name }) => name.startsWith(prefix));
 }
 
-/** Those with exactly this name. There may be several of different kinds. */
+/** Like `readLines`, but for exactly this name. Several kinds of lock may share one name. */
 export async function readLine(engine: Engine, name: string): Promise<Line[]> {
   const prefixes = [`${name}/`, `${name}.holdfast/`, ...reservedPrefixes(name)];
   return (await readRanges(engine, prefixes)).filter((line) => line.name === name);
 }
 
-/** Where groups and the candidates of elections may be. `shop/a` may be the name `a` in the namespace `shop/`. */
+/**
+ * The key prefixes that may hold groups and election candidates. `shop/a` may be the name `a` in the namespace `shop/`.
+ */
 function reservedPrefixes(name: string): string[] {
   if (name === '') return [];
   const namespaces = [...name.matchAll(/^|\//g)].map(({ index, 0: end }) =>

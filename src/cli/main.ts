@@ -64,7 +64,7 @@ async function main(args: readonly string[]): Promise<number> {
   }
   const { command } = await load();
   const rest = isNamed ? args.slice(1) : args;
-  // What follows belongs to another program.
+  // Arguments after `--` belong to another program.
   const own = rest.includes('--') ? rest.slice(0, rest.indexOf('--')) : rest;
   if (own.includes('--help') || own.includes('-h')) {
     console.log(command.usage);
@@ -98,7 +98,7 @@ function refusePasswords(args: readonly string[]): void {
 
 /** `console.log` ignores errors, so a command would succeed although its result is lost, as on a full disk. */
 function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
-  // The reader, such as `head`, has had enough.
+  // The reader, such as `head`, has closed the pipe.
   if (code === 'EPIPE') return;
   console.error(`holdfast: cannot write the output: ${message}`);
   process.once('exit', () => {
@@ -106,7 +106,8 @@ function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
   });
 }
 
-// Also while they wait for a lock, because the command of its holder may write to the same pipe.
+// Output must stay blocking even while these commands wait for a lock, because the holder's command may write to the
+// same pipe.
 if (['run', 'lead', 'cron', 'take', 'supervise'].includes(process.argv[2] ?? ''))
   keepOutputBlocking();
 // A command goes on when the reader of its messages has ended.

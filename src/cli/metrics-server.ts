@@ -19,7 +19,7 @@ export async function listening(server: Server, where = '127.0.0.1:0'): Promise<
   return `${shown}:${(server.address() as { port: number }).port}`;
 }
 
-/** On a port of its own, because all paths of a guard's proxy belong to the guarded service. */
+/** Metrics need their own port, because all paths of a guard's proxy belong to the guarded service. */
 export function metricsServer({ render }: HoldfastMetrics): HttpServer {
   return createServer((request, response) => {
     const found = request.url === '/metrics';

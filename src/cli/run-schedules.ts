@@ -69,7 +69,7 @@ export async function runSchedules(
   );
   const stopping = new AbortController();
   const ending = terminated().then(() => stopping.abort());
-  // Node.js undoes what `nohup` has done to this signal.
+  // Ignores SIGHUP again, because Node.js resets the disposition that `nohup` has set.
   if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
   const metrics = holdfastMetrics();
   if (values.metrics !== undefined) {
@@ -106,7 +106,7 @@ export async function runSchedules(
   return 0;
 }
 
-/** At the end of this process, the tick of a command that has not finished is left to another one. */
+/** If this process shuts down before the command has finished, the tick is left to another process. */
 function jobOf(command: readonly string[], stopping: AbortSignal): Job {
   return async (tick) => {
     const unlink = tick.grant.abortWith(stopping);
@@ -178,7 +178,7 @@ function readEntries(file: string, unused: number): Readonly<Record<string, Entr
   return entries;
 }
 
-/** Returns its next moment. This is before a connection is opened, so that a mistake is reported at once. */
+/** Returns the next moment of the entry. Runs before a connection is opened, so that a mistake is reported early. */
 function checkEntry(name: string, { cron, command, ...options }: Entry): number {
   try {
     checkCommand(command[0]!);

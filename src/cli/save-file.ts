@@ -5,8 +5,8 @@ import { dirname } from 'node:path';
 import { syncDirectory } from '../base/directories.ts';
 
 /**
- * Writes to a temporary name first, so that `target` is always complete. When this resolves with the number of bytes, a
- * power cut does not undo it.
+ * Writes to a temporary name first, so that `target` is always complete. Resolves with the number of bytes, once the
+ * file is durable.
  */
 export async function saveFile(
   target: string,

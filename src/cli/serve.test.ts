@@ -116,7 +116,7 @@ describe('holdfast serve', () => {
     expect((await fetch(url, { method: 'POST', body })).status).toBe(200);
     run.child.kill('SIGTERM');
     expect(await run.ended).toBe(0);
-    // The lock lasts for 60 seconds.
+    // The timeout of the test is below the 60 seconds for which the lock lasts.
   }, 40_000);
 
   test('with --drain-delay, reports after SIGTERM that it is not ready, and continues to serve', async () => {

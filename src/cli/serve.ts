@@ -103,7 +103,10 @@ type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'
 
 /** Covers the sync of a good disk, and a round trip to a client on the same machine. */
 const BUSY_POLL_MICROSECONDS = 300;
-/** No lease is renewed meanwhile, and one paused client uses all of this time. So it is well below half of the default TTL. */
+/**
+ * Well below half of the default TTL, because no lease is renewed during the grace period. A single paused client makes
+ * the server wait for all of it.
+ */
 const GRACE_SECONDS = 2;
 /** How long the server goes on while its store writes a last checkpoint. */
 const PREPARE_CLOSE_MS = 5_000;
@@ -247,8 +250,9 @@ const STORE_OPTIONS: readonly StoreOption[] = [
 ];
 
 /**
- * A program that uses the directory of a server owns it when the server stops. The next server then begins as its
- * guest. Errors: `store-in-use` when the owner is another server, to which this one would only forward requests.
+ * When a server stops, a program that uses the same directory becomes the owner. The next server then starts as a guest
+ * of that program. Errors: `store-in-use` when the owner is another server, to which this one would only forward
+ * requests.
  */
 async function checkOwner(url: string, engine: Engine, log: Logger['log']): Promise<void> {
   if (!(engine instanceof MultiProcessEngine) || (await engine.role()) === 'owner') return;

@@ -36,7 +36,7 @@ program. Guards accept it as the grant.`,
     const name = singleArgument(positionals, 'holdfast take LOCK');
     const { ttl = TTL, holder = userName(), ...rest } = values;
     await using hf = await openClient(rest, { holder });
-    // Otherwise the claim would stay in the line until its lease ends.
+    // A signal aborts the wait. If the process just exited, the claim would stay in the line until its lease ends.
     const stopping = new AbortController();
     const ending = terminated().finally(() => stopping.abort());
     try {

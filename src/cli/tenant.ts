@@ -12,7 +12,7 @@ import {
 } from './accounts.ts';
 import type { Command } from './command.ts';
 
-/** May use all keys. In a tenant, these are the keys of the tenant. */
+/** A role that may use all keys. For a user of a tenant, these are only the keys of that tenant. */
 const ROLE = 'tenant-admin';
 const EVERYTHING = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
 

@@ -23,9 +23,9 @@ const REMOVAL_S = 1;
 const TTL_MS_MIN = 6_000;
 
 /**
- * Replaces itself with a command, in which `LIFETIME` stands for the seconds until a time on the clock of /proc/uptime. The
- * kernel keeps the alarm for the command. A process that is stopped and continues later is ended by it, before it can give
- * the address a lifetime that was calculated before the stop.
+ * A Perl script that sets an alarm and then execs a command. It replaces the argument `LIFETIME` with the seconds left
+ * until a deadline on the clock of /proc/uptime, less a margin. The alarm survives the exec. So a process that is
+ * suspended and resumed later is killed before it can give the address an outdated lifetime.
  */
 const RUN_BEFORE = `alarm ${COMMAND_S}; open U, "/proc/uptime" or die "/proc/uptime: $!";
   my $left = int(shift() - (split " ", <U>)[0] - ${COMMAND_S + REMOVAL_S}); exit if $left < 1;
@@ -55,7 +55,7 @@ export async function runWithAddresses<T>(
     const text = `--ttl: an address needs at least ${TTL_MS_MIN / 1_000}s`;
     throw new HoldfastError('invalid-argument', text);
   }
-  /** One change after another, so that the removal is the last one. */
+  /** Serializes the changes, so that the removal is the last one. */
   let change = Promise.resolve();
   const changeAll = (apply: (address: VirtualAddress) => Promise<void>): Promise<void> => {
     const applyAll = async (): Promise<void> => void (await Promise.all(addresses.map(apply)));
@@ -96,8 +96,8 @@ async function extendAddress(grant: Grant, { address, device }: VirtualAddress):
 }
 
 /**
- * Neighbors would send to the previous leader until their ARP entries expire. The kernel announces IPv6 addresses itself, if
- * `ndisc_notify` is set. `arping` fails if the address is gone.
+ * Sends a gratuitous ARP. Otherwise neighbors would send to the previous leader until their ARP entries expire. The
+ * kernel announces IPv6 addresses itself, if `ndisc_notify` is set. `arping` fails if the address is gone.
  */
 async function announce(grant: Grant, { address, device }: VirtualAddress): Promise<void> {
   const [ip = ''] = address.split('/');
@@ -113,7 +113,7 @@ async function removeAddress({ address, device }: VirtualAddress): Promise<void>
 
 /** The deadline in seconds on the clock of /proc/uptime. */
 function deadlineOf({ session }: Grant): number {
-  // The clock first: if this process is stopped in between, the result is too early, not too late.
+  // Reads the clock first: if this process is suspended in between, the result is too early, not too late.
   const nowMs = clock.uptime();
   return (nowMs + session.remainingMs) / 1_000;
 }

@@ -1,4 +1,7 @@
-/** `holdfast witness`: runs a witness, which signs what an authority or a log proposes unless it contradicts itself. */
+/**
+ * `holdfast witness`: runs a witness, which signs what an authority or a log proposes unless the proposal contradicts
+ * an earlier one.
+ */
 import { once } from 'node:events';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';

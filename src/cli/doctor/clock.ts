@@ -6,7 +6,7 @@ const CHECK = 'clock';
 const DIFFERENCE_MS_MAX = 2_000;
 const ANSWER_MS_MAX = 3_000;
 
-/** `serverMs` was read between two readings of the own clock. */
+/** `serverMs` was read between two readings of the local clock. */
 export interface ClockReading {
   readonly beforeMs: number;
   readonly serverMs: number;

@@ -1,4 +1,4 @@
-/** Checks whether guards accept new grants. After a restore without a new era, they refuse all. */
+/** Checks whether guards accept new grants. After a restore without a new era, they refuse all of them. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { systemClock } from '../../base/system.ts';
@@ -19,7 +19,7 @@ export interface FreshGrant {
   readonly authorityName?: string | undefined;
 }
 
-/** The highest token that a guard has admitted, of one authority. */
+/** The highest token of one authority that a guard has admitted. */
 export interface KnownToken {
   readonly token: Token;
   readonly authority?: string | undefined;

@@ -24,10 +24,10 @@ interface MarkRow {
   readonly token: string;
 }
 
-/** The part of a client of \`pg\` that is needed here. */
+/** The part of a `pg` client that is needed here. */
 interface Connection {
   query(sql: string): Promise<{ readonly rows: readonly unknown[] }>;
-  /** The process that the other side has named when the connection was opened. */
+  /** The backend process id that the server or pooler reported when the connection was opened. */
   readonly processID?: number;
 }
 

@@ -17,8 +17,8 @@ interface ProcessIds {
 }
 
 /**
- * Sends a signal to all groups in the session of `leader`, and last to its own. SIGKILL also goes to the sessions that
- * their processes have begun, because no process can pass it on. Returns false if no process is left.
+ * Sends a signal to all groups in the session of `leader`, the leader's own group last. SIGKILL also goes to the
+ * sessions that these processes have started, because a process cannot forward it. Returns false if no process is left.
  */
 export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
   const processes = readProcesses();

@@ -4,7 +4,9 @@
  */
 import { write } from 'node:fs';
 
-/** Makes Node.js set up both streams now, and undoes the change. From then on, a write to a full pipe blocks. */
+/**
+ * Makes Node.js set up both streams now, and makes them blocking again. From then on, a write to a full pipe blocks.
+ */
 export function keepOutputBlocking(): void {
   for (const stream of [process.stdout, process.stderr]) {
     const { _handle } = stream as { _handle?: { setBlocking?(isBlocking: boolean): void } };

@@ -3,7 +3,7 @@ import { accessSync, constants, existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { HoldfastError } from '../../model/errors.ts';
 
-/** For commands that start later. Errors: `invalid-argument` if it is certain that this one cannot. */
+/** Checks a command that is started later. Errors: `invalid-argument` if it is certain that it cannot start. */
 export function checkCommand(program: string): void {
   const problem = findProblem(program);
   if (problem) throw new HoldfastError('invalid-argument', `${program} ${problem}`);
@@ -11,7 +11,8 @@ export function checkCommand(program: string): void {
 
 /** Continues a sentence that begins with the program. `code` is the error of its start. */
 export function describeStartError(program: string, code: string): string {
-  // Scripts name their interpreter. If lines end as on Windows, the end of the line is a part of this name.
+  // ENOENT can also mean that a script's interpreter is missing. With Windows line endings, the carriage return becomes
+  // part of the interpreter's name.
   const other =
     code === 'ENOENT'
       ? 'begins with the name of a program that was not found'
@@ -20,7 +21,7 @@ export function describeStartError(program: string, code: string): string {
 }
 
 function findProblem(program: string): string | undefined {
-  // There, a command may also be found without its extension.
+  // On Windows, a command may also be found without its extension.
   if (process.platform === 'win32') return undefined;
   const folders = program.includes('/') ? [''] : (process.env.PATH ?? '').split(':');
   const found = folders.map((folder) => join(folder, program)).filter((path) => existsSync(path));

@@ -11,24 +11,27 @@ import { signalSession } from './process-groups.ts';
 import { keepOutputBlocking } from './shared-output.ts';
 import type { Order, Result } from './supervisor.ts';
 
-/** SIGTERM comes this part of the TTL before SIGKILL. A renewal is normally confirmed long before. */
-const GRACE_PART = 0.2;
+/** The time between SIGTERM and SIGKILL, as a fraction of the TTL. A renewal is normally confirmed long before. */
+const GRACE_FRACTION = 0.2;
 const GRACE_MS_MAX = 10_000;
 /** Killed processes end at once, unless they wait for a device. */
 const KILL_MS_MAX = 1_000;
 
 export interface CommandOptions {
-  /** The file of the program `holdfast`, which also is the supervisor. */
+  /** The path of the `holdfast` executable, which also acts as the supervisor. */
   readonly program: string;
   /** Added to the environment of the command. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
 export interface SupervisedCommand {
-  /** Resolves when the command and all that it started have ended: with `isTooLate` if it could not start in time. */
+  /**
+   * Resolves when the command and all that it started have ended. The result has `isTooLate` if the command could not
+   * start in time.
+   */
   readonly ended: Promise<Result>;
   signal(signal: NodeJS.Signals): void;
-  /** SIGTERM now, and SIGKILL after this time, or before the lock can go to another holder. */
+  /** Sends SIGTERM now. SIGKILL follows after `graceMs`, or earlier if the lock could then go to another holder. */
   end(graceMs: number): void;
   /** Kills the command and all that it started before it returns. */
   kill(): void;
@@ -41,7 +44,7 @@ export function superviseCommand(
 ): SupervisedCommand {
   const { session } = grant;
   session.renewOften();
-  const ownGraceMs = Math.min(session.ttlMs * GRACE_PART, GRACE_MS_MAX);
+  const ownGraceMs = Math.min(session.ttlMs * GRACE_FRACTION, GRACE_MS_MAX);
   const supervisor = startSupervisor(program);
   const result = resultOf(supervisor);
   const order = (message: Order): void => {
@@ -76,7 +79,7 @@ export function superviseCommand(
     signal: (signal) => order({ type: 'signal', signal }),
     end,
     kill: () => {
-      // Afterwards, the number may belong to other processes.
+      // After the command has ended, the pid may have been reused.
       if (!isOver) tryKill(supervisor.pid);
     },
   };

@@ -41,12 +41,20 @@ export const FORWARDED: readonly NodeJS.Signals[] =
     ? ['SIGINT', 'SIGTERM', 'SIGHUP']
     : ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2'];
 
-/** These may mean something else than to end, such as to read the settings again. Only the command gets them, not its children. */
+/**
+ * Signals that need not mean termination: they may ask for a reload, for example. Only the command gets them, not its
+ * children.
+ */
 export const OTHER_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
 const MEMBERS_CHECK_MS = 50;
-/** systemd signals the processes of a unit one after another, so this one may get its signal a moment after the order. */
+/**
+ * Forwarding is delayed, because systemd signals the processes of a unit one after another. The supervisor may get its
+ * own signal just after the order to forward it.
+ */
 const FORWARD_DELAY_MS = 50;
-/** A signal that comes again within this time is the same request. A second one would end the clean-up of many programs. */
+/**
+ * A repeated signal within this time counts as the same request. Many programs abort their clean-up at a second signal.
+ */
 const ECHO_MS = 500;
 
 export const command: Command = {
@@ -71,7 +79,7 @@ class Supervisor {
     if (!process.connected) throw new HoldfastError('invalid-argument', command.usage);
     // `pkill -f holdfast` and `killall node` must miss this process, or it would assume that the command got the signal.
     process.title = 'lock-supervisor';
-    // They also reach this process, as a member of the group.
+    // Signals to the group also reach this process, because it is a member.
     for (const signal of FORWARDED) process.on(signal, () => this.#onSignal(signal));
     process.on('message', (order: Order) => this.#follow(order));
     // The process that renews the lock was killed.
@@ -111,7 +119,7 @@ class Supervisor {
   }
 
   #start([program = '', ...args]: readonly string[], env: NodeJS.ProcessEnv): void {
-    // This process or the other one may have been stopped meanwhile.
+    // The supervisor or its parent may have been suspended since the lock was acquired.
     if (clock.now() >= this.#deadlineMs - this.#graceMs) {
       this.#report({ isTooLate: true });
       return;
@@ -122,7 +130,10 @@ class Supervisor {
     this.#child.once('exit', (code, signal) => void this.#onExit({ code, signal }));
   }
 
-  /** A script or `npm run` ends at once at a signal, while the program that it has started still cleans up. */
+  /**
+   * Waits for the other processes after a signal. A script or `npm run` exits immediately, while the program that it
+   * started still cleans up.
+   */
   async #onExit(result: Result): Promise<void> {
     if (result.signal === 'SIGTERM') this.#wasToldToEnd = true;
     const isOrdered = Number.isFinite(this.#orderedKillMs);
@@ -136,7 +147,7 @@ class Supervisor {
   #terminate(): void {
     if (this.#isLost) return;
     this.#isLost = true;
-    // Final, also if a late renewal arrives: a command that has stopped serving must not keep its lock.
+    // A late renewal cannot postpone the kill: a command that has stopped serving must not keep its lock.
     this.#orderedKillMs = Math.min(this.#orderedKillMs, this.#deadlineMs);
     this.#signalGroup('SIGTERM');
   }

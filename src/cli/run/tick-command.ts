@@ -7,12 +7,15 @@ import { describeStartError } from './start-problem.ts';
 import { superviseCommand } from './supervised-command.ts';
 import type { Result } from './supervisor.ts';
 
-/** At its signal, the command gets SIGTERM, and SIGKILL after this time. Both come before the attempt is given up. */
+/**
+ * When the signal of the tick aborts, the command gets SIGTERM, and SIGKILL after this time. Both come before the
+ * attempt is given up.
+ */
 const GRACE_MS = STOP_MS - 3_000;
 /** If the supervisor does not answer, this process kills the command. */
 const KILL_MS = STOP_MS - 2_000;
 
-/** `program` is the file of the program `holdfast`. Rejects unless the command ends with the exit code 0. */
+/** `program` is the path of the `holdfast` executable. Rejects unless the command ends with the exit code 0. */
 export async function runTickCommand(
   { id, grant, signal }: Pick<Tick, 'id' | 'grant' | 'signal'>,
   command: readonly string[],
@@ -20,7 +23,7 @@ export async function runTickCommand(
 ): Promise<void> {
   signal.throwIfAborted();
   const running = superviseCommand(grant, command, { program, env: { HOLDFAST_TICK: id } });
-  // Another attempt can start soon after this, for instance because the client closes.
+  // The grant may end early, for instance because the client closes. Another attempt can then start soon.
   grant.onEnd(running.kill);
   let cancelKill = (): void => {};
   const unlink = onAbort(signal, () => {
@@ -36,7 +39,7 @@ export async function runTickCommand(
     const failure = `${program} ${describeFailure(program, result)}`;
     if (result.isLost || result.isTooLate) {
       grant.session.log('warn', `${id} runs again: ${failure}`, {});
-      // A late renewal may have kept the lock. Then the attempt would count as a failure of the command.
+      // A late renewal may have kept the lock. Without this release, the command would count as failed.
       await grant.release();
     }
     throw result.wasToldToEnd ? new JobTerminatedError(failure) : new Error(failure);
