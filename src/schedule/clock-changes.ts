@@ -16,10 +16,10 @@ const DAY_MS = 86_400_000;
 /** No zone changes its clocks twice in this time. */
 const STEP_MS = 14 * DAY_MS;
 const KEPT_MAX = 50;
-/** By zone and year, because it takes a millisecond to find them. */
+/** Caches the changes by zone and year, because it takes a millisecond to find them. */
 const FOUND = new Map<string, readonly ClockChange[]>();
 
-/** Returns the first such day of the next year, as `2027-03-28`. */
+/** Returns the first such day within a year from `nowMs`, as `2027-03-28`. */
 export function findDayWithoutRun(expression: Expression, nowMs: number): string | undefined {
   for (const { atMs, beforeMs, afterMs } of changesFrom(expression.timeZone, nowMs)) {
     const day = Math.floor((atMs + afterMs) / DAY_MS) * DAY_MS;

@@ -1,4 +1,4 @@
-/** Stores the expression of a process, and notices if its clock was wrong at this time. */
+/** Stores the cron expression of a process, and detects whether its clock was wrong when it did so. */
 import type { Clock } from '../base/clock.ts';
 import type { ClientContext } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
@@ -8,12 +8,12 @@ import { define, LATE_MS_MAX, type Rules, type ScheduleState } from './state.ts'
 import { type Change, changeState, readDecided } from './store.ts';
 import { tickId } from './tick.ts';
 
-/** Several processes may have the same `holder`. */
+/** Includes the host and the pid, because several processes may have the same `holder`. */
 export function processName({ identity }: ClientContext): string {
   return `${identity.holder} ${identity.host}:${identity.pid}`;
 }
 
-/** When a process stored its expression, on both clocks. */
+/** When a process stored its expression, on the wall clock and on the monotonic clock. */
 export interface Definition {
   readonly wallMs: number;
   readonly nowMs: number;
@@ -22,8 +22,8 @@ export interface Definition {
 }
 
 /**
- * Whether the clock was set after this definition and before the first tick. A machine may get the time only after its
- * start.
+ * Whether the clock was set after this definition and before the first tick. A machine may synchronize its clock only
+ * some time after it boots.
  */
 export function wasClockSet(
   definition: Definition | undefined,
@@ -37,8 +37,8 @@ export function wasClockSet(
 }
 
 /**
- * Stores the expression, once. With the `earlier` definition of this process, it only replaces one that was removed or stored
- * before the clock was set, and that of `ended`, a process that has ended.
+ * Stores the expression. `earlier` is set if this process has stored it before. Then an existing state is replaced only
+ * if it was removed, was stored before the clock was set, or was defined by `ended`, a process that has ended.
  */
 export async function storeExpression(
   context: ClientContext,

@@ -39,7 +39,7 @@ export function nextMoment(expression: Expression, afterMs: number): number | un
 
 /** Returns the newest moments up to `untilMs`, at most `count` of them, the oldest first. */
 export function newestMoments(expression: Expression, untilMs: number, count: number): number[] {
-  // The reference is exclusive, and whole seconds count.
+  // `previousRuns` excludes its start time and ignores milliseconds.
   const before = new Date(Math.floor(untilMs / 1_000) * 1_000 + 1_000);
   return parse(expression)
     .previousRuns(count, before)
@@ -47,7 +47,10 @@ export function newestMoments(expression: Expression, untilMs: number, count: nu
     .reverse();
 }
 
-/** Returns the first moment after `nowMs`. Errors: `invalid-argument`, also if there is none. */
+/**
+ * Returns the first moment after `nowMs`. Errors: `invalid-argument` if the expression or the time zone is invalid, or
+ * if no future time matches.
+ */
 export function checkExpression(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
   if (typeof cron !== 'string') throw refusal(`expected a cron expression, got ${String(cron)}`);

@@ -50,7 +50,10 @@ export class AttemptRecorder {
     await this.#persist(record, () => grant.held);
   }
 
-  /** Records a job that has finished although its lock was lost, as in an outage. False if another attempt has started. */
+  /**
+   * Records a job that has finished although its lock was lost, as in an outage. Returns false if another attempt has
+   * started.
+   */
   async recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
     const { context, name, rules, isStopped, onChange } = this.#options;
     const { atMs, attempts } = attempt.tick;
@@ -80,7 +83,8 @@ export class AttemptRecorder {
         return present && isOpen ? { state: handOver(present, atMs) } : {};
       });
     const removing = this.#persist(remove, () => grant.session.alive);
-    // Afterwards only the refusal is missing, and `stop` does not wait for that during an outage.
+    // The end of the session deletes the running key. Then only the refusal is left to record, and `stop` does not wait
+    // for that during an outage.
     await abortable(removing, grant.session.signal).catch(() => {});
   }
 

@@ -4,7 +4,7 @@
  *   schedule/billing                  the state
  *   schedule/billing/1767229200000    exists while an attempt of this tick runs; it ends with the lease of its process
  *   tick/billing/001767229200000      the report on a tick
- *   tick/billing/001767229200000-…    the report on the ticks of a period, which were all skipped, by its last tick
+ *   tick/billing/001767229200000-…    the report on the ticks of a period, which were all skipped; keyed by its end
  */
 import { type Bytes, binaryString, text } from '../base/bytes.ts';
 import { decodeComponent } from '../base/decode-component.ts';

@@ -10,7 +10,10 @@ import { LATE_MS_MAX, MISSED, type OpenTick, type ScheduleState } from './state.
 import type { Change } from './store.ts';
 import { tickId } from './tick.ts';
 
-/** The lock is tried once a second. Another process of the schedule changes the state long before this. */
+/**
+ * An error is logged after this many failed tries of the lock, one per second. If another process of the schedule held
+ * the lock, it would have changed the state long before.
+ */
 const BLOCKED_TRIES = 10;
 
 export class ScheduleReporter {
@@ -18,7 +21,7 @@ export class ScheduleReporter {
   readonly #delayMs: number;
   readonly #context: ClientContext;
   readonly #createdMs: number;
-  /** How often the lock was taken while the state had this version. */
+  /** How many tries have found the lock held while the state had this version. */
   #blocked = { version: 0, tries: 0 };
 
   constructor(schedule: string, delayMs: number, context: ClientContext) {
@@ -40,14 +43,17 @@ export class ScheduleReporter {
     for (const { state, why } of reports) this.#onEnd(why === MISSED ? MISSED : state);
   }
 
-  /** A job that runs at the start of a program surprises its operator. */
+  /** Logs why an overdue tick runs, because a job that runs at the start of a program surprises its operator. */
   #explainEarlierTick({ atMs, attempts, isBackfill }: OpenTick): void {
     if (attempts > 1 || isBackfill || atMs + this.#delayMs >= this.#createdMs) return;
     const id = tickId(this.#schedule, atMs);
     this.log('info', `${id} runs now, because it was due before this process had the schedule`);
   }
 
-  /** Otherwise a schedule would be silent for as long as a clock was ahead, without a reason. */
+  /**
+   * Logs an error if the decided moment is in the future. Otherwise a clock that was ahead would stall the schedule
+   * without explanation.
+   */
   onDecided({ decidedMs, by }: ScheduleState): void {
     if (decidedMs <= this.#context.authority.clock.wall() + LATE_MS_MAX) return;
     const schedule = this.#schedule;
@@ -56,7 +62,10 @@ export class ScheduleReporter {
     this.#context.log('error', text, { schedule });
   }
 
-  /** A lock or an election with the name of the schedule would otherwise stop it without a message. */
+  /**
+   * Logs an error if the lock stays held. Otherwise a lock or an election with the name of the schedule would block it
+   * silently.
+   */
   onLockTry(lock: string, version: number, isAcquired: boolean): void {
     if (isAcquired || version !== this.#blocked.version) this.#blocked = { version, tries: 0 };
     if (isAcquired || ++this.#blocked.tries !== BLOCKED_TRIES) return;
@@ -74,7 +83,7 @@ export class ScheduleReporter {
     this.#onEnd('refused');
   }
 
-  /** By default, for work that is tried again. */
+  /** The default level is meant for work that is retried. */
   onError(error: unknown, message: string, level: LogLevel = levelOfRetry(error)): void {
     if (!this.#context.closing()) this.log(level, `${message}: ${describeError(error)}`, error);
   }
@@ -90,7 +99,7 @@ export class ScheduleReporter {
   }
 }
 
-/** A lost process and an outage are expected. */
+/** A lost grant, a lost session and an outage are expected, so they are only warnings. */
 function levelOfRetry(error: unknown): LogLevel {
   const isLost = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'session-lost');
   return isLost || isTransient(error) ? 'warn' : 'error';

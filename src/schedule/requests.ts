@@ -1,4 +1,7 @@
-/** The ticks that a process has asked for with `run`, until their end. It starts them also while it stops. */
+/**
+ * Tracks the ticks that this process has requested with `run`, until they end. The process starts them even while it is
+ * stopping.
+ */
 import { mayStart, type OpenTick, type ScheduleState } from './state.ts';
 
 interface Request {
@@ -26,7 +29,7 @@ export class Requests {
     return tick.attempts === 0 && [...this.#requests].some(({ atMs }) => atMs === tick.atMs);
   }
 
-  /** Whether all ticks have started that can. A pause holds back those that wait. */
+  /** Whether all requested ticks have started, except those that a pause holds back. */
   areStarted(state: ScheduleState | undefined): boolean {
     const isAdding = [...this.#requests].some(({ atMs }) => atMs === undefined);
     return !isAdding && !state?.open.some((tick) => this.includes(tick) && mayStart(state, tick));

@@ -9,12 +9,17 @@ import { atomicJobs, type Job, type Tick } from './tick.ts';
 
 const INSIDE_JOB = new AsyncLocalStorage<true>();
 
-/** After its signal, a job has this time to end. Then its attempt is over, and guards refuse what it still does. */
+/**
+ * After its signal aborts, a job has this long to end. Then its attempt is over, and guards refuse what it still does.
+ */
 export const STOP_MS = 10_000;
-/** The length of a stored result or error. */
+/** The maximum length of a stored result or error. */
 const RESULT_LENGTH_MAX = 1_000;
 
-/** Returns the result as JSON. Settles when the job ends, or `STOP_MS` after its signal. `stop` aborts the signal of the tick. */
+/**
+ * Returns the result as JSON. Settles when the job ends, or `STOP_MS` after its signal aborts. `stop` aborts the signal
+ * of the tick.
+ */
 export async function runJob(
   job: Job,
   tick: Tick,
@@ -58,7 +63,7 @@ export function isInsideJob(): boolean {
   return INSIDE_JOB.getStore() === true;
 }
 
-/** A job may throw any value, also one that has no text. */
+/** A job may throw any value, even one that cannot be converted to a string. */
 export function describeError(error: unknown): string {
   try {
     // The message of `fetch` says only that it has failed.

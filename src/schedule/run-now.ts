@@ -68,7 +68,7 @@ async function waitForReport(
   for await (const update of followWhileOpen(context, range, { signal })) {
     const kvs = update.type === 'state' ? update.kvs : update.events.map(({ kv }) => kv);
     if (kvs[0]) return parseReport(kvs[0]);
-    // The range is read again after each loss of history. The first read may come after one, too.
+    // The range is read again after each loss of history. History may also have been lost before the first read.
     if (update.type === 'state' && (await isLost())) {
       const text = `the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
       throw new HoldfastError('job-failed', text);
@@ -77,7 +77,7 @@ async function waitForReport(
   return undefined;
 }
 
-/** Otherwise the call would look like a program that hangs. */
+/** Logs what the tick waits for, because the call would otherwise seem to hang. */
 async function warnUnlessStarted(
   context: ClientContext,
   name: string,

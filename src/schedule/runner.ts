@@ -2,9 +2,9 @@
  * One schedule in this process: waits until its next tick is due, takes the lock with the name of the schedule, and
  * runs the job under it.
  *
- * Every process that has the schedule follows its state. The one that made the last step leads: it triggers the next
- * tick at once, and the others only if it has not done so after `STANDBY_MS`. The lock and the stored state ensure
- * that a tick is never started twice at a time, whichever process triggers it.
+ * Every process that has the schedule follows its state. The process that made the last step is the leader, and
+ * triggers the next tick as soon as it is due. The others trigger it only after `STANDBY_MS`. The lock and the stored
+ * state ensure that two attempts of a tick never run at the same time, whichever process triggers it.
  */
 import { AsyncResource } from 'node:async_hooks';
 import { sleep } from '../base/clock.ts';
@@ -52,9 +52,12 @@ interface RunningAttempt {
 
 /** How often `stop` looks whether the requested ticks have started. */
 const REQUESTS_CHECK_MS = 100;
-/** Others trigger a tick after this time if the leader does not. */
+/** The other processes trigger a tick after this time if the leader does not. */
 const STANDBY_MS = 1_000;
-/** Later ticks get their timer in one of the next rounds, because the wall clock may change until then. */
+/**
+ * The interval at which timers are set again. A tick more than two rounds away gets no timer yet, because the wall
+ * clock may change before it is due.
+ */
 export const ROUND_MS = 30_000;
 
 /**
@@ -79,14 +82,14 @@ export class ScheduleRunner implements Schedule {
   readonly #requests = new Requests();
   #isStopping = false;
   #isStarting = false;
-  /** The expression of this process was stored. Later, that of another process may have replaced it. */
+  /** Set once this process has stored its expression. Another process may have replaced the expression since then. */
   #definition: Definition | undefined;
   /** The last call of `#onDue`. It never rejects. */
   #starting: Promise<void> | undefined;
   readonly #stopped = new AbortController();
   /** The last call of `define`. It never rejects. */
   #defining: Promise<boolean> | undefined;
-  /** No further start before this time, on the clock that never jumps. */
+  /** No further start before this time, on the monotonic clock. */
   #pausedUntilMs = 0;
   #dueSinceMs = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => {};
@@ -133,10 +136,11 @@ export class ScheduleRunner implements Schedule {
   async #stop(): Promise<void> {
     this.#isStopping = true;
     this.setTimer();
-    // A job may stop its own schedule. Requested ticks may be waiting for that job, and so may other jobs that stop it.
+    // A job may stop its own schedule, and then must not wait: requested ticks may be waiting for that job, and so may
+    // other jobs that call `stop`.
     const isInJob = [...this.#attempts.values()].some(({ grant }) => isInWorkOf(grant));
-    if (!isInJob && !this.#requests.areStarted(this.#state)) await this.#startRequested();
-    // Otherwise the expression could overwrite that of the schedule which replaces this one.
+    if (!isInJob && !this.#requests.areStarted(this.#state)) await this.#waitForRequestedTicks();
+    // Aborts a pending `define`, which could overwrite the expression of a schedule that replaces this one.
     this.#stopped.abort();
     this.setTimer();
     await this.#defining;
@@ -144,8 +148,8 @@ export class ScheduleRunner implements Schedule {
     if (!isInJob) await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
   }
 
-  /** During an outage, the ticks are left to the next process. */
-  async #startRequested(): Promise<void> {
+  /** Waits until the requested ticks have started. During an outage, they are left to the next process. */
+  async #waitForRequestedTicks(): Promise<void> {
     try {
       const { signal } = await this.#context.session();
       while (!this.#requests.areStarted(this.#state))
@@ -178,7 +182,7 @@ export class ScheduleRunner implements Schedule {
     return !this.#isStopping || this.#requests.includes(tick);
   }
 
-  /** Back-filled ticks run one by one, also if ticks may overlap. */
+  /** Back-filled ticks run one by one, even if ticks may overlap. */
   #isOtherBackfillRunning({ atMs }: OpenTick): boolean {
     const { open = [] } = this.#state ?? {};
     return open.some((other) => other.isBackfill && other.atMs !== atMs && this.#isRunning(other));
@@ -193,8 +197,8 @@ export class ScheduleRunner implements Schedule {
   }
 
   /**
-   * Stores the expression of this process, once. Afterwards it only replaces that of `ended`, a process that has ended.
-   * Returns false if the authority has refused it.
+   * Stores the expression of this process. A later call does not replace the expression of another process, except that
+   * of `ended`, a process that has ended. Returns false if the expression could not be stored.
    */
   define(ended?: string): Promise<boolean> {
     const onFailure = (error: unknown): boolean => {
@@ -223,7 +227,7 @@ export class ScheduleRunner implements Schedule {
     };
     const stored = await storeExpression(this.#context, this.name, this.#settings, about);
     this.#definition = stored.definition;
-    // The authority reports only changes.
+    // The watch reports only changes, so it would not deliver a state that was stored already.
     this.update(stored.state);
   }
 
@@ -232,21 +236,24 @@ export class ScheduleRunner implements Schedule {
     return wasClockSet(this.#definition, this.#state, this.#context.authority.clock);
   }
 
-  /** The process that has stored another expression than that of this process. */
+  /** The process that stored the current expression, if it differs from the expression of this process. */
   get otherDefiner(): string | undefined {
     const { cron, timeZone } = this.#settings;
     const isSame = this.#state?.cron === cron && this.#state.timeZone === timeZone;
     return isSame ? undefined : this.#state?.definedBy;
   }
 
-  /** What the authority has of this schedule. */
+  /** This schedule as the authority stores it. */
   get stored(): StoredSchedule | undefined {
     const state = this.#state;
     if (!state || state.isRemoved) return undefined;
     return { name: this.name, state, runningMs: [...this.#running] };
   }
 
-  /** Takes over a change. Those that this process has made are known before the authority reports them. */
+  /**
+   * Applies a new state. Ignores an older version, because this process applies its own changes before the watch
+   * reports them.
+   */
   update(state: ScheduleState | undefined): void {
     if (state && this.#state && state.version < this.#state.version) return;
     if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
@@ -267,13 +274,13 @@ export class ScheduleRunner implements Schedule {
     this.#state = undefined;
   }
 
-  /** Sets the timer for what is to do next. */
+  /** Sets the timer for the next thing to do. */
   setTimer(): void {
     this.#cancelTimer();
     if (this.#isStarting) return;
     const { clock } = this.#context.authority;
     const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
-    // Changes of the state must not postpone a standby again and again.
+    // Keeps the earliest due time, so that changes of the state do not restart the standby delay again and again.
     this.#dueSinceMs = inMs > 0 ? clock.now() + inMs : Math.min(this.#dueSinceMs, clock.now());
     if (inMs > 2 * ROUND_MS) return;
     const isLeader = this.#state?.by === this.#context.identity.holder;
@@ -284,13 +291,13 @@ export class ScheduleRunner implements Schedule {
     this.#cancelTimer = clock.wakeAt(atMs, wake, true);
   }
 
-  /** When there is something to do, by the wall clock. Infinity: not before the next change. */
+  /** The wall time at which there is something to do, or infinity if there is nothing until the next change. */
   #dueMs(): number {
     if (!this.#state) return Number.POSITIVE_INFINITY;
     const { nextMs = Number.POSITIVE_INFINITY, open } = this.#state;
     const { overlap, delayMs } = this.#settings;
     if (overlap !== 'allow' && (this.#running.size > 0 || this.#attempts.size > 0)) {
-      // Also after `stop`, because no other process can cancel the attempt.
+      // This applies even after `stop`, because no other process can cancel the attempt.
       const canCancel = overlap === 'cancel' && !this.#state.paused && this.#cancellable.length > 0;
       return canCancel ? nextMs + delayMs : Number.POSITIVE_INFINITY;
     }
@@ -348,7 +355,7 @@ export class ScheduleRunner implements Schedule {
     const context = this.#context;
     const { clock } = context.authority;
     if (this.wasClockSet) await this.#store({ wait: 0 });
-    const lock = this.#lockOf(this.#firstMs(clock.wall()));
+    const lock = this.#lockOf(this.#nextTickMs(clock.wall()));
     const grant = await new Lock(lock, context).tryAcquire();
     this.#reporter.onLockTry(lock, this.#state?.version ?? 0, grant !== undefined);
     if (!grant) return false;
@@ -370,7 +377,7 @@ export class ScheduleRunner implements Schedule {
         return { ...next, state: { ...next.state, by, seenMs: clock.wall() } };
       };
       const change = await changeState(context, this.name, step, { grant }).catch((error) => {
-        // It may have been stored, and every process would wait for the end of the tick.
+        // The start may have been stored despite the error. Then every process would wait for the end of this attempt.
         if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
         throw error;
       });
@@ -387,7 +394,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   /** The tick that is probably started next. */
-  #firstMs(wallMs: number): number {
+  #nextTickMs(wallMs: number): number {
     const { open = [], nextMs = 0 } = this.#state ?? {};
     const isReady = (tick: OpenTick): boolean =>
       (tick.notBeforeMs ?? 0) <= wallMs && !this.#isRunning(tick) && this.#mayStart(tick);
@@ -412,7 +419,7 @@ export class ScheduleRunner implements Schedule {
       hasBegun = true;
       return this.#attempt(grant, tick, stop);
     };
-    // If it has begun, the grant was lost, which the attempt has reported.
+    // A failure after the work has begun means that the grant was lost, which `#attempt` has already reported.
     const onFailure = (): unknown => hasBegun || this.#recorder.handOver(grant, tick.atMs);
     const end = (): void => {
       this.#attempts.delete(tick.atMs);
@@ -443,7 +450,7 @@ export class ScheduleRunner implements Schedule {
       if (isRefused) this.#reporter.onRefused(id, grant, error);
       else this.#reporter.log('info', `its job has left ${id} to the next process`);
       await this.#recorder.handOver(grant, atMs, isRefused);
-      // The others start the tick meanwhile.
+      // Pauses, so that another process starts the tick.
       if (!isRefused) this.#pause(2 * STANDBY_MS);
     }
   }
@@ -459,7 +466,7 @@ export class ScheduleRunner implements Schedule {
       if (this.#isStopping && error instanceof JobTerminatedError) await grant.release();
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
       const level = state === 'failed' ? 'error' : 'warn';
-      // The code does not count, because the error may concern another lock or server.
+      // The log level ignores the error code, because the job's error may concern another lock or server.
       if (grant.held) this.#reporter.onError(error, `${tick.id} ${state}`, level);
       return { state, why: describeError(error) };
     } finally {

@@ -1,6 +1,6 @@
 /**
- * All schedules of one client. One watch follows the schedules of the namespace. A member of the group
- * `schedulers` shows that this process is alive, also while nothing is due.
+ * All schedules of one client. One watch follows the schedules of the namespace. Membership in the group `schedulers`
+ * shows that this process is alive, even while nothing is due.
  */
 import { binaryString, utf8 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
@@ -48,7 +48,10 @@ export interface ScheduleOptions {
   readonly backOff?: Duration | undefined;
   /** The signal of an attempt aborts after this time. Default: none. */
   readonly timeLimit?: Duration | undefined;
-  /** Each schedule starts its ticks later by a fixed part of this time, so that not all start at midnight. Default 0. */
+  /**
+   * Delays all ticks by a fixed fraction of this time, derived from the name, so that not all schedules start at
+   * midnight. Default 0.
+   */
   readonly jitter?: Duration | undefined;
 }
 
@@ -81,11 +84,11 @@ const KEPT_MS = 30 * DAY_MS;
 export class Scheduler {
   readonly #context: ClientContext;
   readonly #schedules = new Map<string, ScheduleRunner>();
-  /** Stopped schedules whose name another one has taken. Their jobs may still have to be cancelled. */
+  /** Stopped schedules that a new schedule of the same name has replaced. Their jobs may still have to be cancelled. */
   readonly #replaced = new Set<ScheduleRunner>();
-  /** The rest of the keys of all ticks that run, also for schedules that this process may get later. */
+  /** The keys of all running ticks, without the prefix. Includes schedules that this process may add later. */
   readonly #runningKeys = new Set<string>();
-  /** The schedules on the authority are known. */
+  /** The watch has delivered the initial state of the schedules. */
   #isFollowing = false;
   #member: Membership | undefined;
   /** Schedules that are not stored yet, or whose expression may have changed. */
@@ -200,7 +203,7 @@ export class Scheduler {
     await new Promise<void>((resolve) => member.onEnd(resolve));
   }
 
-  /** Awaits nothing else, because a tick would be missed. */
+  /** Awaits nothing but the sleep, because a delayed round could miss a tick. */
   async #setTimers(signal: AbortSignal): Promise<void> {
     await sleep(this.#context.authority.clock, ROUND_MS, signal);
     for (const schedule of this.#replaced) {
@@ -227,7 +230,8 @@ export class Scheduler {
 
   /**
    * The process that started last decides about the expression. It may have had older code than the others, for
-   * instance because it was restarted during a deployment. So after its end, the others store theirs.
+   * instance because it was restarted during a deployment. So when it has ended, the other processes store their
+   * expression again.
    */
   async #replaceExpressions(): Promise<void> {
     const others = [...this.#schedules.values()].filter(({ otherDefiner }) => otherDefiner);
@@ -241,8 +245,8 @@ export class Scheduler {
   }
 
   /**
-   * The clock of this machine may be ahead. So it does not decide that another program has ended, and the history of a
-   * schedule ages only while its own processes run it.
+   * Deletes old reports and removed schedules. The clock of this machine may be ahead, so it is not used to conclude
+   * that another program has ended. The history of a schedule ages only while its own processes run it.
    */
   async #cleanUp(wallMs: number): Promise<void> {
     const context = this.#context;
@@ -269,10 +273,10 @@ export class Scheduler {
     }
   }
 
-  /** Stores the schedules, a part of them at a time, because requests of thousands at once would time out. */
+  /** Stores the schedules with limited concurrency, because thousands of simultaneous requests would time out. */
   #define(schedules: Iterable<ScheduleRunner>): void {
     for (const schedule of schedules) this.#unstored.add(schedule);
-    // Others would replace the expression of a process that is no member.
+    // Waits for the membership, because other processes replace the expression of a process that is not in the group.
     if (this.#isDefining || !this.#isFollowing || !this.#member) return;
     this.#isDefining = true;
     const failed: ScheduleRunner[] = [];

@@ -37,7 +37,7 @@ export class Schedules {
     return found.map((schedule) => statusOf(schedule, wallMs));
   }
 
-  /** What became of the ticks, the newest first. Reports are kept for 30 days before the last tick. */
+  /** What became of the ticks, the newest first. Reports are kept for 30 days, counted back from the last tick. */
   async history(name: string, options: HistoryOptions = {}): Promise<TickReport[]> {
     const { limit = 20, ...limits } = options;
     return await readReports(this.#context, name, { ...limits, limit });
@@ -48,7 +48,10 @@ export class Schedules {
     return await new Group(SCHEDULERS, this.#context).members(options);
   }
 
-  /** Skips new ticks until `resume`, and holds back those that wait, also from an earlier `run` or `backfill`. A tick that runs goes on. */
+  /**
+   * Skips new ticks until `resume`. Holds back waiting ticks, including those of an earlier `run` or `backfill`. A
+   * running tick continues.
+   */
   async pause(name: string, options?: WaitOptions): Promise<void> {
     await this.#change(name, pause, options);
   }
@@ -69,7 +72,7 @@ export class Schedules {
   /**
    * Adds the ticks from `from` to `until` that have passed and never started: skipped ones, and those from before the
    * schedule existed. They run one after the other, after ticks that are due. Returns their moments. At most 100 ticks
-   * of a schedule can wait. Errors: `invalid-argument`, also if the history of this time was removed.
+   * of a schedule can wait. Errors: `invalid-argument`, for example if the history of this period was removed.
    */
   async backfill(name: string, from: Date, until: Date, options?: WaitOptions): Promise<Date[]> {
     const limits = await this.#scheduler.ensureStored(name, options);
@@ -77,8 +80,9 @@ export class Schedules {
   }
 
   /**
-   * Removes a schedule that no program has any more, and cancels its ticks. Running jobs get their signal. The history stays for 30 days. A process that
-   * still has the schedule makes it again within a minute. Errors: `invalid-argument`.
+   * Removes a schedule that no program has any more, and cancels its ticks. The signals of running jobs abort. The
+   * history stays for 30 days. A process that still has the schedule recreates it within a minute. Errors:
+   * `invalid-argument`.
    */
   async remove(name: string, options?: WaitOptions): Promise<void> {
     const limits = await this.#scheduler.ensureStored(name, options);

@@ -1,10 +1,10 @@
 /**
  * The state of a schedule, and the steps that change it. The steps are pure; each is stored in one transaction.
  *
- * A tick is one moment of a schedule. `next` is the only moment that is computed in advance, and `decided` is the
- * newest one that was decided. It only rises, so no moment up to it can become a tick again by itself. `backfill` adds
- * moments that were decided, but never started. The history shows which these are, so it is not possible for moments
- * that the history has forgotten. A tick has these states:
+ * A tick is one moment of a schedule. A due moment is *decided*: it is either opened or skipped. `nextMs` is the only
+ * moment that is computed in advance, and `decidedMs` is the newest decided moment. `decidedMs` only rises, so no
+ * moment up to it becomes due again. `backfill` adds moments that were decided, but never started. It finds them in
+ * the history, so it refuses periods whose history was removed. A tick has these states:
  *
  *   due ──▶ skipped                  paused, missed, or the previous tick still ran; also an open tick that a newer one replaces
  *    └────▶ open ──▶ started ──▶ done | failed | cancelled
@@ -25,12 +25,12 @@ export interface OpenTick {
   readonly failures: number;
   /** The next attempt starts after this time. */
   readonly notBeforeMs?: number | undefined;
-  /** It waits for the ticks that are due by themselves, and does not count as the previous one of any. */
+  /** A back-filled tick waits for regular ticks, and does not count as the previous tick under the overlap rule. */
   readonly isBackfill?: boolean | undefined;
-  /** A caller has asked for this tick since the last `pause`, so it starts also while the schedule is paused. */
+  /** A caller has asked for this tick since the last `pause`, so it starts even while the schedule is paused. */
   readonly isRequested?: boolean | undefined;
   readonly refused?: number | undefined;
-  /** How many attempts their processes have left to others, as at a shutdown. */
+  /** How many attempts were handed over to another process, as at a shutdown. */
   readonly left?: number | undefined;
 }
 
@@ -47,13 +47,13 @@ export interface ScheduleState extends Expression {
   readonly paused?: boolean | undefined;
   /** The delay by `jitter`, so that other processes can tell whether a tick is late. */
   readonly delayMs?: number | undefined;
-  /** It does not run until a process defines it again. The record stays for as long as the history. */
+  /** A removed schedule does not run until a process defines it again. Its record stays for as long as the history. */
   readonly isRemoved?: boolean | undefined;
   /** The process that defined the schedule last; see `processName`. */
   readonly definedBy: string;
   /** When a tick last succeeded. */
   readonly doneMs?: number | undefined;
-  /** The holder that made the last step. It triggers the next tick, and others only if it does not. */
+  /** The holder that made the last step. It triggers the next tick. Other processes do so only if it fails to. */
   readonly by: string;
   /** When a process with this schedule last changed the state, or when it was removed. */
   readonly seenMs: number;
@@ -80,16 +80,16 @@ export interface TickReport {
   /** Why it was skipped, or the error. */
   readonly why?: string | undefined;
   readonly attempts?: number | undefined;
-  /** How many attempts their processes have lost, or left to others. */
+  /** How many attempts were lost with their process, or handed over to another process. */
   readonly takenOver?: number | undefined;
-  /** How many of these came back later. Their result was refused, because their token was old. */
+  /** How many of the lost attempts came back later. Their result was refused, because their token was old. */
   readonly refused?: number | undefined;
   /** The time of the last attempt. */
   readonly startedMs?: number | undefined;
   readonly endedMs?: number | undefined;
   readonly by?: string | undefined;
   readonly token?: string | undefined;
-  /** What the job returned, as JSON. Above 1,000 characters it is a JSON string with their beginning. */
+  /** What the job returned, as JSON. A result above 1,000 characters is truncated and stored as a JSON string. */
   readonly result?: string | undefined;
 }
 
@@ -112,11 +112,14 @@ export type Outcome = Pick<TickReport, 'state' | 'why' | 'result'>;
 
 /** A tick that starts later than this was missed. */
 export const LATE_MS_MAX = 60_000;
-/** Why a tick was skipped that no process could run in time. */
+/** The reason in the report of a tick that no process could run in time. */
 export const MISSED = 'missed' as const;
-/** A tick fails after this many lost attempts, because it may be what ends the processes. */
+/** A tick fails after this many lost attempts, because its job may be what kills the processes. */
 const LOST_MAX = 5;
-/** While this many ticks are open, no more can be added. Due ones are skipped, unless the open ones are back-filled. */
+/**
+ * With this many open ticks, no more can be added, and due ticks are skipped. Back-filled ticks do not count toward the
+ * limit for due ticks.
+ */
 export const OPEN_MAX = 100;
 const BACK_OFF_MS_MAX = 3_600_000;
 
@@ -168,7 +171,7 @@ export function define(
     return present.definedBy === definedBy ? present : { ...present, definedBy };
   }
   const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
-  // With the time of the definition, other processes notice that the clock was ahead.
+  // `decidedMs` includes the time of the definition, so that other processes notice if this clock was ahead.
   const decidedMs = Math.max(about.decidedMs, present?.decidedMs ?? 0, isDue ? 0 : nowMs);
   const nextMs = isDue ? present.nextMs : nextMoment({ cron, timeZone }, decidedMs);
   const forgottenMs = about.decidedMs || undefined;
@@ -176,7 +179,7 @@ export function define(
   return { version: 0, open: [], forgottenMs, ...present, ...defined, isRemoved: undefined };
 }
 
-/** While a schedule is paused, only ticks start that were asked for since then. */
+/** While a schedule is paused, a tick starts only if it was requested after the pause began. */
 export function mayStart({ paused }: ScheduleState, tick: OpenTick): boolean {
   return !paused || tick.isRequested === true;
 }
@@ -241,7 +244,7 @@ export function finish(
     (tick?.failures ?? 0) > 0 &&
     present.open.some((one) => one.attempts === 0 && !one.isRequested);
   const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
-  // `start` then opens all ticks that were delayed by catching up.
+  // With `missed: 'all'`, ticks that were delayed by catching up stay undecided here, so that `start` opens them all.
   const keepsAll =
     rules.missed === 'all' && !paused && (tick?.isBackfill || isOnlyLate(present, attempt));
   const decided =
@@ -267,7 +270,10 @@ export function finish(
   return { state: { ...state, open: others, doneMs }, reports: [...reports, report] };
 }
 
-/** Only the newest scheduled tick waits, unless all have to run. Otherwise each takeover would add one. */
+/**
+ * Skips all waiting scheduled ticks but the newest, unless all have to run. Otherwise each takeover would add a waiting
+ * tick.
+ */
 function keepNewestWaiting(step: Step, { overlap, missed }: Rules): Step {
   if (missed === 'all' || overlap === 'allow') return step;
   const { open } = step.state;
@@ -299,7 +305,7 @@ function reportOf({ tick, ...about }: Attempt, outcome: Outcome): TickReport {
   return { atMs, ...outcome, attempts, takenOver, refused, ...about };
 }
 
-/** Ticks that are due by themselves come before those that were back-filled. */
+/** Regular ticks come before back-filled ticks. */
 function inOrder(open: readonly OpenTick[]): readonly OpenTick[] {
   return [...open.filter((tick) => !tick.isBackfill), ...open.filter((tick) => tick.isBackfill)];
 }
@@ -319,8 +325,8 @@ export function periodOf(dates: { readonly from: Date; readonly until: Date }): 
 }
 
 /**
- * Opens the moments of a period that have passed and never started, and returns them, too. `reports` are those on its
- * ticks, read after the state. Errors: `invalid-argument`.
+ * Opens the moments of a period that have passed and never started, and returns them, too. `reports` is the history of
+ * the period, and must be read after the state. Errors: `invalid-argument`.
  */
 export function backfill(
   present: ScheduleState,

@@ -29,13 +29,13 @@ import {
   type TickReport,
 } from './state.ts';
 
-const DELETED_AT_ONCE = 2_000;
+const DELETE_BATCH_SIZE = 2_000;
 
 /** The newest moment that a removed schedule has decided. The keys of a transaction are relative to the namespace. */
 const DECIDED_KEY = reservedKey('', 'schedules', 'decided');
 const runningKey = (name: string, atMs: number): Bytes =>
   reservedKey('', 'schedule', name, String(atMs));
-/** Ticks of a period that are back-filled have reports of their own beside that of the period. */
+/** Periods and ticks have different keys, so a back-filled tick does not overwrite the report of its period. */
 function reportKey(name: string, { atMs, untilMs }: Pick<TickReport, 'atMs' | 'untilMs'>): Bytes {
   const first = paddedMs(atMs);
   return reservedKey(
@@ -126,9 +126,9 @@ export async function addTick(
 }
 
 /**
- * Adds the ticks of a period that never started, and returns their moments. The first read of the step is that of the
- * state. An attempt that ends, and a report that is removed, change the state. So if it is still the same at the end,
- * the reports were complete.
+ * Adds the ticks of a period that never started, and returns their moments. The state is read before the reports, and
+ * it changes whenever an attempt ends or a report is removed. So if it is unchanged at the commit, the reports were
+ * complete.
  */
 export async function addPeriod(
   context: ClientContext,
@@ -184,7 +184,10 @@ export function storeRunning(at: Transaction, name: string, atMs: number, grant:
   at.put(runningKey(name, atMs), String(grant.token), grant.session.id);
 }
 
-/** Whether an earlier attempt still runs. Its lock has another name if its process has another rule for overlaps. */
+/**
+ * Whether an earlier attempt still runs. The lock does not rule that out: a process with a different overlap rule may
+ * use a different lock.
+ */
 export async function isRunning(
   at: Transaction,
   name: string,
@@ -193,7 +196,7 @@ export async function isRunning(
   return attempts > 1 && (await at.get(runningKey(name, atMs))) !== undefined;
 }
 
-/** Returns false if the attempt is no longer recorded as running. Leaves the record of a newer one. */
+/** Returns false if the attempt is no longer recorded as running. Keeps the record of a newer attempt. */
 export async function deleteRunning(
   at: Transaction,
   name: string,
@@ -227,7 +230,7 @@ export async function deleteRemoved(
   });
 }
 
-/** Removes the reports on ticks before `beforeMs`. Before that, the state stores the newest moment of them. */
+/** Removes the reports on ticks before `beforeMs`. First stores their newest moment in the state, as `forgottenMs`. */
 export async function forgetReports(
   context: ClientContext,
   name: string,
@@ -245,7 +248,7 @@ export async function forgetReports(
     if (!present || forgottenMs <= (present.forgottenMs ?? 0)) return {};
     return { state: { ...present, forgottenMs } };
   });
-  // Not those that were added meanwhile.
+  // Deletes only up to `forgottenMs`, which keeps newer reports that were added meanwhile.
   const last = reservedKey(namespace, 'tick', name, `${paddedMs(forgottenMs)}~`);
   await deleteInSteps(context, key, last);
 }
@@ -253,10 +256,10 @@ export async function forgetReports(
 /** Engines limit what one transaction deletes, and a schedule may leave 86,400 reports a day. */
 async function deleteInSteps(context: ClientContext, key: Bytes, end: Bytes): Promise<void> {
   const { engine } = context.authority;
-  const page = { key, end, keysOnly: true, limit: DELETED_AT_ONCE + 1 };
+  const page = { key, end, keysOnly: true, limit: DELETE_BATCH_SIZE + 1 };
   for (let hasMore = true; hasMore; ) {
     const { kvs } = await readWithRetry(context, () => engine.range(page));
-    const next = kvs[DELETED_AT_ONCE];
+    const next = kvs[DELETE_BATCH_SIZE];
     const success = [{ type: 'delete', key, end: next?.key ?? end } as const];
     await withLimits(context, {}, (interruption) =>
       retryUntilAnswered(context.authority, () => engine.txn({ success }), interruption),

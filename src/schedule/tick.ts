@@ -54,7 +54,10 @@ export class Tick {
 
 export type Job = (tick: Tick) => unknown;
 
-/** Jobs that do all of their work or none. If one returns, its tick is done, although its signal may have aborted meanwhile. */
+/**
+ * Jobs that do all of their work or none. If such a job returns, its tick is done, even if its signal has aborted
+ * meanwhile.
+ */
 export const atomicJobs: WeakSet<Job> = new WeakSet();
 
 /** A job was ended from outside, as systemd does with all processes of a service. During a shutdown, its tick runs again. */
