@@ -64,16 +64,13 @@ export interface ClientOptions {
    * 10 s.
    */
   readonly wait?: Duration | undefined;
-  /** The time for which the locks of this client stay taken after it was lost. Default 10 s. */
+  /** How long the locks of this client stay taken after it crashes or loses its connection. Default 10 s. */
   readonly ttl?: Duration | undefined;
-  /**
-   * The largest difference in speed between the clocks of this process and the authority. Default 0.05 (5
-   * %).
-   */
+  /** The largest difference in speed between the clocks of this process and the authority. Default 0.05 (5 %). */
   readonly drift?: number | undefined;
   /**
-   * A text before all names, which separates applications on one authority: with `shop/` the lock `a` is
-   * `shop/a`. Default none.
+   * A prefix for all names, which separates applications on one authority: with `shop/` the lock `a` is `shop/a`.
+   * Default none.
    */
   readonly namespace?: string | undefined;
   /** The name of this holder for other clients. Default `host:pid`. */
@@ -112,7 +109,7 @@ const CLIENT_OPTIONS: OptionNames<ClientOptions> = {
   clock: true,
   random: true,
 };
-/** `close` waits at most this long for releases, and then for the engine. */
+/** The total time that `close` waits, first for the releases and then for the engine. */
 const CLOSE_MS_MAX = 1_500;
 /** With this many sessions, the unused ones are closed. */
 const SESSIONS_MAX = 8;
@@ -136,10 +133,10 @@ export async function connect(
     );
   }
   if (typeof target !== 'string') return new Client(target, options);
-  return new Client(await openPatiently(target, options), options, { ownsEngine: true });
+  return new Client(await openWithRetry(target, options), options, { ownsEngine: true });
 }
 
-async function openPatiently(url: string, options: ClientOptions): Promise<Engine> {
+async function openWithRetry(url: string, options: ClientOptions): Promise<Engine> {
   const { clock = systemClock, random = systemRandom, tracer, wait } = options;
   const limit = new Interruption().limit(clock, { wait });
   const text = `cannot connect to ${withoutCredentials(url)}, trying again`;
@@ -151,7 +148,7 @@ async function openPatiently(url: string, options: ClientOptions): Promise<Engin
     logRetry(error);
   };
   const { signal, controller, unlink } = linkAbort((options.engine as EtcdOptions)?.signal);
-  // Otherwise the attempt would keep the process running.
+  // Aborts the pending attempt, which would keep the process running.
   limit.onInterrupt(() => controller.abort());
   try {
     for (let attempt = 0; ; attempt++) {
@@ -160,7 +157,7 @@ async function openPatiently(url: string, options: ClientOptions): Promise<Engin
       try {
         return await limit.race(opening);
       } catch (error) {
-        // It may still open after the time limit.
+        // Closes an engine that opens after the time limit.
         opening.then((late) => late.close()).catch(() => {});
         if (wait === undefined || limit.interrupted || !isTransient(error)) throw error;
         onRetry(error);
@@ -204,13 +201,13 @@ export class Client implements AsyncDisposable {
   readonly #lostSessions = new Set<Session>();
   readonly #refusals: RefusalReporter;
   readonly #context: ClientContext;
-  /** The functions that end the open calls. */
+  /** For each call in progress, the function that makes it fail. */
   readonly #calls = new Set<(error: unknown) => void>();
   #closing: Promise<void> | undefined;
   /** Settles after `#closing`; see `ClientContext.closing`. */
   #closed: Promise<void> | undefined;
-  /** The sessions are closed. */
-  #isOver = false;
+  /** `close` has finished waiting for the sessions. From then on, new calls fail immediately. */
+  #areSessionsClosed = false;
 
   /** `ownsEngine`: `close` closes the engine, too. */
   constructor(
@@ -259,8 +256,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * At most `permits` holders at once. Before you lower this number, end all processes that may hold a permit: guards cannot
-   * refuse stale holders of a removed one.
+   * At most `permits` holders at a time. Before you lower this number, end all processes that may hold a permit: guards
+   * cannot refuse stale holders of a removed permit.
    */
   semaphore(name: string, permits: number, ...none: []): Semaphore {
     refuseOptions('semaphore', none);
@@ -283,7 +280,10 @@ export class Client implements AsyncDisposable {
     return new Counter(name, this.#context);
   }
 
-  /** A counter that never falls below zero. It hands out shares, from which processes take without asking, also offline. */
+  /**
+   * A counter that never falls below zero. It hands out shares. A process takes units from its share without asking the
+   * authority, even offline.
+   */
   stock(name: string): Stock {
     return new Stock(name, this.#context);
   }
@@ -340,20 +340,20 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Continues a grant that `grant.detach()` or `holdfast take` has left, with the same token. The text becomes void. Errors:
+   * Resumes a grant from `grant.detach()` or `holdfast take`, with the same token. The text works only once. Errors:
    * `grant-lost` if the lock was released or lost, or was resumed with this text before; `token-invalid`, `wrong-lock`.
    */
   resume(text: string, options?: ResumeOptions): Promise<Grant> {
     return resume(this.#context, text, options);
   }
 
-  /** Keeps the lock of a detached grant for its whole TTL again, in ms, which it returns. Errors: as with `resume`. */
+  /** Renews a detached grant for its whole TTL, and returns that TTL in ms. Errors: as with `resume`. */
   renewDetached(text: string, options?: WaitOptions): Promise<number> {
     return renewDetached(this.#context, text, options);
   }
 
   #beginCall(fail: (error: unknown) => void): () => void {
-    if (this.#isOver) {
+    if (this.#areSessionsClosed) {
       fail(closedError());
       return () => {};
     }
@@ -367,7 +367,7 @@ export class Client implements AsyncDisposable {
   /** Returns the session synchronously if it is open. */
   #sessionFor(ttl: Duration = this.#options.ttl ?? TTL_MS_DEFAULT): Session | Promise<Session> {
     const ttlMs = longMilliseconds(ttl, 'ttl');
-    // This call fails when the sessions are closed.
+    // While the client closes, this opens nothing. It fails once the existing sessions are closed.
     if (this.#closing) return this.#openWithinClient(ttlMs);
     const known = this.#sessions.get(ttlMs);
     if (known instanceof Promise || known?.alive) return known;
@@ -396,7 +396,7 @@ export class Client implements AsyncDisposable {
     }
   }
 
-  get #opened(): Session[] {
+  get #openedSessions(): Session[] {
     return [...this.#sessions.values()].filter((one) => one instanceof Session);
   }
 
@@ -424,7 +424,7 @@ export class Client implements AsyncDisposable {
       log: this.#context.log,
     });
     session.onLoss(() => session.lossReason !== 'closed' && this.#lostSessions.add(session));
-    // Otherwise the claims of this session could wait for those of lost ones.
+    // Closes the lost sessions, because their claims could block those of the new session.
     const endingLost = [...this.#lostSessions].map((lost) => lost.closeExpired());
     this.#lostSessions.clear();
     // Some engines detect the end of a process, and can then free its locks immediately. This is awaited because the
@@ -434,12 +434,12 @@ export class Client implements AsyncDisposable {
   }
 
   stats(): ClientStats {
-    const sessions = this.#opened.filter((session) => session.alive);
+    const sessions = this.#openedSessions.filter((session) => session.alive);
     const holdings = sessions.reduce((sum, session) => sum + session.holdings, 0);
     return { sessions: sessions.length, holdings };
   }
 
-  /** For a fresh grant that a guard refused because of this mark; see `Grant.reportStale`. */
+  /** Call this with the mark of a guard that has refused a fresh grant; see `Grant.reportStale`. */
   reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
     return reportStale(this.#authority, mark, this.identity, options);
   }
@@ -469,13 +469,13 @@ export class Client implements AsyncDisposable {
   async #close(): Promise<void> {
     // `#closing` must be set before any listener runs.
     await Promise.resolve();
-    const sessions = new Set([...this.#opened, ...this.#lostSessions]);
+    const sessions = new Set([...this.#openedSessions, ...this.#lostSessions]);
     const ended = [this.#refusals.close(), ...[...sessions].map((session) => session.close())];
     const { clock } = this.#authority;
     const untilMs = clock.now() + CLOSE_MS_MAX;
     await withTimeout(clock, Promise.allSettled(ended), CLOSE_MS_MAX);
-    // Not earlier: the error of a call may end the process, which would leave the locks to the TTL.
-    this.#isOver = true;
+    // Calls fail only after the releases: their errors may end the process, leaving locks taken until the TTL expires.
+    this.#areSessionsClosed = true;
     const text = 'the client was closed during this call (a shutdown, or a missing `await`)';
     for (const fail of [...this.#calls]) fail(closedError(text));
     if (this.#ownsEngine) await withTimeout(clock, this.engine.close(), untilMs - clock.now());

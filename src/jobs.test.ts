@@ -75,7 +75,7 @@ describe('a request', () => {
   afterAll(() => server.close());
 
   test('waits for the answer for as long as the tick may take', async () => {
-    // `fetch` sets this timer for its own limit, but only once. So this test comes first.
+    // `fetch` creates the timer for its timeout only once. This test comes first, so that it would be a fake timer.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
     try {
       const posting = attempt(post(`${url}/slow`));

@@ -1,5 +1,5 @@
 /**
- * Jobs of schedules that are no functions of the program: a command, an HTTP request, and a transaction of PostgreSQL.
+ * Ready-made jobs for schedules: a command, an HTTP request, and a PostgreSQL transaction.
  * `hf.schedule('billing', '0 2 1 * *', command('./bill.sh'))`
  */
 import { request as httpRequest, validateHeaderName, validateHeaderValue } from 'node:http';
@@ -19,9 +19,10 @@ import { isInsideJob, resultAsJson } from './schedule/run-job.ts';
 import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
 
 /**
- * Runs a command, without a shell. It fails with another exit code than 0. At the signal of the tick it gets SIGTERM,
- * and SIGKILL after 7 s. It is dead before another attempt starts, also if this process is stopped or killed. Errors:
- * `invalid-argument` if there is no such program; `unsupported` in a bundle without the package beside it.
+ * Runs a command, without a shell. The job fails unless the exit code is 0. When the signal of the tick aborts, the
+ * command gets SIGTERM, and SIGKILL after 7 s. It is dead before another attempt starts, even if this process is
+ * stopped or killed. Errors: `invalid-argument` if there is no such program; `unsupported` in a bundle without the
+ * package beside it.
  */
 export function command(program: string, ...args: readonly string[]): Job {
   if ([program, ...args].some((one) => typeof one !== 'string')) {
@@ -32,7 +33,7 @@ export function command(program: string, ...args: readonly string[]): Job {
   return refuseAwait((tick) => runTickCommand(tick, [program, ...args], holdfast));
 }
 
-/** Inside another job, `await command(…)` would run nothing, and the tick would count as done. */
+/** Makes `await command(…)` throw inside another job. It would run nothing, and the tick would count as done. */
 function refuseAwait<T extends Job>(job: T): T {
   if (!isInsideJob()) return job;
   const then = (): never => {
@@ -43,7 +44,7 @@ function refuseAwait<T extends Job>(job: T): T {
   return Object.assign(job, { then });
 }
 
-/** The program of this package, which supervises commands. */
+/** Returns the path of the `holdfast` executable, which supervises commands. */
 function findHoldfast(): string {
   try {
     // A module in a bundle for CommonJS has no URL.
@@ -82,14 +83,14 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
     };
     const body = JSON.stringify({ id, name, scheduledAt, attempt });
     const status = await send(new URL(text), { headers: all, body, signal });
-    // Without the URL, which may contain a password.
+    // The message omits the URL, which may contain a password.
     if (status < 200 || status > 299) {
       throw new Error(`the server answered with the status ${status}`);
     }
   });
 }
 
-/** A mistake would otherwise show only at the first tick. */
+/** Validates the headers early, because a mistake would otherwise show only at the first tick. */
 function checkHeaders(given: PostOptions['headers']): Record<string, string> {
   const headers = given instanceof Headers ? Object.fromEntries(given) : { ...given };
   for (const [name, value] of Object.entries(headers)) {
@@ -97,17 +98,17 @@ function checkHeaders(given: PostOptions['headers']): Record<string, string> {
       validateHeaderName(name);
       validateHeaderValue(name, value);
     } catch {
-      // Without the value, which may be a secret.
+      // The message omits the value, which may be a secret.
       throw refusal(`post: the header "${name}" is missing or invalid`);
     }
   }
   return headers;
 }
 
-/** With a long job, the connection is silent. This finds out whether the server is still there. */
+/** The connection is idle during a long job. TCP keep-alive detects a server that has gone. */
 const KEEP_ALIVE_MS = 30_000;
 
-/** Resolves with the status of the answer. `fetch` would fail after five minutes without one. */
+/** Resolves with the status of the response. Avoids `fetch`, which gives up on a response after five minutes. */
 function send(
   url: URL,
   {
@@ -134,9 +135,9 @@ const ASK_AGAIN_MS = 1_000;
 
 /**
  * Runs `work` in a transaction that also stores the end of the tick, so its effects happen exactly once. If an earlier
- * attempt has committed, the job returns its result and does nothing. The result must be JSON. If the answer to the commit
- * is lost, the job ends when the database has said what happened. If the signal of the tick aborts before the commit, the
- * transaction is rolled back.
+ * attempt has committed, the job only returns the stored result. The result must be JSON. If the answer to the commit
+ * is lost, the job ends when the database has said what happened. If the signal of the tick aborts before the commit,
+ * the transaction is rolled back.
  */
 export function inTransaction<D extends Database, T>(
   guard: PostgresGuard,
@@ -168,7 +169,7 @@ export function inTransaction<D extends Database, T>(
       return await guard.transaction(database, tick, run, options);
     } catch (error) {
       if (!HoldfastError.is(error, 'unavailable') || error.outcome !== 'unknown') throw error;
-      // The guard lets this transaction wait for the end of the lost one, because both show the same grant.
+      // Both transactions present the same grant, so the guard makes this query wait until the lost one has ended.
       const ask = (): Promise<JobRecord | undefined> =>
         guard.transaction(database, tick, (tx) => jobsOf(tx).state(id));
       const record = await repeat(ask, tick, error);

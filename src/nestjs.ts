@@ -23,7 +23,7 @@ import type { Job } from './schedule/tick.ts';
 export interface CronOptions extends ScheduleOptions {
   /** The name of the schedule, the same in all instances. */
   readonly name: string;
-  /** This instance does not run it. */
+  /** If true, this instance does not run the schedule. */
   readonly disabled?: boolean | undefined;
 }
 

@@ -21,7 +21,7 @@ export interface NodeCronCoordinator {
 
 /** Clocks may differ by this much. */
 const AHEAD_MS_MAX = 60_000;
-/** Each takes up to 2 s. Together they outlast the takeover of a directory whose owner is blocked. */
+/** Each try takes up to 2 s. Together they outlast the takeover of a directory whose owner is blocked. */
 const TRIES_MAX = 5;
 const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
 
@@ -74,7 +74,7 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
       const lastRunKey = reservedKey('', 'node-cron', task);
       transaction.require(grant);
       const last = await transaction.get(lastRunKey);
-      // Moments in this form are in order as text.
+      // ISO timestamps sort chronologically as strings.
       if (last && text(last.value) >= moment) {
         const { namespace } = grant.session.authority;
         checkClocks(text(last.value), moment, text(reservedKey(namespace, 'node-cron', task)));
@@ -89,7 +89,7 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
   return isFirst ? grant : undefined;
 }
 
-/** `node-cron` skips the tick after an error, so a short outage would lose it in all processes. */
+/** Retries, because `node-cron` skips the tick after an error. A short outage would lose the tick in all processes. */
 async function tryLock(client: Client, task: string): Promise<Grant | undefined> {
   for (let tries = 1; ; tries++) {
     try {

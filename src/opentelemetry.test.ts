@@ -235,7 +235,7 @@ describe('a server', () => {
     closing.push(async () => client.destroy());
     const watch = client.stream(WatchService.Watch);
     watch.send({ createRequest: { key: utf8('a') } });
-    // An iteration that is left would end the call.
+    // Not `for await`, because leaving the loop would end the call.
     await watch.responses()[Symbol.asyncIterator]().next();
     await pause(20);
     expect(spans.named('etcdserverpb.Watch/Watch')).toEqual([]);
