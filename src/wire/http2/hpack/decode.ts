@@ -23,6 +23,8 @@ export interface DecoderLimits {
   /** The size of a list as defined in RFC 9113, section 6.5.2. */
   readonly headerListBytes: number;
   readonly headers: number;
+  /** Decoding stops when a list is larger than this. The table is then out of step, so the connection must be closed. */
+  readonly headerBombBytes?: number;
 }
 
 /** Estimated memory of a field in addition to its size by RFC 9113. */
@@ -31,7 +33,7 @@ const FIELD_BYTES = 80;
 /** A decoded header block, and the results of its checks, which are filled in on first use. */
 export class HeaderBlock {
   readonly list: HeaderList;
-  /** The size by RFC 9113, section 6.5.2. It is the full size even if the list is `tooLarge`. */
+  /** The size by RFC 9113, section 6.5.2. It is the full size even if the list is `tooLarge`, up to a header bomb. */
   readonly size: number;
   /** The list exceeds a limit. It is empty then. */
   readonly tooLarge: boolean;
@@ -149,8 +151,10 @@ export class HpackDecoder {
     let size = 0;
     let problem: string | undefined;
     let tooLarge = false;
+    // Two bytes can repeat a name of 4 KB from the table, and each repetition is validated.
+    const { headerBombBytes = Number.POSITIVE_INFINITY } = this.#limits;
     this.#sizeUpdates();
-    while (this.#at < this.#end && this.#fault === '') {
+    while (this.#at < this.#end && this.#fault === '' && size <= headerBombBytes) {
       const field = this.#field();
       if (!field) break;
       size += fieldSize(field[0], field[1]);

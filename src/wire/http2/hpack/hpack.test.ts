@@ -182,6 +182,14 @@ describe('decoding header blocks', () => {
     expect(decode(decoder, newest)).toEqual([['c', 'd']]);
   });
 
+  it('stops at a header bomb, instead of validating a long name thousands of times', () => {
+    const headerBombBytes = 10_000;
+    const decoder = new HpackDecoder({ ...LIMITS, headerBombBytes });
+    decode(decoder, hex(`40 7fe906 ${'61'.repeat(1_000)} 00`));
+    const bomb = hex('0f2f00'.repeat(10_000));
+    expect(decoder.decode(bomb, 0, bomb.length)?.size).toBe(10 * (1_000 + 32));
+  });
+
   it('does not store a list beyond the limit, but still updates the table', () => {
     const decoder = new HpackDecoder({ headerListBytes: 100, headers: 10 });
     const encoder = new HpackEncoder();
