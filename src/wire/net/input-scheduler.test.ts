@@ -59,6 +59,20 @@ test('short requests are processed at once, but only for a millisecond of a turn
   expect(processed).toBe(8);
 });
 
+test('after a slow part, the input of other connections waits for the next turn', () => {
+  const clock = new ManualClock();
+  const scheduler = new InputScheduler(clock);
+  let processed = 0;
+  for (let i = 0; i < 10; i++) {
+    scheduler.add({ name: `network ${i}`, isAnonymous: true }, () => {
+      processed++;
+      clock.advance(300);
+      return false;
+    });
+  }
+  expect(processed).toBe(1);
+});
+
 test('a storm of new connections does not delay an older one of the same client', async () => {
   const clock = new ManualClock();
   const scheduler = new InputScheduler(clock);

@@ -96,7 +96,8 @@ export class InputScheduler {
   #processAtOnce(group: ClientGroup, processPart: ProcessPart): boolean {
     const atOnce = this.#atOnce;
     const fromMs = this.#clock.now();
-    if (fromMs - atOnce.sinceMs > 2 * TURN_MS) {
+    // The time spent on input does not count as a pause. Otherwise each slow part would renew the allowance.
+    if (fromMs - atOnce.sinceMs > TURN_MS + Math.max(TURN_MS, atOnce.spentMs)) {
       atOnce.sinceMs = fromMs;
       atOnce.spentMs = 0;
     }
