@@ -273,6 +273,25 @@ describe('limits', () => {
     expect(script.connection.closed).toBe(false);
   });
 
+  it('on resets ignore streams that got data, but not those that got only headers', () => {
+    const isClosed = (hasData: boolean): boolean => {
+      const script = new Script('server', {
+        limits: { resets: five },
+        above: {
+          onHeaders: (stream) => {
+            stream.sendHeaders(RESPONSE);
+            if (hasData) stream.sendData(new Uint8Array(5));
+          },
+        },
+      });
+      for (let id = 1; id < 100; id += 2) {
+        script.headers(id, REQUEST).send({ type: 'rst-stream', stream: id, code: 8 });
+      }
+      return script.connection.closed;
+    };
+    expect([isClosed(true), isClosed(false)]).toEqual([false, true]);
+  });
+
   it('on resets ignore streams that were open for a second, because one deadline can end many', () => {
     const gaveUpAfter = (ms: number): boolean => {
       const script = new Script('server', { limits: { resets: five } });

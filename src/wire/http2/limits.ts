@@ -34,7 +34,7 @@ export interface Limits {
    * and its `ServerSession` reports `isBacklogged`.
    */
   readonly bufferedBytes: number;
-  /** Streams that we reset or refuse, or that the peer resets within a second of opening them ("rapid reset"). */
+  /** Streams that we reset or refuse, or that the peer resets unanswered within a second ("rapid reset"). */
   readonly resets: Rate;
   readonly pings: Rate;
   readonly settings: Rate;

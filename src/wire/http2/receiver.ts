@@ -361,7 +361,9 @@ export class Receiver implements FrameSink {
     }
     this.#connection.retire(stream);
     this.#handler.onReset(stream, getUint32(bytes, start));
-    return this.#isServer ? this.#floodLimits.reset(stream.openedAtMs) : undefined;
+    // Cancelling a stream after its first answer is normal: etcd's Go client does so for each single renewal.
+    if (!this.#isServer || stream.sentData) return undefined;
+    return this.#floodLimits.reset(stream.openedAtMs);
   }
 
   #settingsFrame(flags: number, id: number, bytes: Bytes, start: number, end: number): Err {

@@ -162,6 +162,7 @@ export class Sender {
 
   #writeData(stream: Stream, bytes: Bytes, end: boolean): void {
     const { length } = bytes;
+    stream.sentData = true;
     stream.sendWindow -= length;
     this.window -= length;
     this.workFrames++;

@@ -41,6 +41,7 @@ export class Stream {
   /** The memory of the request headers. Maintained by `StreamTable`. */
   headerBytes = 0;
   sentHeaders = false;
+  sentData = false;
 
   /** Data that waits for flow control or buffer space, in order. */
   queue: Bytes[] = [];
