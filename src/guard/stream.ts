@@ -3,12 +3,14 @@
  *
  * A client sends the line `holdfast GRANT [HOLDER]`. The guard answers `ok MARK`, or one line with the reason of the
  * refusal. After `ok` it forwards bytes in both directions. A client that has sent everything half-closes its connection.
- * When the device has accepted all bytes, the guard sends the line `done BYTES` and ends the other half. Then the client can
- * release its lock. An end without that line confirms nothing: the guard may have been killed, or unable to send its reason.
+ * When the device has accepted all bytes, the guard sends the line `done BYTES` and closes its own side. Then the
+ * client can release its lock. A close without that line confirms nothing: the guard may have been killed, or unable to
+ * send its reason.
  *
- * When a newer token comes, the guard raises the mark durably. It sends the device what the older client has already sent,
- * or drops it, and stops reading that client before the first byte of the newer one. So no byte of an older holder follows
- * one of a newer. A write that the device has begun cannot be cancelled, and is always awaited.
+ * When a newer token arrives, the guard raises the mark durably. It forwards or drops the bytes that the older client
+ * has already sent, and stops reading that client before it forwards the first byte of the newer client. So bytes of an
+ * older holder never follow bytes of a newer holder. A write that the device has begun cannot be cancelled, and is
+ * always awaited.
  *
  * With a delimiter, only complete frames reach the device.
  */
@@ -38,8 +40,8 @@ export interface StreamGuardOptions extends GuardOptions {
   /** Whether bytes that the older client has already sent still reach the device, or are dropped. @default drain */
   readonly onNewer?: 'drain' | 'abort' | undefined;
   /**
-   * How long the guard goes on reading an older client that does not stop sending. The rest is lost. If the device does not
-   * accept the last write within the same time again, the newer connection is refused. @default 5,000
+   * How long the guard goes on reading an older client that does not stop sending. Later bytes are lost. The device
+   * then gets the same time again to accept the last write, or the newer connection is refused. @default 5,000
    */
   readonly drainMs?: number | undefined;
   /** The byte that ends a frame, such as 10 for lines. Without it, bytes are sent as they arrive. */
@@ -58,17 +60,17 @@ const STREAM_OPTIONS: OptionNames<Omit<StreamGuardOptions, keyof GuardOptions>> 
 const GREETING_BYTES_MAX = 5_000;
 const GREETING_MS_MAX = 10_000;
 const FRAME_BYTES_MAX = 1_048_576;
-/** A write cannot be cancelled. A serial line of 9,600 baud takes about a second for so many bytes. */
+/** Writes are small, because they cannot be cancelled. This many bytes take about a second at 9,600 baud. */
 const PIECE_BYTES = 1_024;
 const DRAIN_MS = 5_000;
 /** How long a client may take to close its connection after a refusal. */
 const CLOSE_MS_MAX = 5_000;
 /**
- * How long a device in the network may be silent before the system checks that it still exists. A device that restarts takes longer
- * than this and the 10 s of the check. Without it, the next bytes would be lost, although the system has accepted them.
+ * The idle time after which TCP keep-alive probes a network device. A restart of the device takes longer than this time
+ * plus the 10 s of probing, so the guard notices it. Otherwise the kernel would accept the next bytes, and lose them.
  */
 const DEVICE_SILENCE_MS = 10_000;
-/** A client that is silent for so long has nothing on its way. This is longer than most networks need to repeat a packet. */
+/** A client that is silent for this long has no bytes in flight. Most networks retransmit a packet sooner. */
 const SILENCE_MS = 250;
 
 /** A connection that may use the device. */
@@ -102,8 +104,8 @@ export class StreamGuard {
   #client: DeviceClient | undefined;
   /** The holder for which the device was last reset. A grant that was resumed has another holder. */
   #resetFor: string | undefined;
-  /** The last change of the client. Changes happen one after another. */
-  #change: Promise<unknown> = Promise.resolve();
+  /** The latest handover of the device to another client. Handovers run one at a time. */
+  #handover: Promise<unknown> = Promise.resolve();
   /** A preamble that the device has not accepted yet. Further clients wait for it instead of sending another. */
   #preamble: Promise<void> | undefined;
   #failure: Error | undefined;
@@ -153,15 +155,18 @@ export class StreamGuard {
     return this.#client?.grant.token;
   }
 
-  /** What was taken from a client is sent before, within `drainMs`. No write begins afterwards. The device stays open. */
+  /**
+   * Waits up to `drainMs` for the device to accept the bytes that were already read from the client. No write begins
+   * afterwards. The device stays open.
+   */
   async close(): Promise<void> {
     const closed = new Promise((resolve) => this.#server.close(resolve));
     for (const socket of this.#sockets) cutOff(socket, 'the guard was closed');
-    await this.#change.catch(() => {});
+    await this.#handover.catch(() => {});
     const client = this.#client;
     if (client) {
       await this.#isAccepted(client.writes);
-      // Further pieces could follow the bytes of a newer holder at the next guard.
+      // Otherwise the remaining pieces could follow bytes that a newer holder sends through the next guard.
       client.isStopped = true;
     }
     await closed;
@@ -187,15 +192,15 @@ export class StreamGuard {
       const { resource } = this.#options;
       const presented = presentedFromText(shown, lockOf(this.#options, resource), holder);
       const grant = await this.#verifier.verify(presented, resource);
-      // Before the wait, so that waiting connections of older holders are refused, instead of drained one by one.
+      // Raises the mark before queuing, so that queued connections of older holders are refused instead of drained.
       const raised = this.#raiseMark(grant);
-      // Takes its place at once: later connections of this holder find the mark raised, and would overtake this one.
-      const earlier = this.#change;
-      const change = Promise.all([raised, earlier]).then(() =>
+      // Queues without awaiting `raised`: later connections of this holder find the mark raised, and would overtake.
+      const earlier = this.#handover;
+      const handover = Promise.all([raised, earlier]).then(() =>
         this.#replaceClient(socket, grant, rest),
       );
-      this.#change = change.catch(() => earlier);
-      await change;
+      this.#handover = handover.catch(() => earlier);
+      await handover;
     } catch (error) {
       // The reason may contain the name of another holder, which must not add lines.
       this.#hangUp(socket, `${HoldfastError.from(error).message.replace(/\p{Cc}/gu, ' ')}\n`);
@@ -225,7 +230,7 @@ export class StreamGuard {
     const former = this.#client;
     if (former) {
       await this.#stopClient(former);
-      // A newer holder may have come during the wait, also to another guard with these marks.
+      // During the wait, a newer holder may have connected to this guard, or to another guard with the same marks.
       await this.#raiseMark(grant);
     }
     if (socket.destroyed) return;
@@ -300,7 +305,7 @@ export class StreamGuard {
     onEnd(socket, () => void client.writes.then(() => this.#finish(client)));
   }
 
-  /** Ends the connection of a client whose input has ended and is accepted. After a loss, `#stopClient` ends it with the reason. */
+  /** Hangs up once the device has accepted all input. If bytes were lost, `#stopClient` hangs up with the reason. */
   #finish({ socket, frames, hasLostBytes, acceptedBytes }: DeviceClient): void {
     if (hasLostBytes) return;
     const reason = '\nthe last frame has no delimiter, and was not sent to the device\n';
@@ -383,7 +388,7 @@ export class StreamGuard {
   }
 }
 
-/** A client may send its greeting, its bytes and their end together. Then the end has come before it is admitted. */
+/** Also fires if the input has already ended: a client may send everything and half-close before it is admitted. */
 function onEnd(socket: Socket, listener: () => void): void {
   if (socket.readableEnded) listener();
   else socket.once('end', listener);

@@ -70,18 +70,18 @@ export interface CacheAgentOptions extends GuardOptions {
    */
   readonly origin: string;
   readonly caches: readonly CacheTarget[];
-  /** How long a cache is purged again before the purge fails. The last attempt may end later. @default 20,000 */
+  /** How long the purge of a cache is retried before it fails. The last attempt may end later. @default 20,000 */
   readonly purgeMs?: number | undefined;
 }
 
-/** In a purge: the token up to which content is old, if it is below that of the grant. */
+/** The token up to which a purge removes content. Needed only if it is lower than the token of the grant. */
 export const FLOOR_HEADER = 'holdfast-floor';
 const PURGE_HEADER = 'holdfast-purge';
-/** Tells nginx that this is no visitor; see `nginxLocation`. */
+/** Tells nginx that the agent is checking a purge, and is not a visitor; see `nginxLocation`. */
 const CHECK_HEADER = 'holdfast-check';
 /** A cache sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
 const STORES_LATE_HEADER = 'holdfast-stores-late';
-/** What lets caches store an answer to a request with `Authorization`. */
+/** The `Cache-Control` directives that let caches store an answer to a request with `Authorization`. */
 const SHARED = /(^|,)\s*(public|s-maxage|must-revalidate)\s*(=|,|$)/i;
 const PURGE_MS = 20_000;
 /** A healthy cache has finished with its old answers within this time. */
@@ -115,8 +115,8 @@ export class CacheAgent {
    * `stale`; `token-invalid`; `unavailable` when a cache still serves old content. Then the floor is raised,
    * `details.caches` names all caches that have not confirmed the purge, and it has to be repeated.
    *
-   * A later holder can repeat the purge of an earlier one with its own grant, and the earlier token as `floor`. With its own
-   * token, the content would count as old until it is written again.
+   * A later holder can repeat the purge of an earlier holder: it passes its own grant, and the earlier token as
+   * `floor`. Without `floor`, the current content would count as old until it is written again.
    */
   async purge(presented: PresentedGrant, target: string, floor?: Token): Promise<void> {
     const path = purgeablePath(target);
@@ -143,7 +143,7 @@ export class CacheAgent {
       const path = pagePath(request.url ?? '/');
       const parts = forwardedRequest(request);
       this.#raiseFloor(path, (await this.#marks.mark(path)).token);
-      // Its `close` event has passed, and would end nothing that begins now.
+      // The response has already emitted `close`, so nothing would clean up a refill that starts now.
       if (response.destroyed) return;
       this.#refills.onRequest(request.socket);
       // A purge has ended this connection, so no answer could be sent.
@@ -186,9 +186,10 @@ export class CacheAgent {
   ): void {
     headers.host = new URL(this.#options.origin).host;
     const isRead = SAFE_METHODS.includes(request.method ?? '');
-    // A cache would join the answer "not modified" with a page that was purged, if the origin tells versions apart by seconds.
+    // Reads are sent without conditions. An origin that compares versions by whole seconds could answer "not modified",
+    // and the cache would then reuse a page that was purged.
     if (isRead) for (const name of ['if-none-match', 'if-modified-since']) delete headers[name];
-    // The agent does not guard changes, so they keep their conditions and their meaning.
+    // The agent does not guard writes, so they keep their conditions and their method overrides.
     else Object.assign(headers, methodOverrides(request));
     const purge = this.#purges.get(path);
     const out = httpRequest(this.#options.origin, {
@@ -206,15 +207,15 @@ export class CacheAgent {
       incoming.once('error', () => response.destroy());
       const headers = endToEndHeaders(incoming);
       const floor = this.#floors.get(path) ?? 0n;
-      // The answer to a change must reach its client, which would otherwise repeat the change. A query may select other
-      // content than the one that was purged. No cache stores either.
+      // Writes and queries are not compared with the floor, and no cache stores their answers. A client would repeat a
+      // write whose answer is withheld. A query may select content other than the page that was purged.
       const isCompared = isRead && !hasQuery(request.url ?? '/');
       const version = isCompared ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
       const isExact = request.url === encodeURI(path) && canBePurged(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
       const isStorable =
-        isPurgeable && (version !== undefined || floor === 0n) && isForAll(request, incoming);
+        isPurgeable && (version !== undefined || floor === 0n) && isShareable(request, incoming);
       if (!isStorable) {
         headers['cache-control'] = 'no-store';
         // nginx prefers this header to `Cache-Control`.
@@ -259,7 +260,7 @@ export class CacheAgent {
     if (!(await isCutWithin(CUT_MS))) {
       const purging = this.#purgeCaches(path, token);
       const [isCut] = await Promise.all([isCutWithin(purgeMs), purging.catch(() => {})]);
-      // This error first, because it names all caches.
+      // This error takes precedence over a failed purge, because it names all caches.
       if (!isCut) throw stillStoring(path, caches);
       await purging;
     }
@@ -289,7 +290,7 @@ export class CacheAgent {
     let reason: unknown;
     for await (const _ of attempts(this.#verifier.clock, purgeMs)) {
       try {
-        // A late or repeated purge must not remove newer content: an origin that lags behind could replace it with older.
+        // A late or repeated purge must not remove newer content: a lagging origin could refill it with older content.
         const before = await servedVersion(cache, path);
         if (before.served !== undefined && before.served > token) return undefined;
         await cache.purge(path);
@@ -311,7 +312,7 @@ function checkCaches(caches: readonly CacheTarget[]): void {
   throw new HoldfastError('invalid-argument', text);
 }
 
-/** Returns one path for all usual spellings of it, so that the floor of a page applies to them, too. */
+/** Normalizes a path, so that the floor of a page applies to all its usual spellings. */
 function pagePath(target: string): string {
   const [path = ''] = originForm(target).split('?', 1);
   return withoutLastSlash(decode(path).replace(/\/+/g, '/'));
@@ -337,12 +338,15 @@ export function purgeablePath(target: string): string {
   throw new HoldfastError('invalid-argument', text);
 }
 
-/** Returns what `{name}` stands for in the lock of a page. No lock begins with a slash, and no path has brackets. */
+/**
+ * Returns what `{name}` stands for in the lock of a page. The leading slash is dropped, because a lock name cannot
+ * begin with a slash. `(home)` cannot collide with another page, because purgeable paths have no parentheses.
+ */
 export function nameOfPage(target: string): string {
   return purgeablePath(target).slice(1) || '(home)';
 }
 
-/** Gives the grant the token of the earlier purge that it repeats. A copy would lose its trace span. */
+/** Gives the grant the token of the purge that it repeats. Mutates the grant, because a copy has no trace span. */
 function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor === grant.token) return grant;
   // A later holder comes after all operations under the earlier token, also if that grant was resumed.
@@ -353,8 +357,9 @@ function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
 }
 
 /**
- * Returns the token of the content that a cache serves, and the purge after which it was requested. Undefined if the cache does not store it; 0 for stored content
- * without a token, which is from before the purge.
+ * Returns the token of the content that a cache serves, and the purge after which that content was requested. For
+ * content without a token, `served` is undefined if the cache does not store it. Otherwise it is 0, because such
+ * content was stored before the purge.
  */
 async function servedVersion(
   cache: CacheTarget,
@@ -365,20 +370,23 @@ async function servedVersion(
   const url = new URL(encodeURI(path), cache.url);
   const check = { [CHECK_HEADER]: '1' };
   const { headers, body } = await fetch(url, { signal, redirect: 'manual', headers: check });
-  // The headers decide. A page whose body is damaged or very long must be purged, too.
+  // Discards the body and ignores its errors: a page whose body is damaged or very long must be purged, too.
   await body?.pipeTo(new WritableStream()).catch(() => {});
   const version = versionOf(headers.get(TOKEN_HEADER));
   if (version !== undefined) return { served: version, purge: headers.get(PURGE_HEADER) };
   return { served: headers.get('cache-control')?.includes('no-store') ? undefined : 0n };
 }
 
-/** An answer to a request with `Authorization` is only for its client, unless it says otherwise (RFC 9111, 3.5). nginx stores it. */
-function isForAll(request: IncomingMessage, { headers }: IncomingMessage): boolean {
+/**
+ * An answer to a request with `Authorization` is private, unless its `Cache-Control` says otherwise (RFC 9111, 3.5).
+ * The agent enforces this rule, because nginx would store the answer.
+ */
+function isShareable(request: IncomingMessage, { headers }: IncomingMessage): boolean {
   if (request.headers.authorization === undefined) return true;
   return SHARED.test(headers['cache-control'] ?? '');
 }
 
-/** A header that is no token counts as none. */
+/** A header that is not a valid token is treated as absent. */
 function versionOf(version: unknown): Token | undefined {
   if (typeof version !== 'string') return undefined;
   try {
@@ -388,7 +396,7 @@ function versionOf(version: unknown): Token | undefined {
   }
 }
 
-/** The connection does not show which cache it belongs to. */
+/** Names all caches, because the agent cannot tell which cache a connection belongs to. */
 function stillStoring(path: string, caches: readonly CacheTarget[]): HoldfastError {
   const text = `a cache has received old content of ${path}, and may still store it: repeat the purge`;
   return new HoldfastError('unavailable', text, {
@@ -402,7 +410,7 @@ function badGateway(): { status: number; headers: object; body: string } {
   return { status: 502, headers, body: 'the origin did not answer, or not with valid HTTP\n' };
 }
 
-/** The origin is behind the floor, as a replica may be that lags. No answer is better than an old one. */
+/** The answer that replaces content that predates a purge, such as content from a lagging replica. */
 function tooOld(version: Token, floor: Token): { status: number; headers: object; body: string } {
   const headers = { 'cache-control': 'no-store', 'retry-after': '1' };
   const body =

@@ -48,9 +48,9 @@ async function startOrigin() {
   const state = {
     version: 1,
     isVersioned: true,
-    /** Before the headers of an answer. */
+    /** The pause before the headers of an answer. */
     delayMs: 0,
-    /** In the middle of an answer. */
+    /** The pause in the middle of an answer. */
     holdMs: 0,
     /** The connection breaks in the middle of an answer. */
     isCut: false,

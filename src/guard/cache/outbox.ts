@@ -1,4 +1,4 @@
-/** Stores purges until all caches have confirmed them, so that another process can repeat those of a sender that failed. */
+/** Stores purges until all caches have confirmed them, so that another process can repeat them if the sender fails. */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/system.ts';
 import { tokenInSeal } from '../../model/seal.ts';
@@ -22,11 +22,11 @@ export interface RepeatPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> 
 }
 
 interface Purge {
-  /** The holder may change the page and purge it again, under the same grant. */
+  /** Tells purges apart, because the holder may change the page and purge it again under the same grant. */
   readonly id: string;
   readonly grant: string;
   readonly target: string;
-  /** The token of the purge, as text. A new grant has a higher one. */
+  /** The token of the purge, as text. Stored separately, because a renewed grant has a higher token. */
   readonly floor: string;
   /** The grant of a later holder. An agent that has seen it refuses the first grant as `stale`. */
   readonly renewed?: string;
@@ -34,7 +34,7 @@ interface Purge {
 
 /** The table has other entries, too. */
 const PREFIX = 'purge/';
-const REPEATED_AT_ONCE = 50;
+const REPEAT_CONCURRENCY = 50;
 
 export class PurgeOutbox {
   readonly #table: MarkTable;
@@ -59,7 +59,7 @@ export class PurgeOutbox {
     target: string,
     options: PurgeRegionsOptions = {},
   ): Promise<readonly UnconfirmedCache[]> {
-    // Stores nothing that can never be sent.
+    // With no regions, this only validates the arguments, so that a purge that can never be sent is not stored.
     await purgeRegions(grant, target, [], options);
     const id = toHex(systemRandom.bytes(8));
     const purge = { id, grant, target, floor: `${options.floor ?? readToken(grant)}` };
@@ -68,8 +68,8 @@ export class PurgeOutbox {
   }
 
   /**
-   * Sends the purges again that are not confirmed, also those of an earlier process. Resolves with the caches that are
-   * left. Errors: those of `renew`, and `storage-failed`.
+   * Resends all unconfirmed purges, including those of an earlier process. Resolves with the caches that have still not
+   * confirmed them. Errors: those of `renew`, and `storage-failed`.
    */
   async repeat(options: RepeatPurgesOptions = {}): Promise<readonly UnconfirmedCache[]> {
     const entries = await this.#table.entries();
@@ -80,7 +80,7 @@ export class PurgeOutbox {
         unconfirmed.push(...(await this.#send(purge as Purge, options)));
       }
     };
-    await Promise.all(Array.from({ length: REPEATED_AT_ONCE }, sendNext));
+    await Promise.all(Array.from({ length: REPEAT_CONCURRENCY }, sendNext));
     return unconfirmed;
   }
 
@@ -101,7 +101,7 @@ export class PurgeOutbox {
       await this.#replace(purge, { ...purge, renewed });
       unconfirmed = await send(renewed);
     }
-    // Where a newer purge came first, this one is not needed.
+    // The purge is done when each cache has either confirmed it or is covered by a newer purge.
     if (unconfirmed.every(({ error }) => error.code === 'stale')) await this.#replace(purge);
     return unconfirmed;
   }

@@ -1,14 +1,14 @@
 /**
- * The answers that are on their way from the origin into a cache. An answer that was sent completely may not be stored yet:
- * after a stall or a lost packet, the cache would store it despite a purge. So it counts until the cache has
- * closed the connection, or has sent its next request on it.
+ * Tracks the answers that are in flight from the origin to a cache. An answer that was sent completely may not be
+ * stored yet: after a stall or a lost packet, the cache would store it despite a purge. So an answer counts as in
+ * flight until the cache has closed the connection, or has sent its next request on it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { deferred } from '../../base/deferred.ts';
 import type { Token } from '../../model/token.ts';
 
-/** After this silence, the system checks whether the machine of the cache still exists. */
+/** The idle time after which TCP keep-alive checks whether the machine of the cache still exists. */
 const KEEP_ALIVE_MS = 5_000;
 
 interface Refill {
@@ -22,7 +22,7 @@ export interface RefillStart {
   /** The answer of the origin. */
   readonly incoming: IncomingMessage;
   readonly response: ServerResponse;
-  /** Otherwise the answer counts only until it was sent. */
+  /** Whether the cache may store the answer late. If not, the answer is tracked only until it has been sent. */
   readonly isStoredLate: boolean;
 }
 
@@ -35,7 +35,8 @@ export class Refills {
     const { socket } = response;
     if (!socket || socket.destroyed) return;
     const stored = deferred<void>();
-    // No cache stores an incomplete answer. After a complete one, the end of our side makes it close an idle connection.
+    // An incomplete answer is aborted, because no cache stores it. After a complete answer, a half-close makes the
+    // cache close the connection once it is idle.
     const cut = (): void =>
       void (isStoredLate && incoming.complete ? socket.end() : response.destroy());
     const refill = { version, stored: stored.promise, cut };

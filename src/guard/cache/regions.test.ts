@@ -19,7 +19,7 @@ afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
 });
 
-/** A region whose caches store nothing. Those with a number in `broken` refuse as many purges. */
+/** A region whose caches store nothing. `broken` gives, for each cache, how many purges it refuses. */
 async function startRegion(name: string, broken: readonly number[], seal?: SealRule) {
   const origin = await listening(
     createServer((_, response) => response.setHeader('cache-control', 'no-store').end()),
@@ -40,7 +40,7 @@ async function startRegion(name: string, broken: readonly number[], seal?: SealR
 }
 
 it('names the caches that have not confirmed a purge', async () => {
-  // Only the pauses between the attempts take time, and they end at once.
+  // This clock advances only in the pauses between attempts, and skips them without waiting.
   const clock = new ManualClock();
   const wakeAt = (atMs: number, wake: () => void): (() => void) => {
     clock.advanceTo(Math.max(atMs, clock.now()));
@@ -134,7 +134,7 @@ it('ends while an agent does not answer', async () => {
   expect(await purgeRegions(GRANT, '/page', [region], { withinMs: 50 })).toHaveLength(1);
 });
 
-/** Opens the outbox of another process in the same directory. */
+/** Returns a function that opens outboxes in one shared directory, as separate processes would. */
 function outboxes(): (regions: readonly CacheRegion[]) => PurgeOutbox {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
   closing.push(() => rmSync(directory, { recursive: true }));
@@ -165,7 +165,7 @@ it('the next sender repeats the purges that an earlier one has not finished', as
   const silent = { ...region, url: await listening(createServer(receive), closing) };
   const open = outboxes();
   const failed = open([silent]);
-  // Its process ends while it waits for the answer.
+  // The sender's process ends while it waits for the answer.
   void failed.purge(GRANT, '/page').catch(() => {});
   await received;
   await failed.close();
@@ -174,7 +174,7 @@ it('the next sender repeats the purges that an earlier one has not finished', as
   expect(await next.repeat()).toEqual([]);
   expect(await agent.floor('/page')).toBe(7n);
   await agent.purge({ lock: 'page', token: 8n }, '/page');
-  // It is confirmed, and not sent again. The agent would refuse it now.
+  // The confirmed purge is not sent again. The agent would refuse it now.
   expect(await next.repeat()).toEqual([]);
 });
 

@@ -21,20 +21,23 @@ export interface CacheRegion {
 export interface UnconfirmedCache {
   readonly region: string;
   readonly cache: string;
-  /** `stale`: a newer purge came first, and its sender gets the names. Otherwise the purge has to be repeated. */
+  /**
+   * `stale` means that a newer purge came first: unconfirmed caches are then reported to the sender of that purge.
+   * After any other error, the purge has to be repeated.
+   */
   readonly error: HoldfastError;
 }
 
 export interface PurgeRegionsOptions {
   /** How long the purge is repeated in a region that has not confirmed it. @default 30,000 */
   readonly withinMs?: number | undefined;
-  /** The token of the purge, if the grant is of a later holder, which repeats it. @default the token of the grant */
+  /** The token of the original purge, when a later holder repeats it. @default the token of the grant */
   readonly floor?: Token | undefined;
   readonly clock?: Clock | undefined;
 }
 
 const WITHIN_MS = 30_000;
-/** An agent has answered by then, unless its connection is lost. */
+/** An agent answers within this time, unless its connection is lost. */
 const ATTEMPT_MS_MAX = 120_000;
 /** What the agent answers when all its caches have confirmed. */
 const CONFIRMED = 204;
@@ -59,7 +62,7 @@ export async function purgeRegions(
   for (const { name, url, caches } of regions) {
     serviceAddress(url);
     if (caches.length > 0) continue;
-    // Nothing could be reported as unconfirmed.
+    // Without a list of caches, a failed purge would look confirmed.
     throw new HoldfastError('invalid-argument', `caches: name those of the region "${name}"`);
   }
   const purges = regions.map(async (region) => {
@@ -70,7 +73,7 @@ export async function purgeRegions(
   return (await Promise.all(purges)).flat();
 }
 
-/** What an attempt has left: the caches without a confirmation, and why. */
+/** The caches that are still unconfirmed after an attempt, and the reason. */
 interface Remainder {
   readonly caches: readonly string[];
   readonly error?: HoldfastError;
@@ -90,7 +93,7 @@ async function purgeRegion(
   let remainder: Remainder = { caches };
   for await (const _ of attempts(clock, withinMs)) {
     const leftMs = Math.min(Math.max(1, Math.ceil(endMs - clock.now())), ATTEMPT_MS_MAX);
-    // What a cache has confirmed stays true when a later attempt gets no answer.
+    // A cache that has confirmed the purge stays confirmed, even if a later attempt gets no answer.
     remainder = await purgeOnce(url, headers, remainder.caches, leftMs);
     if (remainder.error?.code !== 'unavailable') break;
   }
@@ -116,7 +119,7 @@ async function purgeOnce(
     const refusal = refusalOf(response.status, body);
     if (refusal) return { caches, error: refusal };
     const { type, caches: named = caches } = readProblem(body);
-    // Another answer may come from a proxy in between, and another time the purge may reach the agent.
+    // Only the agent's own refusal is final. Other answers may come from a proxy, and a retry may reach the agent.
     const isFinal = response.status < 500 && type?.startsWith('urn:holdfast:');
     const text = `the cache agent at ${url.origin} answered ${response.status}: ${body.slice(0, 500)}`;
     const error = isFinal

@@ -28,9 +28,9 @@ export function varnishCache(url: string): CacheTarget {
 }
 
 /**
- * A complete configuration for Varnish. It accepts purges only from this machine, and not through another proxy on it. It has no
- * grace period, in which Varnish would serve old content. `Host` is not part of the hash, because a purge names only one host of a
- * site.
+ * A complete configuration for Varnish. It accepts purges only from this machine, and not through a local proxy. It
+ * disables the grace period, in which Varnish would serve old content. `Host` is not part of the hash, because a purge
+ * names only one host of a site.
  */
 export function varnishVcl(backend: { readonly host: string; readonly port: number }): string {
   return `vcl 4.1;
@@ -73,8 +73,9 @@ export interface NginxCacheOptions {
 
 /**
  * nginx keeps each content in a file that is named after the hash of its key. A purge deletes the file. nginx needs
- * `proxy_cache_lock` with long limits for the agent, as in `nginxLocation`: then the fetch that checks a purge waits for an older
- * one that is still being stored, and sees its result. `open_file_cache` must be off, because it keeps deleted files.
+ * `proxy_cache_lock` with long timeouts for the agent, as in `nginxLocation`. The fetch that checks a purge then waits
+ * for an older answer that is still being stored, and sees that answer. `open_file_cache` must be off, because it keeps
+ * deleted files.
  */
 export function nginxCache(options: NginxCacheOptions): CacheTarget {
   checkOptions(options, {
@@ -101,22 +102,22 @@ export function nginxCache(options: NginxCacheOptions): CacheTarget {
 
 /**
  * The content of nginx's `server` block. `zone` is the name from `proxy_cache_path`. HTTP/1.1 is needed, because in
- * HTTP/1.0 an answer that was cut off looks complete. Visitors wait a second for each other at most, and their answers are not
- * stored then: pages that are never stored would otherwise be served one after another.
+ * HTTP/1.0 an answer that was cut off looks complete. A visitor waits at most a second for the cache lock. After that
+ * timeout, its answer is not stored. Without the limit, pages that are never stored would be served one at a time.
  */
 export function nginxLocation(backend: string, zone: string): string {
   return `location / {
   error_page 418 = @agent;
   if ($http_holdfast_check) { return 418; }
   proxy_cache_lock_timeout 1s;
-  ${cached(backend, zone)}}
+  ${proxyDirectives(backend, zone)}}
 location @agent {
   proxy_cache_lock_timeout 1h;
-  ${cached(backend, zone)}}
+  ${proxyDirectives(backend, zone)}}
 `;
 }
 
-function cached(backend: string, zone: string): string {
+function proxyDirectives(backend: string, zone: string): string {
   return `proxy_pass ${backend};
   proxy_http_version 1.1;
   proxy_set_header Connection "";

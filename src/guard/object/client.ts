@@ -15,7 +15,7 @@ export interface ObjectStoreOptions {
   /** Signs a request. `sign` of `aws4fetch` can be used. */
   readonly sign?: ((request: Request) => Request | Promise<Request>) | undefined;
   readonly fetch?: ((request: Request) => Promise<Response>) | undefined;
-  /** For each request, besides 10 s for each MB. Failed writes are repeated for twice this time. @default 30,000 */
+  /** The timeout of a request, plus 10 s per MB. Failed writes are retried for twice this time. @default 30,000 */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -120,7 +120,7 @@ export class ObjectStore {
     const signed = sign ? await sign(request) : request;
     try {
       const headers = new Headers(signed.headers);
-      // A gateway that compresses weakens or drops the ETag. It may also change this header, so it is not signed.
+      // Compression in a gateway weakens or drops the ETag. This header is not signed, because a gateway may change it.
       headers.set('accept-encoding', 'identity');
       // A gateway may redirect to a page of its own, whose status would look like a confirmation.
       const init = { headers, signal, redirect: 'manual' } as const;
@@ -133,8 +133,9 @@ export class ObjectStore {
 }
 
 /**
- * A URL resolves `.` and `..` in any spelling, so the request would leave the bucket. Stores that keep objects in folders
- * ignore empty segments and take a backslash for a slash. They confirm a write to `a/`, and discard its body.
+ * Rejects `.` and `..`: a URL resolves them even when encoded, so the request would leave the bucket. Also rejects
+ * empty segments and backslashes. Stores that keep objects in folders ignore empty segments and treat a backslash as a
+ * slash. They confirm a write to `a/`, and discard its body.
  */
 function isPlainSegment(segment: string): boolean {
   return !/^\.{0,2}$|[\\\p{Cc}]/u.test(segment);

@@ -56,7 +56,7 @@ describe('the object store guard', () => {
     await guard.admit(held(34n), 'f');
     await expect(guard.write(held(34n), 'f', 'x', once)).rejects.toMatchObject({ code: 'stale' });
     expect(await text(guard, 'f')).toBe('two');
-    // Also for a name without content.
+    // `admit` also works for a name without content.
     await guard.admit(held(7n), 'new');
     expect(await guard.read('new')).toBeUndefined();
     await guard.write(held(7n), 'new', 'x');
@@ -211,7 +211,7 @@ describe('the object store guard', () => {
   });
 
   describe('behind a gateway that answers 404 for a moment', () => {
-    /** Each one fails the next request of the method whose address it matches. */
+    /** Each pattern, in order, fails the next request that has the given method and a matching URL. */
     const failures: RegExp[] = [];
     const openBehindGateway = (method: string): Promise<ObjectGuard> => {
       const send = async (request: Request): Promise<Response> => {
@@ -272,7 +272,7 @@ describe('the object store guard', () => {
         throw new Error('no answer');
       };
       const store = { url: server.url, fetch: send };
-      // Without chance, the pauses have their full length.
+      // Without jitter, the pauses have their full length.
       const random = { ...systemRandom, next: () => 0 };
       const guard = await ObjectGuard.open({ lock: 'r', store, clock: quick, random });
       for (const [work, outcome] of [
@@ -309,7 +309,7 @@ describe('the object store guard', () => {
         }
         await fetch(request);
         if (trouble !== 'a newer holder') return new Response('', { status: 500 });
-        // The transport repeats the request by itself.
+        // The transport retries the request without the guard's knowledge.
         await newer.admit(held(9n), 'f');
         return await fetch(again);
       };

@@ -4,7 +4,7 @@
  * The object of a name is a small *pointer*, which contains the mark and the key of the content. Each content is
  * written once, under a key of its own. A write stores its content, and then replaces the pointer by compare-and-swap
  * on the pointer's ETag. So the mark and the effect change in one step. An ETag is a hash, which repeats if a former
- * content returns (the ABA problem). That of a pointer never repeats, because each pointer contains a random nonce.
+ * content returns (the ABA problem). A pointer's ETag never repeats, because each pointer contains a random nonce.
  * A delete leaves the pointer as a tombstone, because the mark must not be lost.
  */
 import { toHex } from '../../base/bytes.ts';
@@ -45,15 +45,19 @@ import {
 const FORMAT = 'holdfast-pointer-1';
 const READS_MAX = 50;
 /**
- * Some stores check a condition and write in two steps. With SeaweedFS 4.09, each second pair of concurrent writes passes.
- * Its version 4.18 takes seconds when more than two writes compete for one object.
+ * How many pairs of concurrent writes the probe sends, to detect stores that check a condition and write in two steps.
+ * With SeaweedFS 4.09, both writes pass in every second pair. The probe uses pairs, because SeaweedFS 4.18 takes
+ * seconds when more than two writes compete for one object.
  */
 const RACES = 16;
-/** More than a pointer has, because gateways treat short answers differently. */
+/** The probe object is larger than a pointer, because gateways treat short answers differently. */
 const PROBE_BYTES = 4_096;
 const READ_RETRY_MS = 1_000;
 const ABSENT: PutCondition = { ifNoneMatch: '*' };
-/** More writes than others make while one waits for an answer. The pointer then has about 2 kB. */
+/**
+ * How many earlier nonces a pointer keeps (about 2 kB). This should exceed the number of writes that other writers make
+ * while a writer waits for an answer.
+ */
 const EARLIER_MAX = 64;
 /** In place of a content key: change the mark, and keep the content. */
 const KEEP = Symbol('keep');
@@ -63,14 +67,15 @@ interface Pointer {
   /** The key of the content. Undefined after a delete. */
   readonly content: string | undefined;
   readonly nonce: string;
-  /** The nonces of the pointers before this one, newest first. They tell a writer whether its own was stored. */
+  /** The nonces of the previous pointers, newest first. They tell a writer whether its pointer was stored. */
   readonly earlier: readonly string[];
 }
 
 export interface ObjectGuardOptions extends GuardOptions {
   /**
    * The lock that protects an object: `reports/{name}`, where `{name}` is the object's name without its
-   * extension. Without `{name}`, one lock protects all. The lock is stored, and every guard must use the same.
+   * extension. Without `{name}`, one lock protects all objects. This setting is stored in the bucket, and every guard
+   * must use the same value.
    */
   readonly lock: string;
   readonly kind?: 'lock' | 'read-write-lock' | undefined;
@@ -128,7 +133,7 @@ export class ObjectGuard {
       throw new HoldfastError('invalid-argument', 'data: expected text or bytes');
     }
     const rule = checkRule(options.rule);
-    const grant = await this.#read(as, name);
+    const grant = await this.#verify(as, name);
     await this.#ensureAdmitted(grant, rule);
     const nonce = this.#nonce();
     const content = `${this.#prefix}${name}/${formatToken(grant.token)}-${nonce}`;
@@ -137,14 +142,14 @@ export class ObjectGuard {
     try {
       await this.#swapPointer(grant, rule, content, nonce);
     } catch (error) {
-      // With an unknown outcome the pointer may refer to it.
+      // After an unknown outcome the content is kept, because the pointer may refer to it.
       if (HoldfastError.is(error) && error.outcome === 'rejected') await this.#discard(content);
       throw error;
     }
   }
 
   async delete(as: PresentedGrant, name: string): Promise<void> {
-    const grant = await this.#read(as, name);
+    const grant = await this.#verify(as, name);
     await this.#swapPointer(grant, 'reusable', undefined, this.#nonce());
   }
 
@@ -153,7 +158,7 @@ export class ObjectGuard {
    * read an object that you are going to change.
    */
   async admit(as: PresentedGrant, name: string): Promise<void> {
-    const grant = await this.#read(as, name);
+    const grant = await this.#verify(as, name);
     await this.#swapPointer(grant, grant.isReader ? 'read' : 'admit', KEEP, this.#nonce());
   }
 
@@ -185,7 +190,7 @@ export class ObjectGuard {
     return mark ? highestToken(mark) : 0n;
   }
 
-  #read(as: PresentedGrant, name: string): Promise<VerifiedGrant> {
+  #verify(as: PresentedGrant, name: string): Promise<VerifiedGrant> {
     if (name.startsWith(this.#prefix)) {
       const text = `the guard keeps its own objects below ${this.#prefix}`;
       throw new HoldfastError('invalid-argument', text);
@@ -204,20 +209,20 @@ export class ObjectGuard {
     nonce: string,
   ): Promise<void> {
     /** An attempt that may have succeeded, or still may. */
-    let open: { readonly replaced: Pointer | undefined } | undefined;
+    let pending: { readonly replaced: Pointer | undefined } | undefined;
     let cause: HoldfastError | undefined;
     try {
       for await (const _ of this.#attempts()) {
         const present = await this.#pointer(grant.resource);
-        const isStored = open && wasStored(nonce, open.replaced, present, grant.resource);
-        if (isStored) return await this.#concludeSwap(grant, open?.replaced, content);
-        if (isStored === false) open = undefined;
+        const isStored = pending && wasStored(nonce, pending.replaced, present, grant.resource);
+        if (isStored) return await this.#concludeSwap(grant, pending?.replaced, content);
+        if (isStored === false) pending = undefined;
         const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
         if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
-        // Readers come together, and would otherwise compete for a pointer that need not change.
+        // Skips the write, because concurrent readers would compete for a pointer that need not change.
         if (content === KEEP && !verdict.raised) return this.#verifier.reportAdmitted(grant);
-        const condition = present ? unchanged(present) : ABSENT;
-        open = { replaced: present };
+        const condition = present ? ifUnchanged(present) : ABSENT;
+        pending = { replaced: present };
         const outcome = await this.#putPointer(grant.resource, condition, {
           mark: verdict.mark,
           content: content === KEEP ? present?.content : content,
@@ -229,7 +234,7 @@ export class ObjectGuard {
       }
       throw cause ?? contended(grant.resource);
     } catch (error) {
-      throw open ? withOutcome(error, 'unknown') : error;
+      throw pending ? withOutcome(error, 'unknown') : error;
     }
   }
 
@@ -292,7 +297,7 @@ export class ObjectGuard {
     }
   }
 
-  /** Repeats a read for a moment, because stores refuse single requests when they are busy. */
+  /** Retries a read briefly, because a busy store refuses some requests. */
   async #get(key: string): Promise<StoredObject | undefined> {
     let failure: unknown;
     for await (const _ of attempts(this.#verifier.clock, READ_RETRY_MS, this.#random)) {
@@ -359,7 +364,7 @@ export class ObjectGuard {
       if ((await put('2', ABSENT)) === 'done') {
         throw unsuitable('it ignores If-None-Match: a second create-only write passed');
       }
-      const firstTag = unchanged(await this.#store.get(key));
+      const firstTag = ifUnchanged(await this.#store.get(key));
       if ((await put('3', { ifMatch: '"0123456789abcdef0123456789abcdef"' })) === 'done') {
         throw unsuitable('it ignores If-Match: a write with a wrong tag passed');
       }
@@ -392,7 +397,7 @@ export class ObjectGuard {
     try {
       if (!isNew) {
         await this.#putProbe(key, this.#nonce(), condition);
-        condition = unchanged(await this.#store.get(key));
+        condition = ifUnchanged(await this.#store.get(key));
       }
       // Errors are ignored, because some stores limit the rate of writes to one object.
       const results = await Promise.allSettled([put(condition), put(condition)]);
@@ -403,13 +408,16 @@ export class ObjectGuard {
   }
 }
 
-/** The condition that an object has not changed. Stores take an empty tag for no condition, and a weak one never matches. */
-function unchanged(object: { readonly etag: string } | undefined): PutCondition {
+/**
+ * The condition that an object is unchanged. It needs a strong ETag: stores treat an empty tag as no condition, and
+ * a weak tag never matches.
+ */
+function ifUnchanged(object: { readonly etag: string } | undefined): PutCondition {
   if (object?.etag && !object.etag.startsWith('W/')) return { ifMatch: object.etag };
   throw unsuitable('it gives no ETag, or a weak one. Does a gateway compress its answers?');
 }
 
-/** The nonces of a pointer and those before it, newest first. The empty one stands for the time before the first. */
+/** The nonces of a pointer and its predecessors, newest first. An empty nonce means that there was no pointer yet. */
 function historyOf(pointer: Pointer | undefined): readonly string[] {
   return pointer ? [pointer.nonce, ...pointer.earlier] : [''];
 }
