@@ -77,8 +77,6 @@ export interface CacheAgentOptions extends GuardOptions {
 /** The token up to which a purge removes content. Needed only if it is lower than the token of the grant. */
 export const FLOOR_HEADER = 'holdfast-floor';
 const PURGE_HEADER = 'holdfast-purge';
-/** Tells nginx that the agent is checking a purge, and is not a visitor; see `nginxLocation`. */
-const CHECK_HEADER = 'holdfast-check';
 /** A cache sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
 const STORES_LATE_HEADER = 'holdfast-stores-late';
 /** The `Cache-Control` directives that let caches store an answer to a request with `Authorization`. */
@@ -291,8 +289,9 @@ export class CacheAgent {
     for await (const _ of attempts(this.#verifier.clock, purgeMs)) {
       try {
         // A late or repeated purge must not remove newer content: a lagging origin could refill it with older content.
-        const before = await servedVersion(cache, path);
-        if (before.served !== undefined && before.served > token) return undefined;
+        // If this check fails, as when the origin hangs, the cache may still have an old variant, and is purged.
+        const before = await servedVersion(cache, path).catch(() => undefined);
+        if (before?.served !== undefined && before.served > token) return undefined;
         await cache.purge(path);
         const { served, purge } = await servedVersion(cache, path);
         if (served === undefined || served > token) return undefined;
@@ -368,8 +367,7 @@ async function servedVersion(
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   // A redirect is itself the content of this path, so it is not followed.
   const url = new URL(encodeURI(path), cache.url);
-  const check = { [CHECK_HEADER]: '1' };
-  const { headers, body } = await fetch(url, { signal, redirect: 'manual', headers: check });
+  const { headers, body } = await fetch(url, { signal, redirect: 'manual' });
   // Discards the body and ignores its errors: a page whose body is damaged or very long must be purged, too.
   await body?.pipeTo(new WritableStream()).catch(() => {});
   const version = versionOf(headers.get(TOKEN_HEADER));

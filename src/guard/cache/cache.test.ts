@@ -396,6 +396,28 @@ it('a page whose path is too long for a purge is not stored', async () => {
   expect([await caching(512), await caching(513)]).toEqual(['max-age=60', 'no-store']);
 });
 
+it.skipIf(!installed('nginx'))(
+  'a purge does not wait for a visitor that holds the cache lock of nginx',
+  async () => {
+    const { origin, agent, get } = await setUp('nginx');
+    origin.state.delayMs = 50_000;
+    get().catch(() => {});
+    await expect.poll(() => origin.state.requests).toBe(1);
+    Object.assign(origin.state, { delayMs: 0, version: 2 });
+    await agent.purge(held(2n), '/page');
+    expect(await get()).toBe('content 0002');
+  },
+);
+
+it('a cache is purged even if it does not answer the check', async () => {
+  const url = await listen((request) => request.socket.destroy());
+  let purges = 0;
+  const caches = [{ url, purge: async () => void purges++ }];
+  const agent = startAgent({ origin: url, caches, purgeMs: 1 });
+  await expect(agent.purge(held(7n), '/page')).rejects.toMatchObject({ code: 'unavailable' });
+  expect(purges).toBe(1);
+});
+
 it('a purge fails with the reason when a cache still serves old content after some time', async () => {
   const url = await listen((_, response) =>
     response.writeHead(200, { 'holdfast-token': '6' }).end(),

@@ -72,10 +72,8 @@ export interface NginxCacheOptions {
 }
 
 /**
- * nginx keeps each content in a file that is named after the hash of its key. A purge deletes the file. nginx needs
- * `proxy_cache_lock` with long timeouts for the agent, as in `nginxLocation`. The fetch that checks a purge then waits
- * for an older answer that is still being stored, and sees that answer. `open_file_cache` must be off, because it keeps
- * deleted files.
+ * nginx keeps each content in a file that is named after the hash of its key. A purge deletes the file.
+ * `open_file_cache` must be off, as in `nginxLocation`, because it keeps deleted files.
  */
 export function nginxCache(options: NginxCacheOptions): CacheTarget {
   checkOptions(options, {
@@ -102,32 +100,24 @@ export function nginxCache(options: NginxCacheOptions): CacheTarget {
 
 /**
  * The content of nginx's `server` block. `zone` is the name from `proxy_cache_path`. HTTP/1.1 is needed, because in
- * HTTP/1.0 an answer that was cut off looks complete. A visitor waits at most a second for the cache lock. After that
- * timeout, its answer is not stored. Without the limit, pages that are never stored would be served one at a time.
+ * HTTP/1.0 an answer that was cut off looks complete. A request waits at most a second for the cache lock. After that
+ * timeout, its answer is not stored. Without the limit, pages that are never stored would be served one at a time, and
+ * their visitors could keep the check of a purge waiting.
  */
 export function nginxLocation(backend: string, zone: string): string {
   return `location / {
-  error_page 418 = @agent;
-  if ($http_holdfast_check) { return 418; }
-  proxy_cache_lock_timeout 1s;
-  ${proxyDirectives(backend, zone)}}
-location @agent {
-  proxy_cache_lock_timeout 1h;
-  ${proxyDirectives(backend, zone)}}
-`;
-}
-
-function proxyDirectives(backend: string, zone: string): string {
-  return `proxy_pass ${backend};
+  proxy_pass ${backend};
   proxy_http_version 1.1;
   proxy_set_header Connection "";
   proxy_set_header Holdfast-Stores-Late 1;
   proxy_cache ${zone};
   proxy_cache_key $request_uri;
   proxy_cache_lock on;
+  proxy_cache_lock_timeout 1s;
   proxy_cache_lock_age 1h;
   proxy_cache_use_stale off;
   proxy_ignore_headers X-Accel-Buffering;
   open_file_cache off;
+}
 `;
 }
