@@ -242,7 +242,9 @@ export class RedisGuard {
    */
   async mark(resource: string, slot?: number): Promise<Token> {
     const name = this.#verifier.markOfResource(resource, slot);
-    const mark = await this.#send(['HGET', this.#markKey(name), 't']);
+    const mark = await this.#send(['HGET', this.#markKey(name), 't']).catch((cause) => {
+      throw effectError(cause, 'rejected');
+    });
     return mark === null ? 0n : parseToken(String(mark));
   }
 

@@ -150,7 +150,11 @@ export class StagingFolder {
   /** Removes staged files, and what `keep` has kept for them. */
   remove(names: Iterable<string>): void {
     for (const name of names) {
-      for (const each of [name, `${name}.old`]) rmSync(this.pathOf(each), { force: true });
+      try {
+        for (const each of [name, `${name}.old`]) rmSync(this.pathOf(each), { force: true });
+      } catch {
+        // This error would hide the outcome of the commit. The files count as abandoned when this process has ended.
+      }
     }
   }
 
