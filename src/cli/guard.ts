@@ -123,7 +123,7 @@ async function guardUntilSignal(
   const page = values.metrics === undefined ? undefined : metricsServer(metrics);
   let failure: unknown;
   try {
-    if (page) console.log(`metrics on ${await listening(page, values.metrics)}`);
+    if (page) console.log(`metrics on ${await listening(page, values.metrics, 'metrics')}`);
     console.log(`guarding on ${await listening(server, values.listen)}`);
     const ends = SIGNALS.map((signal) => once(process, signal));
     const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);

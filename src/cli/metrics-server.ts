@@ -7,8 +7,12 @@ import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 
 /** Starts the server, and returns its address. Errors: `unavailable`. */
-export async function listening(server: Server, where = '127.0.0.1:0'): Promise<string> {
-  const { host = '127.0.0.1', port } = hostAndPort('listen', where);
+export async function listening(
+  server: Server,
+  where = '127.0.0.1:0',
+  option = 'listen',
+): Promise<string> {
+  const { host = '127.0.0.1', port } = hostAndPort(option, where);
   server.listen(port, host);
   await once(server, 'listening').catch((cause: Error) => {
     throw new HoldfastError('unavailable', `cannot listen on ${where}: ${cause.message}`, {

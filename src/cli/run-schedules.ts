@@ -74,7 +74,7 @@ export async function runSchedules(
   const metrics = holdfastMetrics();
   if (values.metrics !== undefined) {
     const page = metricsServer(metrics).unref();
-    console.error(`holdfast: metrics on ${await listening(page, values.metrics)}`);
+    console.error(`holdfast: metrics on ${await listening(page, values.metrics, 'metrics')}`);
   }
   const { observer } = metrics;
   const engine = { signal: stopping.signal };
