@@ -17,7 +17,7 @@ import {
 } from '../model/audit-export.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { readSealKeys } from '../model/seal-keys.ts';
-import { type Command, requireNeeded, runVerb, serverUrl } from './command.ts';
+import { type Command, checkOptionDependencies, runVerb, serverUrl } from './command.ts';
 import { readFile } from './read-file.ts';
 import { saveFile } from './save-file.ts';
 
@@ -216,8 +216,8 @@ async function certify(args: readonly string[]): Promise<number> {
   if (log === undefined || more.length > 0) {
     throw new HoldfastError('invalid-argument', 'name one directory: holdfast audit certify DIR');
   }
-  requireNeeded(values, { prove: 'save', save: 'prove' });
-  requireNeeded(values, { prove: 'policy' });
+  checkOptionDependencies(values, { prove: 'save', save: 'prove' });
+  checkOptionDependencies(values, { prove: 'policy' });
   const prove = values.prove === undefined ? undefined : number(values.prove, 'prove', 0);
   const { certifyAudit } = await import('./audit-certify.ts');
   await withAuditor(values.server, (auditor) =>

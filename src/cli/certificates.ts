@@ -3,7 +3,7 @@ import { createSecureContext, type TlsOptions } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { expiryWarnings, periodsOf } from './certificate-expiry.ts';
-import { requireNeeded } from './command.ts';
+import { checkOptionDependencies } from './command.ts';
 import { readFile } from './read-file.ts';
 
 /** The options of `holdfast serve` that concern TLS. */
@@ -21,7 +21,7 @@ const PEM_LIST = /-----BEGIN X509 CRL-----.+?-----END X509 CRL-----/gs;
 
 export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
   const { cert, key, 'client-ca': ca, 'client-crl': crl, ciphers } = files;
-  requireNeeded(files, {
+  checkOptionDependencies(files, {
     cert: 'key',
     key: 'cert',
     'client-ca': 'cert',

@@ -5,7 +5,7 @@ import type { Grant } from '../recipes/grant.ts';
 import { EXIT } from './exit-codes.ts';
 import { describeStartError } from './run/start-problem.ts';
 import { type SupervisedCommand, superviseCommand } from './run/supervised-command.ts';
-import { FORWARDED, OTHER_SIGNALS, type Result } from './run/supervisor.ts';
+import { FORWARDED, NON_TERMINATING_SIGNALS, type Result } from './run/supervisor.ts';
 import { exitBySignal } from './signals.ts';
 
 export class CommandRunner implements Disposable {
@@ -17,7 +17,7 @@ export class CommandRunner implements Disposable {
 
   readonly #forward = (signal: NodeJS.Signals): void => {
     this.#running?.signal(signal);
-    if (this.#running && OTHER_SIGNALS.includes(signal)) return;
+    if (this.#running && NON_TERMINATING_SIGNALS.includes(signal)) return;
     this.#signal ??= signal;
     this.#stopping.abort();
   };

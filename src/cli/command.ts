@@ -60,7 +60,10 @@ export function eraOption({ 'era-at-least': era = '0' }: { 'era-at-least'?: stri
 }
 
 /** Refuses options that have no effect without another one. `needs` maps each option to the option that it requires. */
-export function requireNeeded(values: object, needs: Readonly<Record<string, string>>): void {
+export function checkOptionDependencies(
+  values: object,
+  needs: Readonly<Record<string, string>>,
+): void {
   const given = new Map(Object.entries(values).filter(([, value]) => (value ?? false) !== false));
   for (const [name, other] of Object.entries(needs)) {
     if (!given.has(name) || given.has(other)) continue;

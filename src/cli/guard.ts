@@ -14,7 +14,7 @@ import { FileMarks } from '../guard/marks/mark-store.ts';
 import { StreamGuard } from '../guard/stream.ts';
 import { type GuardHooks, holdfastMetrics } from '../metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { type Command, requireNeeded, runVerb } from './command.ts';
+import { type Command, checkOptionDependencies, runVerb } from './command.ts';
 import { openDevice } from './device.ts';
 import { globPattern } from './glob.ts';
 import { listening, metricsServer } from './metrics-server.ts';
@@ -153,7 +153,7 @@ interface Running {
 
 /** With `--seal-keys`, all tokens must be sealed. If unsealed ones passed, the seals would protect nothing. */
 async function sealRule(values: Values): Promise<Sealed> {
-  requireNeeded(values, { tenant: 'seal-keys' });
+  checkOptionDependencies(values, { tenant: 'seal-keys' });
   const { 'seal-keys': place, tenant } = values;
   const skewMs = milliseconds('skew', values.skew);
   if (place === undefined) return {};

@@ -5,7 +5,7 @@ import { pathOf } from '../engine/directory-url.ts';
 import { verifyStore } from '../engine/file/verify.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { verifyProof } from '../witness/verify.ts';
-import { type Command, printResult, requireNeeded } from './command.ts';
+import { type Command, checkOptionDependencies, printResult } from './command.ts';
 import { readFile } from './read-file.ts';
 
 const OPTIONS = {
@@ -36,7 +36,7 @@ A proof is a file that shows that an entry is in a log. It is checked without a 
       allowPositionals: true,
     });
     const [place = './holdfast-data', ...more] = positionals;
-    requireNeeded(values, { content: 'policy' });
+    checkOptionDependencies(values, { content: 'policy' });
     if (more.length > 0) {
       throw new HoldfastError(
         'invalid-argument',

@@ -11,14 +11,14 @@ import { systemClock } from '../base/system.ts';
 import { pathOf } from '../engine/directory-url.ts';
 import { openFileEngine } from '../engine/file/engine.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { tokenQuorum } from '../witness/certificate.ts';
+import { requiredSigners } from '../witness/certificate.ts';
 import { parseVerifierKey } from '../witness/note.ts';
 import { parsePolicy } from '../witness/policy.ts';
 import { witnessServer } from '../witness/server.ts';
 import { dealShares } from '../witness/threshold.ts';
 import { Witness } from '../witness/witness.ts';
 import { tlsFrom } from './certificates.ts';
-import { type Command, requireNeeded } from './command.ts';
+import { type Command, checkOptionDependencies } from './command.ts';
 import { listening } from './metrics-server.ts';
 import { readFile } from './read-file.ts';
 import { saveFile } from './save-file.ts';
@@ -68,7 +68,7 @@ a witness that forgets may sign twice.
     if (!directory || more.length > 0) {
       throw new HoldfastError('invalid-argument', 'name one directory: holdfast witness DIR');
     }
-    requireNeeded(values, { share: 'seal-keys' });
+    checkOptionDependencies(values, { share: 'seal-keys' });
     const { 'seal-keys': place, name, log } = values;
     if (place === undefined && log.length === 0) {
       const text = 'say what to sign: tokens with --seal-keys, or checkpoints with --log';
@@ -109,7 +109,7 @@ async function deal(args: readonly string[]): Promise<number> {
   }
   const policy = parsePolicy(`${readFile(file)}`);
   const keys = policy.witnesses.map(({ key }) => key);
-  const { key, files } = await dealShares(keys, tokenQuorum(policy));
+  const { key, files } = await dealShares(keys, requiredSigners(policy));
   await mkdir(save, { mode: 0o700 }).catch((cause: Error) => {
     const text = `cannot create the directory for the shares: ${cause.message}`;
     throw new HoldfastError('invalid-argument', text, { cause });

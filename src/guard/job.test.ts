@@ -195,7 +195,7 @@ describe('the job guard on the embedded store', () => {
   behaves((body, options) => body(new JobGuard(store, options)));
 
   it('keeps nothing of a forgotten job that had a lock of its own', async () => {
-    const table = MarkTable.openApart(root);
+    const table = MarkTable.openStandalone(root);
     const before = await table.entries();
     const jobs = new JobGuard(store);
     await jobs.start(held('gone', 5n), 'gone');

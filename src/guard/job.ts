@@ -210,7 +210,7 @@ export class FileJobs implements JobStore {
   }
 
   static open(directory: string | URL): FileJobs {
-    return new FileJobs(MarkTable.openApart(directory));
+    return new FileJobs(MarkTable.openStandalone(directory));
   }
 
   async update<T>(id: string, decide: (present: JobRecord | undefined) => Decision<T>): Promise<T> {

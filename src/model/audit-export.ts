@@ -17,7 +17,7 @@ export interface SignedHead extends Anchor {
   readonly wallMs: number;
   /** The public key of the signature, base64url. Its first 16 characters are the key id. */
   readonly key: string;
-  /** Ed25519 over `headSigned`, in hex. */
+  /** Ed25519 over `encodeHeadForSigning`, in hex. */
   readonly signature: string;
 }
 
@@ -25,7 +25,7 @@ const VERSION = 'holdfast-audit-head-1';
 const KEY_ID_LENGTH = 16;
 
 /** The bytes that are signed, in the encoding of entries. */
-export function headSigned(head: Omit<SignedHead, 'signature'>): Bytes {
+export function encodeHeadForSigning(head: Omit<SignedHead, 'signature'>): Bytes {
   const { seq, hash, era, revision, wallMs, key } = head;
   return encodeFields([VERSION, seq, hash, era, revision, wallMs, key]);
 }
@@ -102,7 +102,11 @@ function wrongSignature(
   { verify, keys }: Pick<CheckOptions, 'verify' | 'keys'>,
 ): string | undefined {
   const signature = fromHex(head.signature);
-  if (!signature || !fromBase64url(head.key) || !verify(head.key, headSigned(head), signature)) {
+  if (
+    !signature ||
+    !fromBase64url(head.key) ||
+    !verify(head.key, encodeHeadForSigning(head), signature)
+  ) {
     return 'the signature of the head is wrong';
   }
   if (!keys || keys.some((key) => key.public === head.key)) return undefined;

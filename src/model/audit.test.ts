@@ -19,7 +19,7 @@ import { type Anchor, ChainCheck, pruned, type Verdict } from './audit-chain.ts'
 import {
   type CheckOptions,
   checkExport,
-  headSigned,
+  encodeHeadForSigning,
   type SignedHead,
   writeExport,
 } from './audit-export.ts';
@@ -66,7 +66,7 @@ function chain(parts: readonly Part[], from: Anchor = { seq: 0, hash: NO_HASH })
 function signed(entries: readonly AuditEntry[]): SignedHead {
   const { seq = 0, hash = NO_HASH } = entries.at(-1) ?? {};
   const head = { seq, hash, era: 1, revision: 99, wallMs: 1_700_000_000_000, key };
-  const signature = sign(null, headSigned(head), signer).toString('hex');
+  const signature = sign(null, encodeHeadForSigning(head), signer).toString('hex');
   return { ...head, signature };
 }
 

@@ -14,7 +14,7 @@ export class GrowOnlySet implements Iterable<string> {
   /** Reads the text of `String(set)`. Errors: `corrupt`. */
   static parse(text: string): GrowOnlySet {
     const elements = parseJson(text);
-    if (isTexts(elements)) return new GrowOnlySet(elements);
+    if (isStringArray(elements)) return new GrowOnlySet(elements);
     throw corrupt();
   }
 
@@ -54,7 +54,7 @@ export function checkElement(element: string): string {
   throw new HoldfastError('invalid-argument', `the elements of a set are texts, got ${element}`);
 }
 
-export function isTexts(value: unknown): value is readonly string[] {
+export function isStringArray(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.every((one) => typeof one === 'string');
 }
 

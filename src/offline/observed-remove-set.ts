@@ -20,7 +20,7 @@ import { toHex } from '../base/bytes.ts';
 import type { Random } from '../base/random.ts';
 import { systemRandom } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { checkElement, corrupt, GrowOnlySet, isTexts, parseJson } from './grow-only-set.ts';
+import { checkElement, corrupt, GrowOnlySet, isStringArray, parseJson } from './grow-only-set.ts';
 
 /** For each actor, the highest addition number that a copy has seen. */
 type VersionVector = Map<string, number>;
@@ -57,9 +57,9 @@ export class ObservedRemoveSet implements Iterable<string> {
       isActorCounterList(seen) &&
       Array.isArray(elements) &&
       elements.every(
-        (one) => Array.isArray(one) && isTexts([one[0]]) && isActorCounterList(one[1]),
+        (one) => Array.isArray(one) && isStringArray([one[0]]) && isActorCounterList(one[1]),
       ) &&
-      isTexts(revoked);
+      isStringArray(revoked);
     if (!isValid) throw corrupt();
     const set = new ObservedRemoveSet(options);
     set.#actor = actor;

@@ -35,7 +35,7 @@ import {
   start,
   type TickReport,
 } from './state.ts';
-import { addPeriod, type Change, changeState, isRunning, storeRunning } from './store.ts';
+import { addBackfillTicks, type Change, changeState, isRunning, storeRunning } from './store.ts';
 import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
 
 /** The settings of a schedule, checked and with defaults. */
@@ -192,7 +192,7 @@ export class ScheduleRunner implements Schedule {
     return await withLimits(this.#context, options, async (interruption) => {
       const limits = { signal: interruption.toSignal() };
       await this.#store(limits);
-      return await addPeriod(this.#context, this.name, { from, until }, limits);
+      return await addBackfillTicks(this.#context, this.name, { from, until }, limits);
     });
   }
 

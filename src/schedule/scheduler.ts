@@ -12,7 +12,7 @@ import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName } from '../recipes/authority/keys.ts';
 import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
-import { type Duration, longMilliseconds, milliseconds } from '../recipes/call/duration.ts';
+import { type Duration, milliseconds, parseLongDuration } from '../recipes/call/duration.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
@@ -164,7 +164,7 @@ export class Scheduler {
     const endCall = this.#context.beginCall(() => end.abort());
     const read = (): SchedulerStatus => this.#status();
     this.#context.instrumentation?.notify((observer) => observer.onScheduler?.({ read, signal }));
-    void this.#repeat(() => this.#showLife(signal), signal);
+    void this.#repeat(() => this.#joinGroup(signal), signal);
     void this.#repeat(() => this.#setTimers(signal), signal);
     void this.#repeat(() => this.#maintain(signal), signal);
     await this.#repeat(() => this.#follow(), signal);
@@ -195,7 +195,7 @@ export class Scheduler {
   }
 
   /** Resolves when the session was lost. */
-  async #showLife(signal: AbortSignal): Promise<void> {
+  async #joinGroup(signal: AbortSignal): Promise<void> {
     const value = processName(this.#context);
     const member = await new Group(SCHEDULERS, this.#context).join({ value, signal });
     this.#member = member;
@@ -329,9 +329,9 @@ export function readSettings(name: string, cron: string, options: ScheduleOption
     missedMax,
     overlap,
     retries,
-    backOffMs: longMilliseconds(backOff, 'backOff'),
-    timeLimitMs: timeLimit === undefined ? undefined : longMilliseconds(timeLimit, 'timeLimit'),
-    delayMs: Math.round(longMilliseconds(jitter, 'jitter') * part),
+    backOffMs: parseLongDuration(backOff, 'backOff'),
+    timeLimitMs: timeLimit === undefined ? undefined : parseLongDuration(timeLimit, 'timeLimit'),
+    delayMs: Math.round(parseLongDuration(jitter, 'jitter') * part),
   };
 }
 

@@ -7,7 +7,7 @@ import { runNow } from './run-now.ts';
 import type { Scheduler } from './scheduler.ts';
 import { pause, remove, resume, type ScheduleState, type TickReport } from './state.ts';
 import {
-  addPeriod,
+  addBackfillTicks,
   type Change,
   changeState,
   ensureExists,
@@ -76,7 +76,7 @@ export class Schedules {
    */
   async backfill(name: string, from: Date, until: Date, options?: WaitOptions): Promise<Date[]> {
     const limits = await this.#scheduler.ensureStored(name, options);
-    return await addPeriod(this.#context, name, { from, until }, limits);
+    return await addBackfillTicks(this.#context, name, { from, until }, limits);
   }
 
   /**

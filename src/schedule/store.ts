@@ -130,7 +130,7 @@ export async function addTick(
  * it changes whenever an attempt ends or a report is removed. So if it is unchanged at the commit, the reports were
  * complete.
  */
-export async function addPeriod(
+export async function addBackfillTicks(
   context: ClientContext,
   name: string,
   dates: { readonly from: Date; readonly until: Date },

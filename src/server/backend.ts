@@ -26,7 +26,7 @@ import { refusal } from './access/refusal.ts';
 import { AccessStore } from './access/store.ts';
 import type { Tokens } from './access/tokens.ts';
 import { NO_ACCESS_CONTROL } from './access/users.ts';
-import { confirmedRelease, mayForceRelease } from './audit/forced-releases.ts';
+import { detectForcedRelease, mayForceRelease } from './audit/forced-releases.ts';
 import { AuditLog } from './audit/log.ts';
 import { AuditRecorder } from './audit/recorder.ts';
 import { SealKeys } from './sealing/keys.ts';
@@ -375,7 +375,7 @@ export class Backend {
     for (const lease of leases) await this.leaseAccess.authorize(lease, 'write', call);
     const authorize = (): void => throwIfLeft(call);
     const result = await view.txn(request, { ...this.writeOptions(call), authorize });
-    const release = mayForceRelease(request) ? confirmedRelease(request, result) : undefined;
+    const release = mayForceRelease(request) ? detectForcedRelease(request, result) : undefined;
     if (release) this.audit.released(call, release);
     return result;
   }

@@ -6,7 +6,7 @@ const RESERVED_MIN = 64;
 const RESERVED_SHARE = 0.125;
 
 /** `limits` is the text of `/proc/self/limits`. Without a line about files there is no limit. */
-export function connectionsWithin(limits: string, others = 0): number {
+export function parseConnectionLimit(limits: string, others = 0): number {
   const found = /^Max open files\s+(\d+)/m.exec(limits);
   if (!found) return Number.POSITIVE_INFINITY;
   const descriptors = Number(found[1]);
@@ -15,9 +15,9 @@ export function connectionsWithin(limits: string, others = 0): number {
 }
 
 /** `others` is the number of connections that another port may have. */
-export function connectionsWithinDescriptors(others: number): number {
+export function readConnectionLimit(others: number): number {
   try {
-    return connectionsWithin(readFileSync('/proc/self/limits', 'utf8'), others);
+    return parseConnectionLimit(readFileSync('/proc/self/limits', 'utf8'), others);
   } catch {
     return Number.POSITIVE_INFINITY;
   }

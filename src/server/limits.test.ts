@@ -22,7 +22,7 @@ import { toJson } from '../wire/messages/json.ts';
 import { HealthService, KVService, WatchService } from '../wire/messages/methods.ts';
 import { attachedStatus, INVALID_ARGUMENT, RESOURCE_EXHAUSTED } from '../wire/messages/status.ts';
 import { GrpcClient } from '../wire/net/grpc-client.ts';
-import { connectionsWithin } from './descriptors.ts';
+import { parseConnectionLimit } from './descriptors.ts';
 import { type RunningServer, type ServeOptions, serve } from './serve.ts';
 
 let engine: Engine;
@@ -189,9 +189,9 @@ describe('connections and streams', () => {
   test('the number of connections leaves file descriptors for the store', () => {
     const limits =
       'Limit     Soft Limit   Hard Limit   Units\nMax open files   400   400   files\n';
-    expect(connectionsWithin(limits)).toBe(336);
-    expect(connectionsWithin(limits, 64)).toBe(272);
-    expect(connectionsWithin('')).toBe(Number.POSITIVE_INFINITY);
+    expect(parseConnectionLimit(limits)).toBe(336);
+    expect(parseConnectionLimit(limits, 64)).toBe(272);
+    expect(parseConnectionLimit('')).toBe(Number.POSITIVE_INFINITY);
   });
 
   test('the number of streams on a connection is limited until one ends', async () => {

@@ -25,7 +25,7 @@ import {
 } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
-import { GUEST_CALLS_MAX, REMOTE_CALLS_MAX } from './services/remote-calls.ts';
+import { FORWARDED_CALLS_MAX, REMOTE_CALLS_MAX } from './services/remote-calls.ts';
 
 let etcd: Etcd;
 
@@ -69,7 +69,7 @@ test('a server that is a guest of its directory passes a limited number of reads
     return await range(...given).finally(() => running--);
   };
   await times(40, () => client.unary(KVService.Range, { key: utf8('k') }));
-  expect(most).toBeLessThan(GUEST_CALLS_MAX + 5);
+  expect(most).toBeLessThan(FORWARDED_CALLS_MAX + 5);
 });
 
 test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {

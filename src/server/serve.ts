@@ -20,7 +20,7 @@ import { StoredTokens } from './access/stored-tokens.ts';
 import type { Tokens } from './access/tokens.ts';
 import { Backend, type Log, type ServiceOptions } from './backend.ts';
 import { type Callers, callers, certificateName } from './callers.ts';
-import { connectionsWithinDescriptors } from './descriptors.ts';
+import { readConnectionLimit } from './descriptors.ts';
 import { Endpoints } from './endpoints.ts';
 import { connectionOn, type Exchange } from './exchange.ts';
 import { Gateway } from './gateway.ts';
@@ -275,7 +275,7 @@ class Running implements RunningServer {
         ...(tls && { tls }),
         maxConnections: Math.min(
           maxConnections,
-          connectionsWithinDescriptors(probes ? PROBE_CONNECTIONS_MAX : 0),
+          readConnectionLimit(probes ? PROBE_CONNECTIONS_MAX : 0),
         ),
         ...(maxConnectionsPerAddress && { maxConnectionsPerAddress }),
         needsLogin: () => !this.backend.authorizer.isOpen,

@@ -65,7 +65,7 @@ export function certificateKeys(witnesses: readonly VerifierKey[], needed: numbe
  * Returns how many witnesses must sign a token. Errors: `invalid-argument` unless the quorum is one group of all
  * witnesses, and large enough that dishonest witnesses (fewer than a third) cannot certify two holders.
  */
-export function tokenQuorum({ quorum, witnesses }: Policy): number {
+export function requiredSigners({ quorum, witnesses }: Policy): number {
   const [group] = quorum.members;
   const isWhole = group && 'members' in group && group.members.length === witnesses.length;
   if (!isWhole || !group.members.every((member) => 'key' in member)) {

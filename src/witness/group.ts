@@ -7,9 +7,9 @@ import { type AskOptions, askWitnesses } from './ask.ts';
 import {
   certificateKeys,
   joinSignatures,
+  requiredSigners,
   signatureOf,
   signedText,
-  tokenQuorum,
 } from './certificate.ts';
 import { type Policy, parsePolicy } from './policy.ts';
 import { THRESHOLD, ThresholdCertifier } from './threshold.ts';
@@ -43,7 +43,7 @@ export class WitnessGroup implements SealKeySet {
     this.#policy = policy;
     this.#options = options;
     const keys = policy.witnesses.map(({ key }) => key);
-    const needed = tokenQuorum(policy);
+    const needed = requiredSigners(policy);
     const verifiers = new Map(certificateKeys(keys, needed).verifiers);
     if (policy.threshold) {
       this.#threshold = new ThresholdCertifier(policy.threshold, needed);

@@ -12,7 +12,7 @@ import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import type { AuditEntry } from '../../src/model/audit.ts';
 import { ChainCheck, type Verdict } from '../../src/model/audit-chain.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
-import { mayBeAct } from '../../src/server/audit/audited-methods.ts';
+import { isAuditedMethod } from '../../src/server/audit/audited-methods.ts';
 import { AUDIT_KEY, AuditLog } from '../../src/server/audit/log.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
 import {
@@ -283,7 +283,9 @@ describe('the audit log omits', () => {
   });
 
   test('exactly these methods', () => {
-    const none = METHODS.filter((method) => !mayBeAct(method)).map(({ path }) => path.slice(1));
+    const none = METHODS.filter((method) => !isAuditedMethod(method)).map(({ path }) =>
+      path.slice(1),
+    );
     expect(none).toEqual([
       ...['Range', 'RangeStream', 'Put', 'DeleteRange', 'Txn'].map((m) => `etcdserverpb.KV/${m}`),
       'etcdserverpb.Watch/Watch',

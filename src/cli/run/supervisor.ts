@@ -45,7 +45,7 @@ export const FORWARDED: readonly NodeJS.Signals[] =
  * Signals that need not mean termination: they may ask for a reload, for example. Only the command gets them, not its
  * children.
  */
-export const OTHER_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
+export const NON_TERMINATING_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
 const MEMBERS_CHECK_MS = 50;
 /**
  * Forwarding is delayed, because systemd signals the processes of a unit one after another. The supervisor may get its
@@ -89,7 +89,7 @@ class Supervisor {
 
   /** systemd signals all processes of a unit. Then a script may have ended before the order to end it arrives. */
   #onSignal(signal: NodeJS.Signals): void {
-    if (OTHER_SIGNALS.includes(signal)) return;
+    if (NON_TERMINATING_SIGNALS.includes(signal)) return;
     this.#wasToldToEnd = true;
     this.#signalledAtMs.set(signal, clock.now());
   }
@@ -172,7 +172,7 @@ class Supervisor {
   }
 
   #signalGroup(signal: NodeJS.Signals): void {
-    if (OTHER_SIGNALS.includes(signal)) {
+    if (NON_TERMINATING_SIGNALS.includes(signal)) {
       this.#child?.kill(signal);
       return;
     }

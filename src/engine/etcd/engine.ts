@@ -60,7 +60,7 @@ import { type Auditor, createAuditor } from './auditor.ts';
 import { Channel } from './channel.ts';
 import { findCompactRevision, hasFirstRevision } from './compact-revision.ts';
 import { type EtcdConfig, hasRestrictedRights } from './config.ts';
-import { guardEra, mayBeOld } from './era-guard.ts';
+import { guardEra, isSerializableRead } from './era-guard.ts';
 import { Eras } from './eras.ts';
 import type { Footprint } from './footprint.ts';
 import { History } from './history.ts';
@@ -111,10 +111,10 @@ export class EtcdEngine implements Engine {
   }
 
   static async #connect(config: EtcdConfig, channel: Channel, clock: Clock): Promise<EtcdEngine> {
-    const keepsEra = await isHoldfastServer(channel);
-    const version = keepsEra ? undefined : await readVersion(channel);
+    const serverSendsEra = await isHoldfastServer(channel);
+    const version = serverSendsEra ? undefined : await readVersion(channel);
     const warning = version === undefined ? undefined : versionWarning(version);
-    const engine = new EtcdEngine(config, channel, clock, new History(keepsEra), version);
+    const engine = new EtcdEngine(config, channel, clock, new History(serverSendsEra), version);
     await engine.#eras.readEnd();
     if (warning) config.onWarning?.(warning);
     return engine;
@@ -136,7 +136,7 @@ export class EtcdEngine implements Engine {
     });
     this.auditor = createAuditor(channel);
     this.unary = channel.unary.bind(channel);
-    if (history.keepsEra) {
+    if (history.serverSendsEra) {
       this.sealer = createSealer(channel);
       this.authorityName = () => readAuthorityName(channel);
     }
@@ -150,24 +150,24 @@ export class EtcdEngine implements Engine {
       readEnd: (seen) => this.#eras.readEnd(seen),
       readQuiet: (watch) => this.#readQuiet(watch),
       isProgressEarly: version !== undefined && progressOvertakesEvents(version),
-      mayIgnoreProgress: !history.keepsEra,
+      mayIgnoreProgress: !history.serverSendsEra,
     });
     this.capabilities = {
       name: 'etcd',
       // etcd raises shorter leases to two seconds with its default election timeout.
-      leaseTtlMsMin: history.keepsEra ? 1_000 : 2_000,
+      leaseTtlMsMin: history.serverSendsEra ? 1_000 : 2_000,
       leaseTtlMsStep: 1_000,
       keyBytesMax: config.keyBytesMax ?? config.requestBytesMax ?? REQUEST_BYTES_MAX,
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
       // The comparison of the era may need one more level of nesting (`era-guard.ts`).
-      operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.keepsEra ? 0 : 1),
-      scansDeletedKeys: !history.keepsEra,
+      operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.serverSendsEra ? 0 : 1),
+      scansDeletedKeys: !history.serverSendsEra,
     };
-    if (!history.keepsEra) {
+    if (!history.serverSendsEra) {
       const { onWarning = (text) => process.emitWarning(text) } = config;
       this.#stopWatchingSpace = watchSpace(channel, clock, onWarning);
     }
-    if (!history.keepsEra && (config.shareRevisions ?? !hasRestrictedRights(config))) {
+    if (!history.serverSendsEra && (config.shareRevisions ?? !hasRestrictedRights(config))) {
       this.#batcher = new TxnBatcher({
         clock,
         operationsMax: config.operationsMax ?? OPERATIONS_MAX,
@@ -191,7 +191,7 @@ export class EtcdEngine implements Engine {
       .unary(KVService.Range, rangeToWire(request), { effect: 'read', signal })
       .catch((error: unknown) => {
         const read = { success: [{ type: 'range', ...request }] } as const;
-        return this.#addCompactRevision(nameRefusedKeys(error, read, this.#history.keepsEra));
+        return this.#addCompactRevision(nameRefusedKeys(error, read, this.#history.serverSendsEra));
       });
     const header = request.serializable
       ? this.#history.header(response.header)
@@ -259,7 +259,7 @@ export class EtcdEngine implements Engine {
       const { header, TTL } = await abortable(renewing, signal);
       this.#renewalLimits.set(id, ttlToModel(TTL));
       // Reads the era, so that a client that only renews still notices a raised era or a restored cluster.
-      if (!this.#history.keepsEra) await abortable(this.#eras.readEnd(), signal);
+      if (!this.#history.serverSendsEra) await abortable(this.#eras.readEnd(), signal);
       return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'unknown');
@@ -328,7 +328,7 @@ export class EtcdEngine implements Engine {
     const header = await this.#eras.readEnd(0, signal);
     const found = await this.#channel.unary(MaintenanceService.Status, {}, effect);
     const { alarms } = await this.#channel.unary(MaintenanceService.Alarm, {}, effect);
-    const isWhole = !this.#history.keepsEra && (await hasFirstRevision(this.#channel));
+    const isWhole = !this.#history.serverSendsEra && (await hasFirstRevision(this.#channel));
     return {
       header,
       clusterId: found.header?.clusterId ?? 0n,
@@ -392,7 +392,7 @@ export class EtcdEngine implements Engine {
       this.#history.checkReadIn(era);
       return this.#txn(one, effect, options);
     };
-    if (this.#history.keepsEra) return send(request);
+    if (this.#history.serverSendsEra) return send(request);
     if (!writes) return this.#eras.sendRead(request, send);
     if (!attachesLease(request)) return send(request);
     const { operationsMax } = this.capabilities;
@@ -424,7 +424,7 @@ export class EtcdEngine implements Engine {
       .then(
         (response) => {
           const header =
-            effect === 'read' && mayBeOld(request)
+            effect === 'read' && isSerializableRead(request)
               ? this.#history.header(response.header)
               : this.#history.confirm(response.header, start);
           return txnResultToModel(response, header);
@@ -433,8 +433,8 @@ export class EtcdEngine implements Engine {
           // etcd applies the write that fills the quota, but answers it with the same error as the writes
           // that it refuses.
           const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
-          if (mayBeApplied && !this.#history.keepsEra) throw withOutcome(error, 'unknown');
-          throw nameRefusedKeys(error, request, this.#history.keepsEra);
+          if (mayBeApplied && !this.#history.serverSendsEra) throw withOutcome(error, 'unknown');
+          throw nameRefusedKeys(error, request, this.#history.serverSendsEra);
         },
       );
   }

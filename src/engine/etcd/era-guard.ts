@@ -71,7 +71,7 @@ function guardNested(request: TxnRequest, era: Compare): GuardedTxn {
  * Whether etcd answers this transaction from the data of one member, which may be old. It does so if all
  * operations are serializable reads.
  */
-export function mayBeOld({ success = [], failure = [] }: TxnRequest): boolean {
+export function isSerializableRead({ success = [], failure = [] }: TxnRequest): boolean {
   const operations = [...success, ...failure];
   return (
     operations.length > 0 &&
@@ -84,7 +84,7 @@ export function mayBeOld({ success = [], failure = [] }: TxnRequest): boolean {
  * `undefined` if the caller accepts an old answer.
  */
 export function withEra(request: TxnRequest): TxnRequest | undefined {
-  if (mayBeOld(request)) return undefined;
+  if (isSerializableRead(request)) return undefined;
   const { compare = [], success = [], failure = [] } = request;
   return { compare, success: [...success, READ_ERA], failure: [...failure, READ_ERA] };
 }

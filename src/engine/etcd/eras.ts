@@ -56,7 +56,7 @@ export class Eras {
     const start = { ...known, seen: Math.max(seen, known.seen) };
     const { header, stored } = await this.#read(signal);
     const { revision, era } = headerToModel(header);
-    const present = history.keepsEra ? era : eraOf(stored);
+    const present = history.serverSendsEra ? era : eraOf(stored);
     // Compares with `start.era`: another request may have adopted the new era meanwhile, but `seen` predates it.
     const isRestored = present > start.era && present >= history.era && revision < start.seen;
     if (history.regressed ? present >= history.eraWanted : isRestored) {
@@ -91,7 +91,7 @@ export class Eras {
     if (!Number.isInteger(era) || era < 0 || wanted > ERA_MAX) {
       throw new HoldfastError('invalid-argument', `era ${wanted} is not in 0..${ERA_MAX}`);
     }
-    if (!this.#history.keepsEra) return this.#raiseKey(wanted, signal);
+    if (!this.#history.serverSendsEra) return this.#raiseKey(wanted, signal);
     const { header } = await this.#channel.unary(
       AuthorityService.RaiseEra,
       { era: wanted },
@@ -125,7 +125,7 @@ export class Eras {
 
   async #read(signal?: AbortSignal): Promise<Found> {
     const options = { effect: 'read', signal } as const;
-    if (this.#history.keepsEra) {
+    if (this.#history.serverSendsEra) {
       // Raising the era to 0 changes nothing, and needs no access to any key.
       const { header } = await this.#channel.unary(AuthorityService.RaiseEra, { era: 0 }, options);
       return { header, stored: undefined };

@@ -36,7 +36,7 @@ export function eraOf(kv: StoredEra | undefined): number {
 
 export class History {
   /** Whether the server sends its era in every header, as Holdfast servers do. */
-  readonly keepsEra: boolean;
+  readonly serverSendsEra: boolean;
   #clusterId: bigint | undefined;
   #seen: Revision = 0;
   #era = 0;
@@ -47,8 +47,8 @@ export class History {
   #replaced: HoldfastError | undefined;
   #accepted = 0;
 
-  constructor(keepsEra: boolean) {
-    this.keepsEra = keepsEra;
+  constructor(serverSendsEra: boolean) {
+    this.serverSendsEra = serverSendsEra;
   }
 
   get era(): number {
@@ -93,7 +93,7 @@ export class History {
         'another cluster answers at this address. Was the server started in another folder? ' +
           'If the cluster was restored from a backup,',
       );
-    } else if (this.keepsEra && own.era < start.era) {
+    } else if (this.serverSendsEra && own.era < start.era) {
       this.#replaced = this.#regressedError(
         'a server with an older history answers at this address. If the store was restored,',
       );
@@ -112,7 +112,7 @@ export class History {
   /** Converts the header of a watch, a renewal or a serializable read. It may be old, so it is not checked. */
   header(header: ResponseHeader | undefined): Header {
     const own = headerToModel(header);
-    if (!this.keepsEra) return { revision: own.revision, era: this.#era };
+    if (!this.serverSendsEra) return { revision: own.revision, era: this.#era };
     // Only `accept` adopts the era of a replacement history. Adopting it earlier would raise `eraWanted`.
     if (own.era > this.#era && this.#continuesWith(header)) this.#era = own.era;
     return own;

@@ -169,7 +169,7 @@ export class CacheAgent {
   }
 
   #lockOf(path: string): ReturnType<typeof lockOf> {
-    return lockOf(this.#options, nameOfPage(path));
+    return lockOf(this.#options, lockNameOfPage(path));
   }
 
   #raiseFloor(path: string, token: Token): void {
@@ -226,8 +226,8 @@ export class CacheAgent {
         return;
       }
       // Content without a token counts as older than every purge.
-      const isStoredLate = isStorable && STORES_LATE_HEADER in request.headers;
-      const refill = { version: version ?? 0n, incoming, response, isStoredLate };
+      const mayBeStoredLate = isStorable && STORES_LATE_HEADER in request.headers;
+      const refill = { version: version ?? 0n, incoming, response, mayBeStoredLate };
       if (isStorable || version !== undefined) this.#refills.add(path, refill);
       if (purge !== undefined) headers[PURGE_HEADER] = purge;
       response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
@@ -341,7 +341,7 @@ export function purgeablePath(target: string): string {
  * Returns what `{name}` stands for in the lock of a page. The leading slash is dropped, because a lock name cannot
  * begin with a slash. `(home)` cannot collide with another page, because purgeable paths have no parentheses.
  */
-export function nameOfPage(target: string): string {
+export function lockNameOfPage(target: string): string {
   return purgeablePath(target).slice(1) || '(home)';
 }
 

@@ -5,7 +5,7 @@ import { tokenInSeal } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
 import { parsePresented, presentedFromText } from '../grants/presented-grant.ts';
 import { MarkTable } from '../marks/mark-table.ts';
-import { nameOfPage } from './agent.ts';
+import { lockNameOfPage } from './agent.ts';
 import {
   type CacheRegion,
   type PurgeRegionsOptions,
@@ -47,7 +47,7 @@ export class PurgeOutbox {
 
   /** The next sender needs the same directory. Errors: `resource-unsuitable`, `storage-failed`. */
   static open(directory: string | URL, regions: readonly CacheRegion[]): PurgeOutbox {
-    return new PurgeOutbox(MarkTable.openApart(directory), regions);
+    return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
   }
 
   /**
@@ -97,7 +97,7 @@ export class PurgeOutbox {
       purgeRegions(grant, target, this.#regions, { ...options, floor: BigInt(floor) });
     let unconfirmed = await send(purge.renewed ?? purge.grant);
     if (renew && unconfirmed.some(isGrantRefused)) {
-      const renewed = await renew(nameOfPage(target));
+      const renewed = await renew(lockNameOfPage(target));
       await this.#replace(purge, { ...purge, renewed });
       unconfirmed = await send(renewed);
     }

@@ -23,7 +23,7 @@ export interface RefillStart {
   readonly incoming: IncomingMessage;
   readonly response: ServerResponse;
   /** Whether the cache may store the answer late. If not, the answer is tracked only until it has been sent. */
-  readonly isStoredLate: boolean;
+  readonly mayBeStoredLate: boolean;
 }
 
 export class Refills {
@@ -31,25 +31,25 @@ export class Refills {
   /** Ends the last refill of a connection. */
   readonly #endBySocket = new WeakMap<Socket, () => void>();
 
-  add(path: string, { version, incoming, response, isStoredLate }: RefillStart): void {
+  add(path: string, { version, incoming, response, mayBeStoredLate }: RefillStart): void {
     const { socket } = response;
     if (!socket || socket.destroyed) return;
     const stored = deferred<void>();
     // An incomplete answer is aborted, because no cache stores it. After a complete answer, a half-close makes the
     // cache close the connection once it is idle.
     const cut = (): void =>
-      void (isStoredLate && incoming.complete ? socket.end() : response.destroy());
+      void (mayBeStoredLate && incoming.complete ? socket.end() : response.destroy());
     const refill = { version, stored: stored.promise, cut };
     const refills = this.#byPath.get(path) ?? new Set();
     this.#byPath.set(path, refills.add(refill));
     const end = (): void => {
       if (!refills.delete(refill)) return;
-      if (isStoredLate) this.#endBySocket.delete(socket);
+      if (mayBeStoredLate) this.#endBySocket.delete(socket);
       socket.off('close', end);
       if (refills.size === 0) this.#byPath.delete(path);
       stored.resolve();
     };
-    if (!isStoredLate) {
+    if (!mayBeStoredLate) {
       response.once('close', end);
       return;
     }

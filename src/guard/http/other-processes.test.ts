@@ -9,7 +9,7 @@ import { bundled } from '../../../scripts/bundled.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { FileMarks } from '../marks/mark-store.ts';
-import { OperationElsewhere } from './other-processes.ts';
+import { RemoteOperation } from './other-processes.ts';
 import { Turnstile } from './turnstile.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
@@ -230,7 +230,7 @@ describe('operations in several processes', () => {
   });
 
   it('are awaited while this process cannot connect', () => {
-    const other = new OperationElsewhere(join(root, 'missing'), 'r_33__r_1-a-0_1');
+    const other = new RemoteOperation(join(root, 'missing'), 'r_33__r_1-a-0_1');
     expect(other.description).toBe('process 1, which shares the marks, does not answer');
     other.close();
   });

@@ -55,7 +55,7 @@ const sockets = new Map<Place, Promise<string>>();
 const operationsByFile = new Map<string, Operation>();
 
 /** Begins an operation. From then on, newer operations of all processes wait for it. */
-export async function beginForAll(
+export async function publishOperation(
   operation: Operation,
   grant: VerifiedGrant,
   sinceMs: number,
@@ -177,7 +177,7 @@ function answer(folder: string, asking: Socket): void {
 }
 
 /** The operations of other processes under the same lock that are older than a grant. The caller must close them. */
-export function olderElsewhere(directory: string, grant: VerifiedGrant): OperationElsewhere[] {
+export function olderRemoteOperations(directory: string, grant: VerifiedGrant): RemoteOperation[] {
   const folder = join(directory, FOLDER);
   const names = (unlessMissing(() => readdirSync(folder)) ?? []).filter(
     (name) => !name.includes(OWN_PREFIX),
@@ -187,10 +187,10 @@ export function olderElsewhere(directory: string, grant: VerifiedGrant): Operati
   const newer = { ...grant, resource: hash(grant.resource) };
   return names
     .filter((name) => name.startsWith(lock) && isOlder(parseName(name), newer))
-    .map((name) => new OperationElsewhere(folder, name));
+    .map((name) => new RemoteOperation(folder, name));
 }
 
-export class OperationElsewhere implements Unfinished {
+export class RemoteOperation implements Unfinished {
   readonly ended: Deferred<void> = deferred();
   readonly #folder: string;
   readonly #name: string;

@@ -23,7 +23,7 @@ import {
   whenEnded,
 } from './operations.ts';
 import { OrderQueue } from './order-queue.ts';
-import { beginForAll, olderElsewhere } from './other-processes.ts';
+import { olderRemoteOperations, publishOperation } from './other-processes.ts';
 
 export interface TurnstileOptions extends GuardOptions {
   /** How long older operations may continue after a newer token has come. Then their signals abort. */
@@ -116,7 +116,7 @@ export class Turnstile {
     await this.#raise(grant, rule === 'single-use' ? 'admit' : rule);
     await this.#endOlder(grant);
     // This operation must be visible to newer ones before it reads the mark again, or neither would notice the other.
-    await beginForAll(operation, grant, this.#verifier.clock.wall(), this.#marks);
+    await publishOperation(operation, grant, this.#verifier.clock.wall(), this.#marks);
     await this.#raise(grant, rule);
   }
 
@@ -129,7 +129,7 @@ export class Turnstile {
   /** Waits for the end of all older operations, and aborts them after `drainMs`. Errors: `conflict`. */
   async #endOlder(grant: VerifiedGrant): Promise<void> {
     const { directory } = this.#marks;
-    const elsewhere = directory === undefined ? [] : olderElsewhere(directory, grant);
+    const elsewhere = directory === undefined ? [] : olderRemoteOperations(directory, grant);
     const older = new Set([...olderOperations(this.#place, grant), ...elsewhere]);
     if (older.size === 0) return;
     const { promise: all, resolve } = deferred<void>();

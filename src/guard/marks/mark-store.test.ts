@@ -58,7 +58,7 @@ describe('stored marks', () => {
     const warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
     const path = mkdtempSync('/dev/shm/holdfast-marks-');
     roots.push(path);
-    for (let i = 0; i < 2; i++) await copy.MarkTable.openApart(path).close();
+    for (let i = 0; i < 2; i++) await copy.MarkTable.openStandalone(path).close();
     const text = expect.stringContaining(`${path} are on tmpfs, which is empty after a restart`);
     expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
     warn.mockRestore();
@@ -66,7 +66,7 @@ describe('stored marks', () => {
 
   it('are reported as unavailable while another process keeps them locked', async () => {
     const [root, clock] = [fresh(), new ManualClock()];
-    const marks = new FileMarks(MarkTable.openApart(root, clock));
+    const marks = new FileMarks(MarkTable.openStandalone(root, clock));
     const writer = FileMarks.open(root);
     await writer.raise(grant(1n), 'reusable', 1);
     await writer.close();

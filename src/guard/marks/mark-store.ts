@@ -100,7 +100,7 @@ export class FileMarks implements MarkStore {
 
   /** Creates the directory if it is missing. Errors: `resource-unsuitable`, `storage-failed`. */
   static open(directory: string | URL): FileMarks {
-    return new FileMarks(MarkTable.openApart(directory));
+    return new FileMarks(MarkTable.openStandalone(directory));
   }
 
   get directory(): string {

@@ -90,7 +90,7 @@ export class MarkTable {
    * For marks that are kept apart from what they protect. Warns if they are on a temporary file system, where the
    * resource may outlive them. Errors: those of `open`.
    */
-  static openApart(place: string | URL, clock: Clock = systemClock): MarkTable {
+  static openStandalone(place: string | URL, clock: Clock = systemClock): MarkTable {
     const table = MarkTable.open(place, clock);
     warnIfTemporary(table.directory);
     return table;

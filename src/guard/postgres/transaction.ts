@@ -130,9 +130,9 @@ async function runThenCheck<T>(tx: Any, work: () => Promise<T>): Promise<T> {
 async function runOnPostgresJs<T>(sql: PostgresJs, work: (tx: Any) => Promise<T>): Promise<T> {
   const ended = new AbortController();
   const lost = ended.signal;
-  const guarded = (tx: Any): Promise<T> => unlessLost(runGuarded(tx, work, lost), lost);
+  const guarded = (tx: Any): Promise<T> => hangIfLost(runGuarded(tx, work, lost), lost);
   const run = (tx: Any): Promise<T> =>
-    unlessLost(
+    hangIfLost(
       runThenCheck(tx, () => guarded(tx)),
       lost,
     );
@@ -143,7 +143,7 @@ async function runOnPostgresJs<T>(sql: PostgresJs, work: (tx: Any) => Promise<T>
  * Never settles after postgres.js has lost the connection. Otherwise statements would follow that end the transaction or a
  * savepoint. The driver would send them within the next transaction of that connection, or end the process.
  */
-function unlessLost<T>(step: Promise<T>, lost: AbortSignal): Promise<T> {
+function hangIfLost<T>(step: Promise<T>, lost: AbortSignal): Promise<T> {
   return step.finally(async () => {
     // The driver rejects the statements of a lost connection shortly before it rejects `begin`.
     await nextTurn();
@@ -249,7 +249,7 @@ function refuseRelease(): never {
 /** postgres.js passes a separate `sql` to the work of a savepoint. */
 function guardSavepoint(argument: Any, lost: AbortSignal): unknown {
   if (typeof argument !== 'function') return argument;
-  return (tx: Any) => unlessLost(runGuarded(tx, argument, lost), lost);
+  return (tx: Any) => hangIfLost(runGuarded(tx, argument, lost), lost);
 }
 
 /** postgres.js sends a query with its `handler` when it is awaited, which may be long after it was created. */

@@ -89,7 +89,7 @@ const ATTEMPT_KEY = /^(.*?)\.holdfast\/attempt\/([1-9a-f][0-9a-f]{0,15})\//s;
 const ATTEMPT_PREFIX_BYTES_MAX = 4_096;
 
 /** Returns the attempt keys to which a key belongs. */
-export function attemptKeysAround(key: Bytes): AttemptKeys | undefined {
+export function parseAttemptKey(key: Bytes): AttemptKeys | undefined {
   const match = ATTEMPT_KEY.exec(binaryString(key.subarray(0, ATTEMPT_PREFIX_BYTES_MAX)));
   if (!match) return undefined;
   const [{ length }, namespace, hex] = match;

@@ -25,7 +25,7 @@ export function milliseconds(duration: Duration, what: string): number {
 }
 
 /** For times of a second or more. Refuses numbers below `numberMin`, which are probably seconds, as in etcd. */
-export function longMilliseconds(duration: Duration, what: string, numberMin = 1_000): number {
+export function parseLongDuration(duration: Duration, what: string, numberMin = 1_000): number {
   const ms = milliseconds(duration, what);
   if (typeof duration === 'string' || ms === 0 || ms >= numberMin) return ms;
   const text = `${what}: ${ms} means ${ms} ms; write '${ms}s', or '${ms}ms' if you mean that`;

@@ -6,7 +6,7 @@ import { deferred } from '../../base/deferred.ts';
 import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { JOINS_AT_FIRST, JOINS_MAX } from './join-limit.ts';
+import { JOINS_INITIAL, JOINS_MAX } from './join-limit.ts';
 
 /** So long that no answer counts as slow on a busy machine. */
 const LONG_TTL = '10m';
@@ -67,7 +67,7 @@ test('a burst of calls joins a line in parts and in order, also if some give up'
 
 test.each([
   { answerMs: 0, calls: 6 * JOINS_MAX, most: JOINS_MAX },
-  { answerMs: 31_000, calls: 8, most: JOINS_AT_FIRST },
+  { answerMs: 31_000, calls: 8, most: JOINS_INITIAL },
 ])(
   'with answers after $answerMs ms, $most claims join at a time',
   async ({ answerMs, calls, most }) => {

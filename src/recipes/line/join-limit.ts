@@ -12,7 +12,7 @@ import type { Session } from '../session/session.ts';
 
 /** More than one, so that a lost request does not stop a busy line. */
 const JOINS_MIN = 2;
-export const JOINS_AT_FIRST = 4;
+export const JOINS_INITIAL = 4;
 export const JOINS_MAX = 32;
 /** An answer is slow if it takes longer than this part of the session's TTL. */
 const SLOW_SHARE = 1 / 20;
@@ -21,7 +21,7 @@ const LINES_MAX = 1_000;
 const LIMITS = new WeakMap<Session, Map<string, JoinLimit>>();
 
 export class JoinLimit {
-  readonly #limit = new ConcurrencyLimit(JOINS_AT_FIRST);
+  readonly #limit = new ConcurrencyLimit(JOINS_INITIAL);
   readonly #clock: Clock;
   readonly #slowMs: number;
   /** Whether the last claim found the line empty. */

@@ -5,7 +5,7 @@ import { Grant, type GrantInit } from '../grant.ts';
 const GRANT_FACTORIES = new WeakMap<Grant, () => Grant>();
 
 /** Returns the first grant on a claim that can have several. */
-export function grantShared(init: GrantInit): Grant {
+export function createReentrantGrant(init: GrantInit): Grant {
   const grants = new Set<Grant>();
   const add = (): Grant => {
     const deleteClaim = async (): Promise<void> => {
@@ -21,6 +21,6 @@ export function grantShared(init: GrantInit): Grant {
 }
 
 /** Returns another grant on the same claim, or `undefined` if the lock is not re-entrant. */
-export function grantAgain(held: Grant | undefined): Grant | undefined {
+export function reenterGrant(held: Grant | undefined): Grant | undefined {
   return held && GRANT_FACTORIES.get(held)?.();
 }

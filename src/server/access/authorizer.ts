@@ -20,7 +20,7 @@ import {
 } from '../../model/range.ts';
 import type { LeaseId, PlainOperation, TxnRequest } from '../../model/transaction.ts';
 import { countLongestPath, flattenTxn } from '../../model/txn-contents.ts';
-import { attemptKeysAround } from '../../recipes/authority/keys.ts';
+import { parseAttemptKey } from '../../recipes/authority/keys.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
 import { covers, gaps, grantedIntervals, overlaps, type Right } from './permission.ts';
 import { refusal } from './refusal.ts';
@@ -188,7 +188,7 @@ export class Authorizer {
    * This requires some write permission in the namespace. Users without it need no attempts, and could fill the store.
    */
   #leaseOfAttempts(user: User, { range }: Requirement): LeaseId | undefined {
-    const attempts = attemptKeysAround(range.key);
+    const attempts = parseAttemptKey(range.key);
     if (!attempts) return undefined;
     if (!covers([interval(attempts.range)], requestedInterval(range))) return undefined;
     const namespace = interval(prefixRange(attempts.namespace));
@@ -296,7 +296,7 @@ export function rangesAfterAttempts(
     while (at < keys.length && compareBytes(keys[at]!, range.key) < 0) at++;
     const first = keys[at];
     if (!first || !contains(interval(range), first)) return [];
-    const rest = { key: attemptKeysAround(first)!.range.end!, end: range.end };
+    const rest = { key: parseAttemptKey(first)!.range.end!, end: range.end };
     return isEmptyInterval(interval(rest)) ? [] : [rest];
   });
 }

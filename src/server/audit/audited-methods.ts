@@ -128,10 +128,10 @@ function rangeOf(key: Bytes, end: Bytes): string {
 }
 
 /** Whether some requests of this method are recorded. */
-export function mayBeAct({ path }: Method): boolean {
+export function isAuditedMethod({ path }: Method): boolean {
   return DESCRIBE_BY_PATH.has(path);
 }
 
-export function actOf({ path }: Method, request: object): Act | undefined {
+export function describeAct({ path }: Method, request: object): Act | undefined {
   return DESCRIBE_BY_PATH.get(path)?.(request as never);
 }

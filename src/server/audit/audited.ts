@@ -2,17 +2,17 @@
 import { HoldfastError } from '../../model/errors.ts';
 import type { Backend, Call } from '../backend.ts';
 import type { Handler, StreamHandler, UnaryHandler } from '../services/service.ts';
-import { type Act, actOf, mayBeAct } from './audited-methods.ts';
+import { type Act, describeAct, isAuditedMethod } from './audited-methods.ts';
 import type { EndAct } from './log.ts';
 
 export function audited(handler: Handler, backend: Backend): Handler {
-  if (!backend.audit.log || !mayBeAct(handler.method)) return handler;
+  if (!backend.audit.log || !isAuditedMethod(handler.method)) return handler;
   return handler.kind === 'unary' ? unary(handler, backend) : stream(handler, backend);
 }
 
 function unary(handler: UnaryHandler, backend: Backend): UnaryHandler {
   const run = async (request: never, call: Call): Promise<object> => {
-    const act = actOf(handler.method, request);
+    const act = describeAct(handler.method, request);
     if (!act) return handler.run(request, call);
     const end = await begin(backend, call, act);
     try {
@@ -36,7 +36,7 @@ function stream(handler: StreamHandler, backend: Backend): StreamHandler {
   return {
     ...handler,
     async *run(requests, call) {
-      const end = await begin(backend, call, actOf(handler.method, {})!);
+      const end = await begin(backend, call, describeAct(handler.method, {})!);
       let result: Parameters<EndAct>[0] = { outcome: 'refused', reason: 'broken off' };
       try {
         yield* handler.run(requests, call);

@@ -13,7 +13,7 @@ const NOTE_KEY = /\.holdfast\/attempt\/[^/]+\/broken\//;
 /** Longer notes are not parsed, because deeply nested JSON would block the event loop. */
 const NOTE_BYTES_MAX = 2_048;
 
-/** A cheap filter before `confirmedRelease`, because it runs for every transaction. */
+/** A cheap filter before `detectForcedRelease`, because it runs for every transaction. */
 export function mayForceRelease({ success }: TxnRequest): boolean {
   return success !== undefined && success.length > 1 && success[0]!.type === 'delete';
 }
@@ -33,7 +33,7 @@ function reasonIn({ success = [] }: TxnRequest): string | undefined {
  * Returns the audit entry if the transaction forced a release. Only the subject, the deleted key, is verified. The
  * reason comes from the note, which any client can write.
  */
-export function confirmedRelease(
+export function detectForcedRelease(
   request: TxnRequest,
   { succeeded, results: [result] }: TxnResult,
 ): AuditActInit | undefined {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { AuditThrottle, OTHERS_ACT } from './throttle.ts';
+import { AuditThrottle, OVERFLOW_ACT } from './throttle.ts';
 
 const init = (act: string): { act: string } => ({ act });
 const MINUTE = 60_000;
@@ -45,7 +45,7 @@ test('rest() returns everything that is not written yet', () => {
   const rest = throttle.rest();
   expect(rest.map(({ act, times }) => [act, times])).toEqual([
     ['a', 1],
-    [OTHERS_ACT, 136],
+    [OVERFLOW_ACT, 136],
   ]);
   expect(throttle.rest()).toEqual([]);
 });

@@ -16,7 +16,7 @@ const BURST = 64;
 const KINDS_MAX = 1_000;
 
 /** The act of the common entry. */
-export const OTHERS_ACT = 'audit.others';
+export const OVERFLOW_ACT = 'audit.others';
 
 interface Kind {
   readonly init: AuditActInit;
@@ -88,7 +88,7 @@ export class AuditThrottle {
     const times = this.#others;
     this.#others = 0;
     const subject = 'refusals or releases of many kinds';
-    return { act: OTHERS_ACT, user: this.#user, subject, outcome: 'refused', times };
+    return { act: OVERFLOW_ACT, user: this.#user, subject, outcome: 'refused', times };
   }
 
   #refill(nowMs: number): void {

@@ -1,6 +1,6 @@
 /** The Audit service, for operators: lists entries, signs the head of the log, and prunes it. */
 import { toHex } from '../../base/bytes.ts';
-import { headSigned } from '../../model/audit-export.ts';
+import { encodeHeadForSigning } from '../../model/audit-export.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { AuditService } from '../../wire/messages/methods.ts';
 import type { AuditLog } from '../audit/log.ts';
@@ -32,7 +32,7 @@ export function auditService(backend: Backend): Handler[] {
       const { seq, hash, first } = head;
       const wallMs = Math.floor(backend.options.clock.wall());
       const statement = { seq, hash, era, revision, wallMs, key: signer.publicKey };
-      const signature = toHex(signer.sign(headSigned(statement)));
+      const signature = toHex(signer.sign(encodeHeadForSigning(statement)));
       return { header: backend.header(header), ...statement, signature, first };
     }),
     unary(AuditService.Prune, async ({ before }, call) => {

@@ -10,7 +10,7 @@ import { PASSWORD_LENGTH_MAX, PASSWORD_LENGTH_MIN } from '../access/passwords.ts
 import type { Permission, PermissionType } from '../access/permission.ts';
 import { refusal } from '../access/refusal.ts';
 import * as users from '../access/users.ts';
-import { type Act, actOf } from '../audit/audited-methods.ts';
+import { type Act, describeAct } from '../audit/audited-methods.ts';
 import type { Backend, Call } from '../backend.ts';
 import { type Handler, type RequestOf, type UnaryHandler, unary } from './service.ts';
 
@@ -49,7 +49,7 @@ export function authService(backend: Backend): Handler[] {
     transition: (state: users.AccessState, request: RequestOf<M>) => users.AccessState,
   ): Handler => {
     const run = (request: RequestOf<M>, call: Call): Promise<HeaderOnly> =>
-      change(call, actOf(method, request as object)!, (state) => transition(state, request));
+      change(call, describeAct(method, request as object)!, (state) => transition(state, request));
     return { kind: 'unary', method, run: run as UnaryHandler['run'] };
   };
   return [
@@ -81,7 +81,7 @@ export function authService(backend: Backend): Handler[] {
       await backend.access.reload();
       const { users: present } = backend.access.state;
       if (!present.has(user.name)) await backend.leaseOwners.revokeAll(user.name);
-      const act = actOf(AuthService.UserAdd, request)!;
+      const act = describeAct(AuthService.UserAdd, request)!;
       return change(call, act, (state) => users.addUser(state, user));
     }),
     unary(AuthService.UserGet, async ({ name }, call) => {
@@ -95,7 +95,7 @@ export function authService(backend: Backend): Handler[] {
     }),
     unary(AuthService.UserDelete, async (request, call) => {
       const { name } = request;
-      const act = actOf(AuthService.UserDelete, request)!;
+      const act = describeAct(AuthService.UserDelete, request)!;
       await change(call, act, (state) => users.deleteUser(state, name));
       await backend.leaseOwners.revokeAll(name);
       return header();
@@ -104,7 +104,7 @@ export function authService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const { name, password } = request;
       const hash = await backend.passwords.hash(validPassword(backend, password));
-      const act = actOf(AuthService.UserChangePassword, request)!;
+      const act = describeAct(AuthService.UserChangePassword, request)!;
       return change(call, act, (state) => users.changePassword(state, name, hash));
     }),
     changing(AuthService.UserGrantRole, (state, { user, role }) =>

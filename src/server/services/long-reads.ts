@@ -14,7 +14,7 @@ import { abortError } from '../../model/errors.ts';
 import { isSingle } from '../../model/range.ts';
 import type { RangeRequest, RangeResult } from '../../model/transaction.ts';
 import type { Call } from '../backend.ts';
-import { type ReadSize, sizeOfRange, UNCOUNTED } from './read-size.ts';
+import { ASSUMED_READ_SIZE, type ReadSize, sizeOfRange } from './read-size.ts';
 
 /**
  * While clients leave many responses unread, the queue pauses after each read, for this many times
@@ -125,7 +125,11 @@ export class LongReads {
    * Lets an engine schedule a read that turns out to be long. `authorize` runs when the read begins:
    * its permission may have been revoked while it waited.
    */
-  inTurn(call: Call, authorize?: () => void | Promise<void>, size: ReadSize = UNCOUNTED): InTurn {
+  inTurn(
+    call: Call,
+    authorize?: () => void | Promise<void>,
+    size: ReadSize = ASSUMED_READ_SIZE,
+  ): InTurn {
     return (read) => {
       const begin = async (onGrowth: OnGrowth) => {
         await authorize?.();

@@ -22,13 +22,13 @@ export interface ReadSize {
  * can start at most three such reads at once.
  */
 const UNCOUNTED_KEYS = 6_144;
-export const UNCOUNTED: ReadSize = { visited: UNCOUNTED_KEYS, returned: UNCOUNTED_KEYS };
+export const ASSUMED_READ_SIZE: ReadSize = { visited: UNCOUNTED_KEYS, returned: UNCOUNTED_KEYS };
 export const ONE_KEY: ReadSize = { visited: 1, returned: 1 };
 
 /** `view` is the engine as the caller sees it. It is used only to count the keys in the range. */
 export function sizeOfRange(request: RangeRequest, view: Engine): ReadSize {
   const { limit = 0 } = request;
-  if (request.revision) return UNCOUNTED;
+  if (request.revision) return ASSUMED_READ_SIZE;
   // An empty key is refused later, when the request is validated.
   if (isSingle(request) || request.countOnly || request.key.length === 0) return ONE_KEY;
   const count = countKeys(request, view);

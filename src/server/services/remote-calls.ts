@@ -17,7 +17,7 @@ export const REMOTE_CALLS_MAX = 128;
  * The limit if another process owns the directory. It is lower, because that process answers without network delay, and
  * each response may have megabytes.
  */
-export const GUEST_CALLS_MAX = 8;
+export const FORWARDED_CALLS_MAX = 8;
 /**
  * Methods that `limited` does not change. Locks and campaigns may wait for hours, so each of their steps calls `run`.
  * Logins share one read of the engine, and guesses that wait for `LoginThrottle` would occupy all slots.
@@ -79,7 +79,7 @@ export class RemoteCalls {
     weight = 1,
   ): Promise<T> {
     const name = `${kind} ${caller.queueKey.group}`;
-    const max = this.#engine.synchronous ? GUEST_CALLS_MAX : REMOTE_CALLS_MAX;
+    const max = this.#engine.synchronous ? FORWARDED_CALLS_MAX : REMOTE_CALLS_MAX;
     const limit = this.#limits.get(name) ?? new ConcurrencyLimit(max);
     this.#limits.set(name, limit);
     try {

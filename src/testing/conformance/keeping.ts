@@ -476,7 +476,7 @@ const CLOSE = [
       await expectError(engine.leaseInfo(1n), 'closed', 'rejected');
       await expectError(engine.compact(1), 'closed', 'rejected');
       await expectError(engine.status(), 'closed', 'rejected');
-      const follower = store.watchUnsettled();
+      const follower = store.startWatch();
       expectHoldfastError(await follower.failure(), 'closed');
     },
   },

@@ -180,13 +180,13 @@ export class TestStore {
     options: Partial<WatchRequest> = {},
     where: KeyRange = this.everything,
   ): Promise<Follower> {
-    const follower = this.watchUnsettled(options, where);
+    const follower = this.startWatch(options, where);
     await follower.created();
     return follower;
   }
 
   /** Like `watch`, without waiting until the watch is created. */
-  watchUnsettled(options: Partial<WatchRequest> = {}, where: KeyRange = this.everything): Follower {
+  startWatch(options: Partial<WatchRequest> = {}, where: KeyRange = this.everything): Follower {
     const request = { ...where, ...options };
     const watch = this.engine.watch(request);
     const follower = new Follower(watch, request, this.#fixture.patienceMs);

@@ -70,7 +70,7 @@ const COMPACTION = [
       for (let i = 1; i <= 5; i++) await store.put('a', String(i));
       await store.engine.compact(base + 4);
       for (const startRevision of [base + 1, base + 3]) {
-        const follower = store.watchUnsettled({ startRevision });
+        const follower = store.startWatch({ startRevision });
         const error = expectHoldfastError(await follower.failure(), 'compacted');
         expectEqual(error.details.compactRevision, base + 4);
         expectEqual(follower.events.length, 0);

@@ -96,14 +96,14 @@ const START = [
   {
     name: 'a watch of an empty range is refused',
     run: async (store: TestStore) => {
-      const follower = store.watchUnsettled({}, store.where(['b', 'a']));
+      const follower = store.startWatch({}, store.where(['b', 'a']));
       expectHoldfastError(await follower.failure(), 'invalid-argument');
     },
   },
   {
     name: 'a watch from a negative revision is refused',
     run: async (store: TestStore) => {
-      const follower = store.watchUnsettled({ startRevision: -1 });
+      const follower = store.startWatch({ startRevision: -1 });
       expectHoldfastError(await follower.failure(), ['compacted', 'invalid-argument']);
     },
   },
@@ -264,7 +264,7 @@ const EVENTS = [
       for (let i = 0; i < 300; i++) {
         const write = i % 5 ? store.put(`k${i % 7}`, String(i)) : store.remove(`k${i % 7}`);
         if (i % 30 === 0) {
-          followers.push(store.watchUnsettled({ startRevision: base + 1 + i, prevKv: true }));
+          followers.push(store.startWatch({ startRevision: base + 1 + i, prevKv: true }));
         }
         await write;
       }
@@ -299,7 +299,7 @@ const EVENTS = [
     run: async (store: TestStore) => {
       const base = await store.revision();
       const writes = Promise.all([store.put('a', '1'), store.put('a', '2')]);
-      const follower = store.watchUnsettled({ startRevision: base + 1 });
+      const follower = store.startWatch({ startRevision: base + 1 });
       const [one, two] = await writes;
       const three = await store.put('a', '3');
       // The engine chooses the order of the two concurrent writes.
@@ -354,7 +354,7 @@ const PROGRESS = [
         const names = Array.from({ length: 100 }, (_, i) => `k${i}`);
         await store.run(...names.map((name) => store.putOp(name, String(round))));
       }
-      const follower = store.watchUnsettled({ startRevision: base + 1 });
+      const follower = store.startWatch({ startRevision: base + 1 });
       follower.requestProgress();
       await follower.take(3_000);
       follower.requestProgress();
