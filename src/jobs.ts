@@ -13,7 +13,7 @@ import { JobGuard, type JobRecord, PostgresJobs } from './guard/job.ts';
 import type { PostgresGuard, TransactionOptions } from './guard/postgres/guard.ts';
 import type { Transaction } from './guard/postgres/query.ts';
 import type { Database, TransactionOf } from './guard/postgres/transaction.ts';
-import { HoldfastError } from './model/errors.ts';
+import { HoldfastError, invalidArgument } from './model/errors.ts';
 import { checkOptions } from './model/options.ts';
 import { isInsideJob, resultAsJson } from './schedule/run-job.ts';
 import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
@@ -26,7 +26,7 @@ import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
  */
 export function command(program: string, ...args: readonly string[]): Job {
   if ([program, ...args].some((one) => typeof one !== 'string')) {
-    throw refusal('command: expected a program and its arguments, each as a string');
+    throw invalidArgument('command: expected a program and its arguments, each as a string');
   }
   checkCommand(program);
   const holdfast = findHoldfast();
@@ -37,7 +37,7 @@ export function command(program: string, ...args: readonly string[]): Job {
 function refuseAwait<T extends Job>(job: T): T {
   if (!isInsideJob()) return job;
   const then = (): never => {
-    throw refusal(
+    throw invalidArgument(
       'this makes a job and does not run it: call it with the tick, as in `await command(…)(tick)`',
     );
   };
@@ -71,7 +71,7 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
   const headers = checkHeaders(options.headers);
   const text = String(url);
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
-    throw refusal(`post: ${text} is not a URL with http or https`);
+    throw invalidArgument(`post: ${text} is not a URL with http or https`);
   }
   return refuseAwait(async ({ id, name, scheduledAt, attempt, grant, signal }) => {
     const all = {
@@ -99,7 +99,7 @@ function checkHeaders(given: PostOptions['headers']): Record<string, string> {
       validateHeaderValue(name, value);
     } catch {
       // The message omits the value, which may be a secret.
-      throw refusal(`post: the header "${name}" is missing or invalid`);
+      throw invalidArgument(`post: the header "${name}" is missing or invalid`);
     }
   }
   return headers;
@@ -146,7 +146,7 @@ export function inTransaction<D extends Database, T>(
   options: Pick<TransactionOptions, 'idleMsMax'> = {},
 ): (tick: Tick) => Promise<T> {
   if (typeof guard?.transaction !== 'function' || typeof work !== 'function') {
-    throw refusal(
+    throw invalidArgument(
       'inTransaction: expected a guard, a database and a function; is an `await` missing?',
     );
   }
@@ -196,8 +196,4 @@ async function repeat<T>(
     }
   }
   throw error;
-}
-
-function refusal(message: string): HoldfastError {
-  return new HoldfastError('invalid-argument', message);
 }

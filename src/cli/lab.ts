@@ -17,7 +17,7 @@ import {
   SETTINGS,
   type Setting,
 } from '../../lab/settings/index.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { milliseconds } from '../recipes/call/duration.ts';
 import { type Command, runVerb } from './command.ts';
 import { table } from './locks.ts';
@@ -61,7 +61,7 @@ async function run(args: readonly string[]): Promise<number> {
   const setting = SETTINGS.find((one) => one.name === name);
   if (!setting || more.length > 0) {
     const names = SETTINGS.map((one) => one.name);
-    throw refusal(`name one system: ${names.join(', ')}${suggest(name, names)}`);
+    throw invalidArgument(`name one system: ${names.join(', ')}${suggest(name, names)}`);
   }
   return show([setting], values);
 }
@@ -116,7 +116,7 @@ async function recommend(args: readonly string[]): Promise<number> {
   const given = values.faults.join();
   const faults = given === 'none' ? [] : given.split(',');
   const delayMs = milliseconds(values.delay, '--delay');
-  if (delayMs === 0) throw refusal('--delay must be above 0');
+  if (delayMs === 0) throw invalidArgument('--delay must be above 0');
   const advice = advise({
     members: wholeNumber('--members', values.members, [2, MEMBERS_MAX]),
     delayMs,
@@ -147,7 +147,7 @@ function explainOption({ name, reason, theory, measured, holdfast }: Option, i: 
 function oneOf<T extends string>(option: string, value: string, allowed: readonly T[]): T {
   const found = allowed.find((one) => one === value);
   if (found !== undefined) return found;
-  throw refusal(`${option} takes ${allowed.join(', ')}, not ${JSON.stringify(value)}`);
+  throw invalidArgument(`${option} takes ${allowed.join(', ')}, not ${JSON.stringify(value)}`);
 }
 
 function wholeNumber(
@@ -157,9 +157,5 @@ function wholeNumber(
 ): number {
   const number = Number(value);
   if (/^\d+$/.test(value) && number >= least && number <= most) return number;
-  throw refusal(`${option} takes a whole number from ${least} to ${most}, not ${value}`);
-}
-
-function refusal(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
+  throw invalidArgument(`${option} takes a whole number from ${least} to ${most}, not ${value}`);
 }

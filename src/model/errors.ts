@@ -192,6 +192,10 @@ export function withOutcome<T>(error: T, outcome: Outcome): T | HoldfastError {
   return new HoldfastError(code, message, { ...details, outcome, cause });
 }
 
+export function invalidArgument(message: string): HoldfastError {
+  return new HoldfastError('invalid-argument', message);
+}
+
 export function engineClosed(): HoldfastError {
   return new HoldfastError('closed', 'the engine has been closed');
 }

@@ -6,7 +6,7 @@
  * minutes follow the clock.
  */
 import { Cron } from 'croner';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 
 export interface Expression {
   readonly cron: string;
@@ -18,7 +18,7 @@ const PARSED_MAX = 50;
 const PARSED = new Map<string, Cron>();
 
 function idOf({ cron, timeZone }: Expression): string {
-  return `${timeZone} ${cron}`;
+  return JSON.stringify([timeZone, cron]);
 }
 
 function parse(expression: Expression): Cron {
@@ -53,10 +53,12 @@ export function newestMoments(expression: Expression, untilMs: number, count: nu
  */
 export function checkExpression(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
-  if (typeof cron !== 'string') throw refusal(`expected a cron expression, got ${String(cron)}`);
+  if (typeof cron !== 'string')
+    throw invalidArgument(`expected a cron expression, got ${String(cron)}`);
+  // Checking a time zone is slow, and the cache contains only expressions whose zone was used before.
   const isKnown = PARSED.has(idOf(expression));
   if (!isKnown && !isTimeZone(timeZone)) {
-    throw refusal(
+    throw invalidArgument(
       `there is no time zone ${JSON.stringify(timeZone)}: use a name like "Europe/Berlin"`,
     );
   }
@@ -65,9 +67,10 @@ export function checkExpression(expression: Expression, nowMs: number): number {
     next = nextMoment(expression, nowMs);
   } catch (error) {
     const why = (error as Error).message.replace(/^\w+: /, '');
-    throw refusal(`${JSON.stringify(cron)} is not a cron expression: ${why}`);
+    throw invalidArgument(`${JSON.stringify(cron)} is not a cron expression: ${why}`);
   }
-  if (next === undefined) throw refusal(`${JSON.stringify(cron)} has no moment in the future`);
+  if (next === undefined)
+    throw invalidArgument(`${JSON.stringify(cron)} has no moment in the future`);
   return next;
 }
 
@@ -78,8 +81,4 @@ function isTimeZone(name: unknown): boolean {
   } catch {
     return false;
   }
-}
-
-function refusal(message: string): HoldfastError {
-  return new HoldfastError('invalid-argument', message);
 }

@@ -9,7 +9,7 @@ import { sign, verify } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, concatBytes, getUint32, utf8 } from '../base/bytes.ts';
 import type { SealKeySet } from '../guard/seals/seal.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { type SealClaims, writeSeal } from '../model/seal.ts';
 import { type SignerKey, type VerifierKey, withKeyId } from './note.ts';
 import type { Policy } from './policy.ts';
@@ -69,15 +69,11 @@ export function requiredSigners({ quorum, witnesses }: Policy): number {
   const [group] = quorum.members;
   const isWhole = group && 'members' in group && group.members.length === witnesses.length;
   if (!isWhole || !group.members.every((member) => 'key' in member)) {
-    throw invalid('to certify tokens, the quorum must be one group of all witnesses');
+    throw invalidArgument('to certify tokens, the quorum must be one group of all witnesses');
   }
   const liars = Math.floor((witnesses.length - 1) / 3);
   const least = Math.floor((witnesses.length + liars) / 2) + 1;
   if (group.needed >= least) return group.needed;
   const text = `with ${group.needed} of ${witnesses.length} witnesses, ${liars || 'none'} of which may lie, two holders could get a certificate for one token: ask for ${least}`;
-  throw invalid(text);
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }

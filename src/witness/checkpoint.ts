@@ -4,7 +4,7 @@
  * be verified offline.
  */
 import type { Bytes } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { fromBase64, type Note, parseNote, toBase64 } from './note.ts';
 import { HASH_BYTES, type TreeHead } from './tree.ts';
 
@@ -38,7 +38,7 @@ export function parseCheckpoint(text: string): Checkpoint {
   const root = fromBase64(encoded);
   const hasEmptyLine = more.length === 0 || more.slice(0, -1).includes('');
   if (origin === '' || root?.length !== HASH_BYTES || hasEmptyLine) {
-    throw invalid('this is not a checkpoint of a log');
+    throw invalidArgument('this is not a checkpoint of a log');
   }
   return { origin, size: parseSize(size), root, note };
 }
@@ -47,7 +47,7 @@ export function parseCheckpoint(text: string): Checkpoint {
 export function parseSize(text: string): number {
   const size = NUMBER.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(size)) return size;
-  throw invalid(`${JSON.stringify(text)} is not a number of entries`);
+  throw invalidArgument(`${JSON.stringify(text)} is not a number of entries`);
 }
 
 /** Errors: `invalid-argument`. */
@@ -55,7 +55,7 @@ export function parseHashes(lines: readonly string[]): Bytes[] {
   const hashes = lines.map((line) => fromBase64(line));
   const areHashes = hashes.every((hash): hash is Bytes => hash?.length === HASH_BYTES);
   if (areHashes && hashes.length <= PROOF_HASHES_MAX) return hashes;
-  throw invalid('a line of the proof is not a hash');
+  throw invalidArgument('a line of the proof is not a hash');
 }
 
 /** `checkpoint` is the signed note. */
@@ -75,12 +75,13 @@ export function isProofFile(text: string): boolean {
 export function parseProofFile(text: string): ProofFile {
   const end = text.indexOf('\n\n');
   const [version, ...lines] = text.slice(0, end).split('\n');
-  if (end < 0 || version !== PROOF_VERSION) throw invalid('this is not a proof file');
+  if (end < 0 || version !== PROOF_VERSION) throw invalidArgument('this is not a proof file');
   const hasExtra = lines[0]?.startsWith('extra ');
   const extra = hasExtra ? fromBase64(lines.shift()!.slice('extra '.length)) : undefined;
-  if (hasExtra && !extra) throw invalid('the additional data of the proof file is damaged');
+  if (hasExtra && !extra) throw invalidArgument('the additional data of the proof file is damaged');
   const index = /^index (\d+)$/.exec(lines.shift() ?? '')?.[1];
-  if (index === undefined) throw invalid('the proof file does not say which entry it is about');
+  if (index === undefined)
+    throw invalidArgument('the proof file does not say which entry it is about');
   const hashes = parseHashes(lines);
   return {
     extra,
@@ -88,8 +89,4 @@ export function parseProofFile(text: string): ProofFile {
     hashes,
     checkpoint: parseCheckpoint(text.slice(end + 2)),
   };
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
 }

@@ -22,7 +22,7 @@ import {
   utf8,
 } from '../base/bytes.ts';
 import type { Ed25519Pair } from '../base/ed25519.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 /** The type byte of a key: the key of a log, or of a witness. */
 export type KeyType = 1 | 4;
@@ -85,12 +85,14 @@ export function parseVerifierKey(text: string): VerifierKey {
     const key = verifierKey(name, type, material.subarray(1));
     if (hex(key.id) === id) return key;
   }
-  throw invalid(`${JSON.stringify(text)} is not an Ed25519 key of the form NAME+ID+KEY`);
+  throw invalidArgument(`${JSON.stringify(text)} is not an Ed25519 key of the form NAME+ID+KEY`);
 }
 
 function verifierKey(name: string, type: KeyType, material: Bytes): VerifierKey {
   if (name === '' || !name.isWellFormed() || /[\s\p{Cc}+]/u.test(name)) {
-    throw invalid(`${JSON.stringify(name)} is no name for a key: use one like example.com/orders`);
+    throw invalidArgument(
+      `${JSON.stringify(name)} is no name for a key: use one like example.com/orders`,
+    );
   }
   const typed = concatBytes(Uint8Array.of(type), material);
   const hash = createHash('sha256').update(`${name}\n`).update(typed).digest();
@@ -108,7 +110,7 @@ export function parseNote(note: string): Note {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the format forbids them
   const isText = note.isWellFormed() && !/[\0-\x09\x0b-\x1f]/.test(note);
   if (end === 0 || !isText || lines.pop() !== '' || lines.length > SIGNATURES_MAX) {
-    throw invalid('this is not a signed note');
+    throw invalidArgument('this is not a signed note');
   }
   return { text, signatures: lines.map(parseSignature) };
 }
@@ -117,7 +119,7 @@ function parseSignature(line: string): NoteSignature {
   const [, name, encoded = ''] = /^— (\S+) (\S+)$/.exec(line) ?? [];
   const bytes = fromBase64(encoded);
   if (name === undefined || !bytes || bytes.length <= ID_BYTES) {
-    throw invalid('a signature line of this note is damaged');
+    throw invalidArgument('a signature line of this note is damaged');
   }
   return { line, name, id: getUint32(bytes, 0), bytes: bytes.subarray(ID_BYTES) };
 }
@@ -172,8 +174,4 @@ export function fromBase64(text: string): Bytes | undefined {
 
 function hex(id: number): string {
   return id.toString(16).padStart(8, '0');
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
 }

@@ -10,7 +10,7 @@
  *
  * The `threshold` line is our extension: the key for certificates with one signature.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import {
   type KeyType,
@@ -50,7 +50,8 @@ const NONE = 'none';
 /** Errors: `invalid-argument` with the number of the line. */
 export function parsePolicy(text: string): Policy {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the format forbids them
-  if (/[\0-\x08\x0b-\x1f\x7f]/.test(text)) throw invalid('the policy has a control character');
+  if (/[\0-\x08\x0b-\x1f\x7f]/.test(text))
+    throw invalidArgument('the policy has a control character');
   const reader = new PolicyReader();
   for (const [i, line] of text.split('\n').entries()) {
     const words = line.split(/[ \t]+/).filter((word) => word !== '');
@@ -58,7 +59,7 @@ export function parsePolicy(text: string): Policy {
     try {
       reader.add(words);
     } catch (error) {
-      throw invalid(`line ${i + 1} of the policy: ${(error as Error).message}`);
+      throw invalidArgument(`line ${i + 1} of the policy: ${(error as Error).message}`);
     }
   }
   return reader.end();
@@ -92,31 +93,32 @@ class PolicyReader {
     } else if (type === 'threshold' && words.length === 1 && !this.#threshold) {
       this.#threshold = parseThresholdKey(name);
     } else {
-      throw invalid(`"${[type, ...words].join(' ')}" is not expected here`);
+      throw invalidArgument(`"${[type, ...words].join(' ')}" is not expected here`);
     }
   }
 
   end(): Policy {
-    if (!this.#quorum) throw invalid('the policy has no line "quorum NAME"');
+    if (!this.#quorum) throw invalidArgument('the policy has no line "quorum NAME"');
     const threshold = this.#threshold;
     return { logs: this.#logs, witnesses: this.#witnesses, quorum: this.#quorum, threshold };
   }
 
   #define(member: KnownWitness | Group): void {
     const { name } = member;
-    if (name === NONE || this.#defined.has(name)) throw invalid(`the name ${name} is in use`);
+    if (name === NONE || this.#defined.has(name))
+      throw invalidArgument(`the name ${name} is in use`);
     this.#defined.set(name, member);
   }
 
   #find(name: string): KnownWitness | Group {
     const found = this.#defined.get(name);
     if (found) return found;
-    throw invalid(`${name} is not defined in the lines before`);
+    throw invalidArgument(`${name} is not defined in the lines before`);
   }
 
   /** A witness in several groups would count several times. */
   #takeMember(name: string): KnownWitness | Group {
-    if (this.#members.has(name)) throw invalid(`${name} is a member of a group already`);
+    if (this.#members.has(name)) throw invalidArgument(`${name} is a member of a group already`);
     this.#members.add(name);
     return this.#find(name);
   }
@@ -125,10 +127,10 @@ class PolicyReader {
 function newKey(text: string, type: KeyType, known: readonly VerifierKey[]): VerifierKey {
   const key = parseVerifierKey(text);
   if (key.type !== type) {
-    throw invalid(`${key.name} is a key of a ${type === LOG_KEY ? 'witness' : 'log'}`);
+    throw invalidArgument(`${key.name} is a key of a ${type === LOG_KEY ? 'witness' : 'log'}`);
   }
   if (known.some((other) => other.key.equals(key.key))) {
-    throw invalid(`the key of ${key.name} has been listed before`);
+    throw invalidArgument(`the key of ${key.name} has been listed before`);
   }
   return key;
 }
@@ -137,7 +139,7 @@ function neededOf(text: string, members: number): number {
   if (text === 'any') return 1;
   if (text === 'all') return members;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= members) return Number(text);
-  throw invalid(`${text} of ${members} members is not possible`);
+  throw invalidArgument(`${text} of ${members} members is not possible`);
 }
 
 export function isQuorum({ needed, members }: Group, signers: ReadonlySet<VerifierKey>): boolean {
@@ -161,8 +163,4 @@ export function verifyCheckpoint({ origin, note }: Checkpoint, policy: Policy): 
   if (isQuorum(policy.quorum, new Set(signed.map(({ by }) => by)))) return signed;
   const text = `only ${signed.length} of ${keys.length} witnesses have signed, which is no quorum`;
   throw new HoldfastError('proof-invalid', text);
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
 }

@@ -6,7 +6,7 @@
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { type Ed25519Pair, generateEd25519 } from '../base/ed25519.ts';
 import type { Engine } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { SIGNER_KEY } from '../model/own-keys.ts';
 import { prefixRange } from '../model/range.ts';
 import type {
@@ -51,10 +51,13 @@ export class SignerStore {
       if (name === undefined || name === known.name) {
         return new SignerStore(engine, signerKey(known.name, type, known.pair));
       }
-      throw invalid(`the name in this store is ${known.name}: use an empty directory for another`);
+      throw invalidArgument(
+        `the name in this store is ${known.name}: use an empty directory for another`,
+      );
     }
     if (rangeResult(results[1]!).count > 0) throw retired();
-    if (name === undefined) throw invalid('a new key needs a name, such as witness.example/one');
+    if (name === undefined)
+      throw invalidArgument('a new key needs a name, such as witness.example/one');
     const pair = generateEd25519();
     // Refuses an unsuitable name before it is stored.
     signerKey(name, type, pair);
@@ -116,8 +119,4 @@ export function unchanged(key: Bytes, kv: KeyValue | undefined): Compare {
 function rangeResult(result: OperationResult): RangeOperationResult {
   if (result.type === 'range') return result;
   throw new Error('expected the result of a range');
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
 }

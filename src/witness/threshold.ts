@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, EMPTY, text } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { type AskOptions, askWitnesses } from './ask.ts';
 import { joinSignatures, signedText } from './certificate.ts';
 import { calculate, type Share } from './curve-thread.ts';
@@ -38,7 +38,9 @@ export function parseThresholdKey(text: string): ThresholdKey {
   if (bytes && needed > 0 && Number.isInteger(needed) && text === writeThresholdKey(bytes)) {
     return { text, coefficients, needed };
   }
-  throw invalid('the threshold key is damaged: copy the whole line of holdfast witness deal');
+  throw invalidArgument(
+    'the threshold key is damaged: copy the whole line of holdfast witness deal',
+  );
 }
 
 function writeThresholdKey(coefficients: Bytes): string {
@@ -65,7 +67,7 @@ export async function dealShares(
   const places = witnesses.map(({ id }) => id);
   // A witness with id 0 would get the secret of the whole key. Two witnesses with equal ids would get the same share.
   if (new Set([0, ...places]).size <= places.length) {
-    throw invalid('a witness has the id 0 or that of another one: start it anew');
+    throw invalidArgument('a witness has the id 0 or that of another one: start it anew');
   }
   const { key, secrets } = (await calculate('deal', { needed, places }))!;
   const threshold = writeThresholdKey(key);
@@ -80,7 +82,7 @@ export async function dealShares(
 export async function readShare(file: string, own: VerifierKey): Promise<Bytes> {
   const { witness, threshold, secret } = parseShareFile(file);
   if (witness !== own.text) {
-    throw invalid(`this share is for the witness ${witness}, and this one is ${own.text}`);
+    throw invalidArgument(`this share is for the witness ${witness}, and this one is ${own.text}`);
   }
   const key = parseThresholdKey(threshold);
   const bytes = fromBase64url(secret) ?? EMPTY;
@@ -88,7 +90,7 @@ export async function readShare(file: string, own: VerifierKey): Promise<Bytes> 
   if (signature && (await verifyAt(own.id, key, joinSignatures(THRESHOLD, [signature])))) {
     return bytes;
   }
-  throw invalid('this share does not belong to its threshold key: copy the file again');
+  throw invalidArgument('this share does not belong to its threshold key: copy the file again');
 }
 
 function parseShareFile(file: string): ShareFile {
@@ -100,7 +102,7 @@ function parseShareFile(file: string): ShareFile {
   } catch {
     // Reported below.
   }
-  throw invalid('this is no share: name a file that holdfast witness deal has written');
+  throw invalidArgument('this is no share: name a file that holdfast witness deal has written');
 }
 
 /** Signs the claims of a certificate with the secret of a share. */
@@ -127,7 +129,7 @@ export class ThresholdCertifier {
   constructor(key: ThresholdKey, needed: number) {
     if (key.needed !== needed) {
       const text = `the threshold key needs ${key.needed} witnesses, and the policy ${needed}: make another with holdfast witness deal`;
-      throw invalid(text);
+      throw invalidArgument(text);
     }
     this.#key = key;
   }
@@ -189,10 +191,6 @@ export class ThresholdCertifier {
   readonly holds = (signed: Bytes, signature: Bytes): boolean => {
     const result = this.#checked.get(joinSignatures(text(signed), [signature]));
     if (typeof result === 'boolean') return result;
-    throw invalid('before `verifySeal`, wait for `keys.ready(sealed)`');
+    throw invalidArgument('before `verifySeal`, wait for `keys.ready(sealed)`');
   };
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
 }

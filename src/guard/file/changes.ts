@@ -1,6 +1,6 @@
 /** The changes that a caller can request, and their check. */
 import { basename } from 'node:path';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 
 /** The guard's own folder. */
 export const PRIVATE = '.holdfast';
@@ -17,36 +17,34 @@ export type FileChange =
 export function checkChanges(changes: readonly FileChange[]): void {
   for (const { type, path, data } of changes as readonly Readonly<Record<string, unknown>>[]) {
     if (type !== 'write' && type !== 'append' && type !== 'delete') {
-      throw invalid(`a change is a write, an append or a delete, not ${JSON.stringify(type)}`);
+      throw invalidArgument(
+        `a change is a write, an append or a delete, not ${JSON.stringify(type)}`,
+      );
     }
     checkName(path);
     if (type === 'delete' || typeof data === 'string' || ArrayBuffer.isView(data)) continue;
-    throw invalid('data: expected text or bytes');
+    throw invalidArgument('data: expected text or bytes');
   }
   // Some file systems treat two spellings of a name as the same file.
   const names = changes.map(({ path }) => foldCase(path));
   if (new Set(names).size === names.length) return;
   const text = `a file occurs more than once in this commit (${names.join(', ')}), or in two spellings: use several commits`;
-  throw invalid(text);
+  throw invalidArgument(text);
 }
 
 /** Errors: `invalid-argument`. */
 export function checkName(name: unknown): asserts name is string {
-  if (typeof name !== 'string') throw invalid('path: expected the name of a file');
+  if (typeof name !== 'string') throw invalidArgument('path: expected the name of a file');
   // The disk stores each ill-formed character as U+FFFD, so several names would be one file.
   const isName = name === basename(name) && name.isWellFormed() && !name.includes('\0');
   const isReserved = (folded: string): boolean =>
     ['', '.', '..', PRIVATE].includes(folded) || folded.startsWith(PROBE_PREFIX);
   if (isName && !isReserved(foldCase(name))) return;
   const text = `${JSON.stringify(name)} is not the name of a file directly in this directory: each folder needs a guard of its own`;
-  throw invalid(text);
+  throw invalidArgument(text);
 }
 
 /** Maps all names that are equal on a case-insensitive disk to one spelling: `σ`, `ς` and `Σ`, or `s` and `ſ`. */
 export function foldCase(name: string): string {
   return name.toUpperCase().toLowerCase().normalize();
-}
-
-function invalid(text: string): HoldfastError {
-  return new HoldfastError('invalid-argument', text);
 }
