@@ -140,7 +140,7 @@ export class Journal {
   async makeRoom(bytes: number): Promise<void> {
     if (this.roomBytes >= bytes) return;
     await this.#prepare();
-    // After a takeover, the file that was just opened may belong to another store.
+    // If another store has replaced the directory at this path, the file that was just opened may belong to it.
     this.#options.ownership.ensureOwned();
     const next = this.#next!;
     try {

@@ -169,8 +169,8 @@ export class OpenConnections {
 
   /**
    * Returns the connection to close for a new one. While clients must log in, anonymous connections are closed first,
-   * except as `LOGIN_SHARE` allows. Otherwise connections with an unfinished handshake are closed first. In a full
-   * network they are the only candidates.
+   * except as `LOGIN_SHARE` allows. If no login is needed, connections with an unfinished handshake are closed first,
+   * and in a full network they are the only candidates.
    */
   choose(newcomer: Newcomer): Socket | undefined {
     const pool = newcomer.isNetworkFull ? this.#networks.get(newcomer.network) : this.#all;
