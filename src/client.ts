@@ -109,7 +109,7 @@ const CLIENT_OPTIONS: OptionNames<ClientOptions> = {
   clock: true,
   random: true,
 };
-/** The total time that `close` waits, first for the releases and then for the engine. */
+/** The longest total time that `close` waits, first for the releases and then for the engine. */
 const CLOSE_MS_MAX = 1_500;
 /** With this many sessions, the unused ones are closed. */
 const SESSIONS_MAX = 8;

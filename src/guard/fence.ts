@@ -16,7 +16,7 @@ import { ERA_MAX, type Token, tokenEra } from '../model/token.ts';
 export type TokenRule = 'reusable' | 'single-use';
 
 /**
- * Returns the rule of an operation. A mistyped rule would otherwise act as `single-use`. Errors: `invalid-argument`.
+ * Returns the rule of an operation. A mistyped rule could otherwise act as the other rule. Errors: `invalid-argument`.
  */
 export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
   if (rule === 'reusable' || rule === 'single-use') return rule;

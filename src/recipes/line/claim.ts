@@ -128,7 +128,7 @@ export function isClaim(prefix: Bytes, kv: KeyValue): boolean {
 
 /** Whether a claim could have this key. */
 export function hasClaimForm(prefix: Bytes, { key }: KeyValue): boolean {
-  // Claims of other recipes than locks are below a reserved prefix, where their keys have other forms.
+  // Except for locks and elections, claims are below a reserved prefix, where their keys have other forms.
   return leaseOfClaim(prefix, key) !== undefined || isReservedName(binaryString(prefix));
 }
 
