@@ -250,13 +250,16 @@ async function deviceGuard(
     );
   }
   const drainMs = milliseconds('drain', values.drain);
+  const { resource = 'device' } = values;
+  // Checked before the device is opened, because an open device keeps the process running.
+  if (resource === '') throw new HoldfastError('invalid-argument', '--resource takes a name');
   const { stream: device, close } = await openDevice(values.device, {
     directory: marks.directory,
     delimiter,
   });
   const guard = new StreamGuard(device, marks, {
     ...common,
-    resource: values.resource ?? 'device',
+    resource,
     onNewer,
     drainMs,
     ...(delimiter === undefined ? {} : { delimiter }),
