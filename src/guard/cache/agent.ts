@@ -76,7 +76,11 @@ export interface CacheAgentOptions extends GuardOptions {
 
 /** The token up to which a purge removes content. Needed only if it is lower than the token of the grant. */
 export const FLOOR_HEADER = 'holdfast-floor';
+/** Tells the confirmation of a purge from a `204` of the origin, or of another service. */
+export const CONFIRMED_HEADER = 'holdfast-purged';
 const PURGE_HEADER = 'holdfast-purge';
+/** The target under which a cache would store the answer. nginx may rewrite or normalize a target before it forwards it. */
+const CACHE_KEY_HEADER = 'holdfast-cache-key';
 /** A cache sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
 const STORES_LATE_HEADER = 'holdfast-stores-late';
 /** The `Cache-Control` directives that let caches store an answer to a request with `Authorization`. */
@@ -161,7 +165,7 @@ export class CacheAgent {
       const { [FLOOR_HEADER]: floor } = request.headers;
       const token = floor === undefined ? undefined : parseToken(floor);
       await this.purge(presentedIn(request.headers, needed), url, token);
-      answer(request, response, { status: 204, headers: {}, body: '' });
+      answer(request, response, { status: 204, headers: { [CONFIRMED_HEADER]: '1' }, body: '' });
     } catch (error) {
       // A purge can be repeated at any time.
       answer(request, response, refusal(error).problem);
@@ -210,7 +214,8 @@ export class CacheAgent {
       const isCompared = isRead && !hasQuery(request.url ?? '/');
       const version = isCompared ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
       // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
-      const isExact = request.url === encodeURI(path) && canBePurged(path);
+      const { [CACHE_KEY_HEADER]: key = request.url } = request.headers;
+      const isExact = key === request.url && key === encodeURI(path) && canBePurged(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
       const isStorable =
         isPurgeable && (version !== undefined || floor === 0n) && isShareable(request, incoming);
@@ -290,10 +295,11 @@ export class CacheAgent {
       try {
         // A late or repeated purge must not remove newer content: a lagging origin could refill it with older content.
         // If this check fails, as when the origin hangs, the cache may still have an old variant, and is purged.
-        const before = await servedVersion(cache, path).catch(() => undefined);
+        const before = await servedVersion(cache, path, TIMEOUT_MS).catch(() => undefined);
         if (before?.served !== undefined && before.served > token) return undefined;
         await cache.purge(path);
-        const { served, purge } = await servedVersion(cache, path);
+        // This check waits for the origin, which may be slow.
+        const { served, purge } = await servedVersion(cache, path, Math.max(TIMEOUT_MS, purgeMs));
         if (served === undefined || served > token) return undefined;
         if (served === token && purge === this.#purges.get(path)) return undefined;
         reason = `it still serves ${served ? `token ${served}` : 'content without Holdfast-Token'}`;
@@ -363,8 +369,9 @@ function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
 async function servedVersion(
   cache: CacheTarget,
   path: string,
+  timeoutMs: number,
 ): Promise<{ readonly served: Token | undefined; readonly purge?: string | null }> {
-  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const signal = AbortSignal.timeout(Math.min(Math.ceil(timeoutMs), 2 ** 31 - 1));
   // A redirect is itself the content of this path, so it is not followed.
   const url = new URL(encodeURI(path), cache.url);
   const { headers, body } = await fetch(url, { signal, redirect: 'manual' });

@@ -409,6 +409,40 @@ it.skipIf(!installed('nginx'))(
   },
 );
 
+it.skipIf(!installed('nginx'))(
+  'nginx stores no page under an address that it has changed, and no intercepted error',
+  async () => {
+    let version = 1;
+    const origin = await listen(({ url }, response) => {
+      const status = url === '/new' && version === 1 ? 404 : 200;
+      response.writeHead(status, { 'cache-control': 'max-age=3600', 'holdfast-token': version });
+      response.end(String(version));
+    });
+    const caches: CacheTarget[] = [];
+    const agent = startAgent({ origin, caches });
+    const backend = await listen((request, response) => void agent.serve(request, response));
+    let store = '';
+    const server = await startNginx(({ port, directory }) => {
+      store = `${directory}/store`;
+      return `proxy_cache_path ${store} levels=1:2 keys_zone=c:1m use_temp_path=off;
+      server { listen 127.0.0.1:${port}; rewrite ^/old$ /page; proxy_intercept_errors on; error_page 404 /page;
+        ${nginxLocation(`${backend}/`, 'c')} }`;
+    });
+    closing.push(() => server.stop());
+    caches.push(nginxCache({ url: server.url, directory: store }));
+    const readAll = (): Promise<string[]> =>
+      Promise.all(
+        ['/page', '/old', '//page', '/%70age', '/new'].map(async (path) =>
+          text(await get(server.url, { path })),
+        ),
+      );
+    await readAll();
+    version = 2;
+    for (const path of ['/page', '/new']) await agent.purge(held(2n), path);
+    expect(await readAll()).toEqual(['2', '2', '2', '2', '2']);
+  },
+);
+
 it('a cache is purged even if it does not answer the check', async () => {
   const url = await listen((request) => request.socket.destroy());
   let purges = 0;

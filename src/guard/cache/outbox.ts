@@ -1,6 +1,7 @@
 /** Stores purges until all caches have confirmed them, so that another process can repeat them if the sender fails. */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/system.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { tokenInSeal } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
 import { parsePresented, presentedFromText } from '../grants/presented-grant.ts';
@@ -47,6 +48,9 @@ export class PurgeOutbox {
 
   /** The next sender needs the same directory. Errors: `resource-unsuitable`, `storage-failed`. */
   static open(directory: string | URL, regions: readonly CacheRegion[]): PurgeOutbox {
+    // Without regions, `repeat` would take all stored purges for confirmed.
+    if (!regions?.length)
+      throw invalidArgument('regions: expected a list with at least one region');
     return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
   }
 

@@ -83,6 +83,21 @@ it.each([5, '5'])('takes the floor %j for a token, as a database returns it', as
   await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5n);
 });
 
+it('does not take the 204 of another service for a confirmation', async () => {
+  const url = await listening(
+    createServer((_, response) => response.writeHead(204).end()),
+    closing,
+  );
+  const region = { name: 'east', url, caches: ['a'] };
+  expect(await purgeRegions(GRANT, '/page', [region], { withinMs: 100 })).toMatchObject([
+    { cache: 'a' },
+  ]);
+});
+
+it('an outbox needs a region, or it would drop its purges', () => {
+  expect(() => PurgeOutbox.open('/nowhere/at/all', [])).toThrow('at least one region');
+});
+
 it('repeats a purge until all caches have confirmed it', async () => {
   const { region } = await startRegion('east', [2, 1]);
   const withinMs = Number.POSITIVE_INFINITY;

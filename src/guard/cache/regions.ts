@@ -7,7 +7,7 @@ import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
 import { refusalOf, TOKEN_HEADER } from '../http/guard.ts';
 import { serviceAddress } from '../http/target.ts';
-import { FLOOR_HEADER, purgeablePath } from './agent.ts';
+import { CONFIRMED_HEADER, FLOOR_HEADER, purgeablePath } from './agent.ts';
 
 /** A region with its own cache agent. */
 export interface CacheRegion {
@@ -115,7 +115,8 @@ async function purgeOnce(
       signal: AbortSignal.timeout(timeoutMs),
     });
     const body = await response.text();
-    if (response.status === CONFIRMED) return { caches: [] };
+    if (response.status === CONFIRMED && response.headers.has(CONFIRMED_HEADER))
+      return { caches: [] };
     const refusal = refusalOf(response.status, body);
     if (refusal) return { caches, error: refusal };
     const { type, caches: named = caches } = readProblem(body);

@@ -48,6 +48,7 @@ sub vcl_hash {
 }
 sub vcl_backend_fetch {
   set bereq.http.Holdfast-Stores-Late = "1";
+  unset bereq.http.Holdfast-Cache-Key;
 }
 sub vcl_backend_response {
   set beresp.grace = 0s;
@@ -102,7 +103,8 @@ export function nginxCache(options: NginxCacheOptions): CacheTarget {
  * The content of nginx's `server` block. `zone` is the name from `proxy_cache_path`. HTTP/1.1 is needed, because in
  * HTTP/1.0 an answer that was cut off looks complete. A request waits at most a second for the cache lock. After that
  * timeout, its answer is not stored. Without the limit, pages that are never stored would be served one at a time, and
- * their visitors could keep the check of a purge waiting.
+ * their visitors could keep the check of a purge waiting. nginx keeps intercepted errors in shared memory, where a purge
+ * cannot reach them.
  */
 export function nginxLocation(backend: string, zone: string): string {
   return `location / {
@@ -110,12 +112,14 @@ export function nginxLocation(backend: string, zone: string): string {
   proxy_http_version 1.1;
   proxy_set_header Connection "";
   proxy_set_header Holdfast-Stores-Late 1;
+  proxy_set_header Holdfast-Cache-Key $request_uri;
   proxy_cache ${zone};
   proxy_cache_key $request_uri;
   proxy_cache_lock on;
   proxy_cache_lock_timeout 1s;
   proxy_cache_lock_age 1h;
   proxy_cache_use_stale off;
+  proxy_intercept_errors off;
   proxy_ignore_headers X-Accel-Buffering;
   open_file_cache off;
 }
