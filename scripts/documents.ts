@@ -20,7 +20,8 @@ versions; its \`message\` is for people and may change. \`HoldfastError.is(error
 when two copies of the package are loaded.
 
 \`outcome\` says whether the operation may have happened: \`rejected\` means nothing changed,
-\`unknown\` that the answer was lost, so ask before doing it again. The recipes ask by themselves.
+and \`unknown\` means that the answer was lost. In that case, check whether the operation took effect before you repeat
+it. The recipes check this automatically.
 
 | code | meaning |
 |---|---|

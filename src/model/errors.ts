@@ -7,7 +7,7 @@
 
 /** The meaning of each code. The table in `docs/errors.md` is generated from this. */
 export const ERROR_CODES = {
-  'invalid-argument': 'The request itself is wrong; it will fail again unchanged.',
+  'invalid-argument': 'The request itself is wrong; it will fail again unless you change it.',
   'key-empty': 'A key must have at least one byte.',
   'key-too-large': 'The key is longer than this engine stores.',
   'value-provided': 'A put that keeps the present value must not have a value.',
@@ -43,7 +43,7 @@ export const ERROR_CODES = {
   'filesystem-unsuitable': 'This file system lacks a guarantee that the store needs.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
   'era-regressed':
-    'The authority was restored from older data; raise its era first. Or another one answers at its address.',
+    'The authority was restored from older data; raise its era first. Or a different authority answers at its address.',
   'not-acquired':
     'The lock, permit or leadership was not free within the wait, or a stock has fewer free units.',
   'session-lost': 'The session ended; what it held is gone.',
@@ -55,7 +55,7 @@ export const ERROR_CODES = {
   conflict: 'Other writers were faster in every attempt; try again later.',
   taken: 'The name already belongs to another client.',
   stale: 'The token is older than the mark; a newer holder has acted.',
-  'token-invalid': 'This is not a token, or no grant.',
+  'token-invalid': 'The value is not a valid token or grant.',
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
   'token-unsealed': 'This guard requires a sealed token, and the seal is missing or invalid.',
   'proof-invalid': 'A signature, certificate or proof of a log does not hold.',
