@@ -4,10 +4,12 @@
  *
  * Each page has a copy below `/unchecked/`, whose purges and contents pass without a look at their numbers.
  */
+
 import { subscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { setTimeout as pause } from 'node:timers/promises';
+import { CONFIRMED_HEADER } from '../../src/guard/cache/agent.ts';
 import {
   CacheAgent,
   type CacheRegion,
@@ -181,7 +183,7 @@ async function purgeUnchecked(
 ): Promise<void> {
   const purges = await Promise.allSettled(caches.map((cache) => cache.purge(url!)));
   const isDone = purges.every(({ status }) => status === 'fulfilled');
-  response.writeHead(isDone ? 204 : 503).end();
+  response.writeHead(isDone ? 204 : 503, { [CONFIRMED_HEADER]: '1' }).end();
 }
 
 await run(JSON.parse(process.argv[2]!) as CandidateOptions);
