@@ -127,10 +127,10 @@ export async function connect(
   checkOptions(options.health ?? {}, { healthy: 'function', loopLag: true });
   toLogFunction(options.log);
   if (target === '' || (typeof target !== 'string' && typeof target?.grantLease !== 'function')) {
-    throw new HoldfastError(
-      'invalid-argument',
-      `connect: expected a URL, a path or an engine, got ${target === '' ? '""' : target}; is a setting missing? A pool of pg needs openPostgresEngine({ pool })`,
-    );
+    const hint =
+      typeof target === 'object' ? ' A pool of pg needs openPostgresEngine({ pool })' : '';
+    const text = `connect: expected a URL, a path or an engine, got ${target === '' ? '""' : target}; is a setting missing?${hint}`;
+    throw new HoldfastError('invalid-argument', text);
   }
   if (typeof target !== 'string') return new Client(target, options);
   return new Client(await openWithRetry(target, options), options, { ownsEngine: true });

@@ -50,7 +50,7 @@ export function checkOptions<T extends object>(options: T, ofType: OptionNames<T
     // A negative number and NaN have no meaning in any option.
     if (check === true || (typeof value === check && !(check === 'number' && !(value >= 0))))
       continue;
-    const text = `${name}: expected a ${check}, got the ${typeof value} ${String(value)}`;
+    const text = `${name}: expected a ${check}${typeof value === check ? ' from 0' : ''}, got the ${typeof value} ${String(value)}`;
     throw new HoldfastError('invalid-argument', text);
   }
 }

@@ -990,6 +990,7 @@ test.each([
   ],
   [['s', CRON, { missedMax: 101 }, () => {}], /missedMax: expected a whole number from 1 to 100/],
   [['s', CRON, { zone: 'UTC' }, () => {}], /there is no option "zone"/],
+  [['s', CRON, { timeLimit: '0s' }, () => {}], /leave it out for no limit/],
   [['s', CRON], /expected the job, a function/],
   [['/s', CRON, () => {}], /"\/s" is not a name/],
 ])('%j is refused when it is made', (given, message) => {

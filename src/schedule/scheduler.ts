@@ -330,9 +330,15 @@ export function readSettings(name: string, cron: string, options: ScheduleOption
     overlap,
     retries,
     backOffMs: parseLongDuration(backOff, 'backOff'),
-    timeLimitMs: timeLimit === undefined ? undefined : parseLongDuration(timeLimit, 'timeLimit'),
+    timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),
     delayMs: Math.round(parseLongDuration(jitter, 'jitter') * part),
   };
+}
+
+function parseTimeLimit(timeLimit: Duration): number {
+  const ms = parseLongDuration(timeLimit, 'timeLimit');
+  if (ms > 0) return ms;
+  throw refusal('`timeLimit` of 0 would end each job at once: leave it out for no limit');
 }
 
 function refusal(message: string): HoldfastError {
