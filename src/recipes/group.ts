@@ -149,7 +149,9 @@ export class Membership extends Grant {
   /** Changes the value that others see. */
   async update(value: string, options: WaitOptions = {}): Promise<void> {
     this.ensureHeld();
-    if (await rewrite(this, encodeMember(this.session, value), options)) return;
+    // An update that arrives while the member leaves must not remove the flag `leaving`.
+    if (await rewrite(this, encodeMember(this.session, value), options, [isNotLeaving(this)]))
+      return;
     throw new HoldfastError('grant-lost', `"${this.name}": no longer a member`);
   }
 
@@ -170,6 +172,10 @@ function encodeMember(session: Session, value: string, leaving = false): Bytes {
   return utf8(JSON.stringify({ ...identity, era, value, ...(leaving ? { leaving } : {}) }));
 }
 
+function isNotLeaving({ session, key }: Membership): Compare {
+  return { key, target: 'value', result: '!=', value: encodeMember(session, '', true) };
+}
+
 function isLeaving(kv: KeyValue): boolean {
   return parseRecord(kv.value)?.leaving === true;
 }
@@ -178,14 +184,12 @@ function isLeaving(kv: KeyValue): boolean {
  * The `leaving` flag is only informative. If the write is refused, for instance by a full store, the member leaves
  * without it.
  */
-async function markAsLeaving({ session, key, ownership }: Membership): Promise<void> {
+async function markAsLeaving(membership: Membership): Promise<void> {
+  const { session, key, ownership } = membership;
   const value = encodeMember(session, '', true);
   const put = { type: 'put', key, value, lease: session.id } as const;
   const { engine } = session.authority;
-  const compare: Compare[] = [
-    ownership(),
-    { key, target: 'value', result: '!=', value: put.value },
-  ];
+  const compare = [ownership(), isNotLeaving(membership)];
   await engine.txn({ compare, success: [put] }).catch((error) => {
     if (isTransient(error)) throw error;
   });

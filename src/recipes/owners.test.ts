@@ -48,6 +48,59 @@ it('a nested lock waits behind a claim on both locks until that claim gives up',
   expect((await inner).held).toBe(true);
 });
 
+it.each([
+  { waiters: 0, holder: 'holder' },
+  { waiters: 1, holder: undefined },
+])(
+  'with a slow authority, `not-acquired` names no waiter as the holder: $waiters',
+  async ({ waiters, holder }) => {
+    await connect('holder').lock('x').acquire();
+    if (waiters > 0)
+      connect('waiter')
+        .lock('x')
+        .acquire()
+        .catch(() => {});
+    await expect
+      .poll(async () => (await connect('a').lock('x').inspect()).waiters.length)
+      .toBe(waiters);
+    const slow = new EngineWrapper(engine);
+    const [timeout, answers] = [new AbortController(), deferred<void>()];
+    const onWait = (): void => {
+      slow.txn = (request) => answers.promise.then(() => engine.txn(request));
+      timeout.abort(new DOMException('too late', 'TimeoutError'));
+    };
+    const acquiring = connect('late', slow).lock('x').acquire({ signal: timeout.signal, onWait });
+    const error = await acquiring.catch((reason) => reason);
+    answers.resolve();
+    expect([error.code, error.details.holder]).toEqual(['not-acquired', holder]);
+  },
+);
+
+it('an update that arrives while a member leaves does not bring it back', async () => {
+  const slow = new EngineWrapper(engine);
+  const member = await connect('a', slow).group('g').join({ value: 'first' });
+  const [updated, marked] = [deferred<void>(), deferred<void>()];
+  slow.txn = async (request, options) => {
+    const [first] = request.success ?? [];
+    const isUpdate = request.success?.some(
+      (one) => one.type === 'put' && text(one.value!).includes('second'),
+    );
+    if (isUpdate) await marked.promise;
+    if (first?.type === 'delete') {
+      marked.resolve();
+      await updated.promise;
+    }
+    return await engine.txn(request, options);
+  };
+  const updating = member.update('second').catch((error) => error.code);
+  const leaving = member.leave();
+  const outcome = await updating;
+  const members = await connect('b').group('g').members();
+  updated.resolve();
+  await leaving;
+  expect([outcome, members]).toEqual(['grant-lost', []]);
+});
+
 describe('a re-entrant lock', () => {
   it.each([
     { isBound: true, isSameToken: false },

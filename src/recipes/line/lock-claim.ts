@@ -370,7 +370,14 @@ export class LockClaim {
     if (!ended) {
       if (!call.interrupted && !this.#session.alive) return this.#lossError(error, call);
       const known = this.#isCandidate ? undefined : this.#predecessor;
-      return unconfirmedEndError(error, call, name, known && toClaim(known));
+      const claim = known && toClaim(known);
+      // The predecessor may be another waiter.
+      return unconfirmedEndError(
+        error,
+        call,
+        name,
+        claim?.heldSinceMs === undefined ? undefined : claim,
+      );
     }
     if (!reading) return error;
     const first = await call.waitForConfirmation(authority.clock, reading);
