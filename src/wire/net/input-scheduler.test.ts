@@ -27,7 +27,7 @@ test('a user is not delayed by anonymous clients from many networks, and none de
   expect(processed).toEqual(['ann', 'network 3']);
 });
 
-test('clients without a login get shorter parts only while users are active', () => {
+test('clients without a login get shorter parts only while users are active', async () => {
   const clock = new ManualClock();
   const scheduler = new InputScheduler(clock);
   const partMs = (isAnonymous: boolean): number => {
@@ -39,6 +39,7 @@ test('clients without a login get shorter parts only while users are active', ()
     return given;
   };
   expect([partMs(true), partMs(false), partMs(true)]).toEqual([1, 1, 0.2]);
+  await nextTurn();
   clock.advance(10_000);
   expect(partMs(true)).toBe(1);
 });
@@ -69,6 +70,20 @@ test('after a slow part, the input of other connections waits for the next turn'
       clock.advance(300);
       return false;
     });
+  }
+  expect(processed).toBe(1);
+});
+
+test('work that follows a part in the same turn also uses up the time for input', async () => {
+  const clock = new ManualClock();
+  const scheduler = new InputScheduler(clock);
+  let processed = 0;
+  for (let i = 0; i < 10; i++) {
+    scheduler.add({ name: `network ${i}`, isAnonymous: true }, () => {
+      processed++;
+      return false;
+    });
+    await Promise.resolve().then(() => clock.advance(3));
   }
   expect(processed).toBe(1);
 });

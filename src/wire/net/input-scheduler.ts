@@ -41,8 +41,17 @@ export class InputScheduler {
   #isScheduled = false;
   /** When input of a user was last processed. */
   #userAtMs = Number.NEGATIVE_INFINITY;
-  /** The time spent since `sinceMs` on input that was processed immediately, without being queued. */
-  readonly #atOnce = { sinceMs: 0, spentMs: 0 };
+  /**
+   * Input is processed immediately until this time. The limit is renewed only after the event loop has turned. All time counts,
+   * because handlers do much of their work in microtasks, after their input was processed.
+   */
+  #limitAtMs = Number.NEGATIVE_INFINITY;
+  /** The event loop has not turned since the limit was set. */
+  #isTurnPending = false;
+
+  readonly #onTurn = (): void => {
+    this.#isTurnPending = false;
+  };
 
   readonly #serve = (): void => {
     let nowMs = this.#clock.now();
@@ -92,19 +101,16 @@ export class InputScheduler {
     return (processPart) => this.add(groupOf(socket), processPart, newUntilMs);
   }
 
-  /** Returns whether input is left. Processes nothing if other unqueued input has just used up `TURN_MS`. */
+  /** Returns whether input is left. Processes nothing if this turn of the event loop has used up its time. */
   #processAtOnce(group: ClientGroup, processPart: ProcessPart): boolean {
-    const atOnce = this.#atOnce;
-    const fromMs = this.#clock.now();
-    // The time spent on input does not count as a pause. Otherwise each slow part would renew the allowance.
-    if (fromMs - atOnce.sinceMs > TURN_MS + Math.max(TURN_MS, atOnce.spentMs)) {
-      atOnce.sinceMs = fromMs;
-      atOnce.spentMs = 0;
+    const nowMs = this.#clock.now();
+    if (nowMs >= this.#limitAtMs) {
+      if (this.#isTurnPending) return true;
+      this.#isTurnPending = true;
+      this.#limitAtMs = nowMs + TURN_MS;
+      setImmediate(this.#onTurn);
     }
-    if (atOnce.spentMs >= TURN_MS) return true;
-    const isLeft = processPart(this.#partMs(group, fromMs));
-    atOnce.spentMs += this.#clock.now() - fromMs;
-    return isLeft;
+    return processPart(this.#partMs(group, nowMs));
   }
 
   #partMs({ isAnonymous }: ClientGroup, nowMs: number): number {
