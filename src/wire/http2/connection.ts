@@ -376,13 +376,14 @@ export class Connection {
       stream.state = 'half-closed-local';
       this.earlyFlush.requestCompleted();
     } else if (stream.state === 'half-closed-remote') {
-      this.#receiver.finished();
+      this.#receiver.floodLimits.finished();
       this.retire(stream);
     }
   }
 
   /** Removes a stream that was closed by both sides or by a reset. */
   retire(stream: Stream): void {
+    this.#receiver.floodLimits.closed();
     if (stream.state === 'closed') return;
     this.earlyFlush.callEnded(stream.state === 'half-closed-local');
     stream.state = 'closed';

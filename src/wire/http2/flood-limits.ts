@@ -11,6 +11,8 @@ import type { Limits } from './limits.ts';
 const UPDATES_PER_FRAME = 10;
 /** The reset of a stream that was open for this long is not part of a rapid-reset attack. */
 const RAPID_RESET_MS = 1_000;
+/** A last message, the end of the request, and a reset. */
+const LATE_FRAMES_PER_STREAM = 3;
 
 export class FloodLimits {
   now = 0;
@@ -43,6 +45,11 @@ export class FloodLimits {
   /** A stream has ended without a reset. Each such stream earns the peer one more reset. */
   finished(): void {
     this.#resets.add(1);
+  }
+
+  /** A stream was closed. The peer may have sent its last frames before it knew that. */
+  closed(): void {
+    this.#useless.add(LATE_FRAMES_PER_STREAM);
   }
 
   settings(): Fault | undefined {

@@ -292,6 +292,29 @@ describe('limits', () => {
     expect([isClosed(true), isClosed(false)]).toEqual([false, true]);
   });
 
+  it.each(['ended', 'reset'])(
+    'on useless frames allow a late cancel of each stream that we have %s',
+    (how) => {
+      const script = new Script('server', {
+        limits: { uselessFrames: five },
+        above: {
+          onHeaders: (stream) => {
+            stream.sendHeaders(RESPONSE, true);
+            if (how === 'reset') stream.reset(0);
+          },
+        },
+      });
+      for (let id = 1; id < 100; id += 2) {
+        script
+          .headers(id, REQUEST, how === 'ended')
+          .send({ type: 'rst-stream', stream: id, code: 8 });
+      }
+      expect(script.connection.closed).toBe(false);
+      for (let i = 0; i < 5; i++) script.send({ type: 'rst-stream', stream: 1, code: 8 });
+      expect(script.connection.closed).toBe(true);
+    },
+  );
+
   it('on resets ignore streams that were open for a second, because one deadline can end many', () => {
     const gaveUpAfter = (ms: number): boolean => {
       const script = new Script('server', { limits: { resets: five } });

@@ -60,7 +60,7 @@ export class Receiver implements FrameSink {
   readonly #blocks: BlockAssembler;
   readonly #window: ReceiveWindow;
   readonly #recentResets = new RecentResets();
-  readonly #floodLimits: FloodLimits;
+  readonly floodLimits: FloodLimits;
   readonly #isServer: boolean;
   /** The peer's first SETTINGS have arrived. */
   ready = false;
@@ -81,7 +81,7 @@ export class Receiver implements FrameSink {
     this.#frames = new FrameAssembler(this, limits.frameBytes, this.#isServer);
     this.#blocks = new BlockAssembler(limits);
     this.#window = new ReceiveWindow(window);
-    this.#floodLimits = new FloodLimits(limits);
+    this.floodLimits = new FloodLimits(limits);
   }
 
   get midFrame(): boolean {
@@ -94,7 +94,7 @@ export class Receiver implements FrameSink {
   }
 
   receive(bytes: Bytes, now: number, isOverdue?: () => boolean): number {
-    this.#floodLimits.now = now;
+    this.floodLimits.now = now;
     return this.#frames.feed(bytes, isOverdue);
   }
 
@@ -115,11 +115,6 @@ export class Receiver implements FrameSink {
 
   rememberReset(id: number): void {
     this.#recentResets.add(id);
-  }
-
-  /** Call this when a stream has ended without a reset. */
-  finished(): void {
-    this.#floodLimits.finished();
   }
 
   // ─── frames ──────────────────────────────────────────────────────────────────────────────────
@@ -178,7 +173,7 @@ export class Receiver implements FrameSink {
       case CONTINUATION:
         return this.#continuation(flags, id, bytes, start, end);
       default:
-        return this.#floodLimits.useless('too many frames of unknown type');
+        return this.floodLimits.useless('too many frames of unknown type');
     }
   }
 
@@ -207,7 +202,7 @@ export class Receiver implements FrameSink {
       return this.#streamFault(stream, FLOW_CONTROL_ERROR);
     }
     if (from === to && !last) {
-      const fault = this.#floodLimits.empty();
+      const fault = this.floodLimits.empty();
       if (fault) return fault;
     }
     return this.#content(stream, bytes, from, to, charged, last);
@@ -269,7 +264,7 @@ export class Receiver implements FrameSink {
   }
 
   #fragment(bytes: Bytes, start: number, end: number): Err {
-    const idle = start === end && this.#floodLimits.empty();
+    const idle = start === end && this.floodLimits.empty();
     return idle || this.#blocks.add(bytes, start, end);
   }
 
@@ -298,7 +293,7 @@ export class Receiver implements FrameSink {
     if (this.#refusing || streams.size >= limits.concurrentStreams) {
       return this.#refuse(id, REFUSED_STREAM);
     }
-    const stream = this.#connection.admit(id, this.#floodLimits.now, block.memoryBytes);
+    const stream = this.#connection.admit(id, this.floodLimits.now, block.memoryBytes);
     stream.expectedBytes = contentLength;
     if (last) stream.state = 'half-closed-remote';
     this.#handler.onHeaders(stream, block.list, last);
@@ -309,7 +304,7 @@ export class Receiver implements FrameSink {
   #refuse(id: number, code: number): Err {
     this.#sender.resetStream(id, code);
     this.#recentResets.add(id);
-    return this.#floodLimits.reset();
+    return this.floodLimits.reset();
   }
 
   #response(stream: Stream, last: boolean, block: HeaderBlock): Err {
@@ -319,7 +314,7 @@ export class Receiver implements FrameSink {
     if (problem) return this.#streamFault(stream, PROTOCOL_ERROR);
     if (status < 200) {
       if (last) return this.#streamFault(stream, PROTOCOL_ERROR);
-      return this.#floodLimits.useless('too many interim responses');
+      return this.floodLimits.useless('too many interim responses');
     }
     if (last && contentLength > 0) return this.#streamFault(stream, PROTOCOL_ERROR);
     stream.receivedHeaders = true;
@@ -344,7 +339,7 @@ export class Receiver implements FrameSink {
 
   #priority(id: number, length: number): Err {
     if (id === 0) return protocolError('PRIORITY on stream 0');
-    if (length === 5) return this.#floodLimits.useless('too many PRIORITY frames');
+    if (length === 5) return this.floodLimits.useless('too many PRIORITY frames');
     const stream = this.#connection.streams.get(id);
     if (stream) return this.#streamFault(stream, FRAME_SIZE_ERROR);
     return frameSizeError('PRIORITY does not have 5 bytes');
@@ -357,13 +352,13 @@ export class Receiver implements FrameSink {
     if (!stream) {
       if (this.#isIdle(id)) return protocolError('RST_STREAM on an idle stream');
       this.#handler.onLateReset?.(id, getUint32(bytes, start));
-      return this.#floodLimits.useless('too many frames for closed streams');
+      return this.floodLimits.useless('too many frames for closed streams');
     }
     this.#connection.retire(stream);
     this.#handler.onReset(stream, getUint32(bytes, start));
     // Cancelling a stream after its first answer is normal: etcd's Go client does so for each single renewal.
     if (!this.#isServer || stream.sentData) return undefined;
-    return this.#floodLimits.reset(stream.openedAtMs);
+    return this.floodLimits.reset(stream.openedAtMs);
   }
 
   #settingsFrame(flags: number, id: number, bytes: Bytes, start: number, end: number): Err {
@@ -377,7 +372,7 @@ export class Receiver implements FrameSink {
     if (length % ENTRY_BYTES !== 0) return frameSizeError('SETTINGS has an incomplete entry');
     const { limits, peerSettings } = this.#connection;
     if (length / ENTRY_BYTES > limits.settingsEntries) return floodError('too many settings');
-    const flood = this.#floodLimits.settings();
+    const flood = this.floodLimits.settings();
     if (flood) return flood;
     const entries = readEntries(bytes, start, end);
     for (const entry of entries) {
@@ -395,7 +390,7 @@ export class Receiver implements FrameSink {
 
   /** From now on the peer must respect our settings. */
   #settingsAcknowledged(): Err {
-    if (this.#acknowledged) return this.#floodLimits.useless('too many SETTINGS acknowledgements');
+    if (this.#acknowledged) return this.floodLimits.useless('too many SETTINGS acknowledgements');
     this.#acknowledged = true;
     const { settings, streams } = this.#connection;
     const change = settings.initialWindowSize - this.initialWindow;
@@ -409,11 +404,11 @@ export class Receiver implements FrameSink {
     if (end - start !== 8) return frameSizeError('PING does not have 8 bytes');
     const payload = bytes.slice(start, end);
     if ((flags & ACK) !== 0) {
-      const fault = this.#floodLimits.useless('too many PING acknowledgements');
+      const fault = this.floodLimits.useless('too many PING acknowledgements');
       if (!fault) this.#connection.pingAcknowledged(payload);
       return fault;
     }
-    const fault = this.#floodLimits.ping(this.#sender.workFrames);
+    const fault = this.floodLimits.ping(this.#sender.workFrames);
     if (!fault) this.#sender.ping(payload, true);
     return fault;
   }
@@ -421,7 +416,7 @@ export class Receiver implements FrameSink {
   #goaway(id: number, bytes: Bytes, start: number, end: number): Err {
     if (id !== 0) return protocolError('GOAWAY on a stream');
     if (end - start < 8) return frameSizeError('GOAWAY has fewer than 8 bytes');
-    const fault = this.#floodLimits.useless('too many GOAWAY frames');
+    const fault = this.floodLimits.useless('too many GOAWAY frames');
     if (fault) return fault;
     return this.#connection.goawayReceived(
       getUint32(bytes, start) & WINDOW_MAX,
@@ -432,7 +427,7 @@ export class Receiver implements FrameSink {
 
   #windowUpdate(id: number, bytes: Bytes, start: number, end: number): Err {
     if (end - start !== 4) return frameSizeError('WINDOW_UPDATE does not have 4 bytes');
-    const flood = this.#floodLimits.windowUpdate(this.#sender.workFrames);
+    const flood = this.floodLimits.windowUpdate(this.#sender.workFrames);
     if (flood) return flood;
     const increment = getUint32(bytes, start) & WINDOW_MAX;
     if (id === 0) {
@@ -468,7 +463,7 @@ export class Receiver implements FrameSink {
     }
     if (this.#isIdle(id)) return protocolError(`${what} on an idle stream`);
     if (this.#recentResets.has(id)) {
-      return this.#floodLimits.useless('too many frames for closed streams');
+      return this.floodLimits.useless('too many frames for closed streams');
     }
     return { code: STREAM_CLOSED, reason: `${what} on a closed stream` };
   }
@@ -478,7 +473,7 @@ export class Receiver implements FrameSink {
     this.#recentResets.add(stream.id);
     this.#connection.retire(stream);
     this.#handler.onReset(stream, code);
-    return this.#floodLimits.reset();
+    return this.floodLimits.reset();
   }
 
   #creditConnection(bytes: number): void {
