@@ -102,6 +102,13 @@ describe('a request', () => {
     expect(received).toHaveLength(3);
   });
 
+  test('has its own idempotency key for each step', async () => {
+    await attempt(post(`${url}/good`, { step: 'ada' }));
+    expect(received.at(-1)?.headers['idempotency-key']).toBe(
+      'billing/2027-01-01T01:00:00.000Z/ada',
+    );
+  });
+
   test('ends with the tick, for its reason', async () => {
     const signal = AbortSignal.abort(new Error('it took longer than 3000 ms'));
     const late = attempt((tick) => {
@@ -175,6 +182,35 @@ describe.skipIf(!installed(...postgresCommands))('a transaction of PostgreSQL', 
     await attempt(unrecorded);
     await attempt(unrecorded);
     expect(await count('twice')).toBe(2);
+  });
+
+  test('is refused as the second one of a tick, unless it has its own step', async () => {
+    const bill = (note: string, step?: string) =>
+      inTransaction(
+        guard,
+        pool,
+        async (tx) => {
+          await tx.query('insert into bill values ($1)', [note]);
+          return note;
+        },
+        { step },
+      );
+    const unnamed = async (tick: Tick) => [await bill('a')(tick), await bill('b')(tick)];
+    const named = async (tick: Tick) => [await bill('c', 'c')(tick), await bill('d', 'd')(tick)];
+    for (let i = 0; i < 2; i++) {
+      await expect(attempt(unnamed, 'unnamed')).rejects.toThrow('already has a transaction');
+      expect(await attempt(named, 'named')).toEqual(['c', 'd']);
+    }
+    expect(await Promise.all(['a', 'b', 'c', 'd'].map(count))).toEqual([1, 0, 1, 1]);
+  });
+
+  test('can be repeated within an attempt after it has failed', async () => {
+    let calls = 0;
+    const flaky = inTransaction(guard, pool, async () => {
+      if (++calls === 1) throw new Error('deadlock');
+      return calls;
+    });
+    expect(await attempt((tick) => flaky(tick).catch(() => flaky(tick)), 'flaky')).toBe(2);
   });
 
   test('is rolled back at its time limit, and done if the limit ends during the commit', async () => {

@@ -58,7 +58,17 @@ function findHoldfast(): string {
   }
 }
 
-export interface PostOptions {
+export interface StepOptions {
+  /** Distinguishes several calls within one tick, for example by customer. It must be the same in each attempt. */
+  readonly step?: string | undefined;
+}
+
+/** Identifies an effect across the attempts of its tick. */
+function effectId({ id }: Tick, step: string | undefined): string {
+  return step === undefined ? id : `${id}/${step}`;
+}
+
+export interface PostOptions extends StepOptions {
   readonly headers?: Readonly<Record<string, string>> | undefined;
 }
 
@@ -67,21 +77,23 @@ export interface PostOptions {
  * guard. Fails unless the answer has a status from 200 to 299. Redirects are not followed.
  */
 export function post(url: string | URL, options: PostOptions = {}): Job {
-  checkOptions(options, { headers: true });
+  checkOptions(options, { headers: true, step: 'string' });
+  const { step } = options;
   const headers = checkHeaders(options.headers);
   const text = String(url);
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
     throw invalidArgument(`post: ${text} is not a URL with http or https`);
   }
-  return refuseAwait(async ({ id, name, scheduledAt, attempt, grant, signal }) => {
+  return refuseAwait(async (tick) => {
+    const { id, name, scheduledAt, attempt, grant, signal } = tick;
     const all = {
       'content-type': 'application/json',
       ...headers,
       // A header has only ASCII characters.
-      'idempotency-key': encodeURI(id),
+      'idempotency-key': encodeURI(effectId(tick, step)),
       'holdfast-token': String(grant),
     };
-    const body = JSON.stringify({ id, name, scheduledAt, attempt });
+    const body = JSON.stringify({ id, name, scheduledAt, attempt, step });
     const status = await send(new URL(text), { headers: all, body, signal });
     // The message omits the URL, which may contain a password.
     if (status < 200 || status > 299) {
@@ -137,23 +149,25 @@ const ASK_AGAIN_MS = 1_000;
  * Runs `work` in a transaction that also stores the end of the tick, so its effects happen exactly once. If an earlier
  * attempt has committed, the job only returns the stored result. The result must be JSON. If the answer to the commit
  * is lost, the job ends when the database has said what happened. If the signal of the tick aborts before the commit,
- * the transaction is rolled back.
+ * the transaction is rolled back. Several transactions in one tick need different values of `step`.
  */
 export function inTransaction<D extends Database, T>(
   guard: PostgresGuard,
   database: D,
   work: (tx: TransactionOf<D>, tick: Tick) => Promise<T>,
-  options: Pick<TransactionOptions, 'idleMsMax'> = {},
+  options: Pick<TransactionOptions, 'idleMsMax'> & StepOptions = {},
 ): (tick: Tick) => Promise<T> {
   if (typeof guard?.transaction !== 'function' || typeof work !== 'function') {
     throw invalidArgument(
       'inTransaction: expected a guard, a database and a function; is an `await` missing?',
     );
   }
-  const job = async (tick: Tick): Promise<T> => {
+  checkOptions(options, { idleMsMax: 'number', step: 'string' });
+  const { step, ...transactionOptions } = options;
+  const commit = async (tick: Tick): Promise<T> => {
     const { lock, session } = tick.grant;
     // Programs with other namespaces may use the same database.
-    const id = session.authority.namespace + tick.id;
+    const id = session.authority.namespace + effectId(tick, step);
     const jobsOf = (tx: TransactionOf<D>): JobGuard =>
       new JobGuard(new PostgresJobs(tx as Transaction), { lock: String(lock) });
     const run = async (tx: TransactionOf<D>): Promise<T> => {
@@ -166,7 +180,7 @@ export function inTransaction<D extends Database, T>(
       return result;
     };
     try {
-      return await guard.transaction(database, tick, run, options);
+      return await guard.transaction(database, tick, run, transactionOptions);
     } catch (error) {
       if (!HoldfastError.is(error, 'unavailable') || error.outcome !== 'unknown') throw error;
       // Both transactions present the same grant, so the guard makes this query wait until the lost one has ended.
@@ -178,8 +192,37 @@ export function inTransaction<D extends Database, T>(
       throw new HoldfastError('unavailable', text, { outcome: 'rejected', cause: error });
     }
   };
+  const job = (tick: Tick): Promise<T> => runStepOnce(tick, step, commit);
   atomicJobs.add(job);
   return refuseAwait(job);
+}
+
+/** For each attempt, the steps that are running or have succeeded. */
+const USED_STEPS = new WeakMap<Tick, Set<string | undefined>>();
+
+/**
+ * Refuses a second transaction of the same step in one attempt. It would find the record of the first one, skip its own
+ * work, and report success.
+ */
+async function runStepOnce<T>(
+  tick: Tick,
+  step: string | undefined,
+  commit: (tick: Tick) => Promise<T>,
+): Promise<T> {
+  const used = USED_STEPS.get(tick) ?? new Set();
+  USED_STEPS.set(tick, used);
+  if (used.has(step)) {
+    throw invalidArgument(
+      `inTransaction: "${effectId(tick, step)}" already has a transaction; give each one its own name, as in \`{ step: customer }\``,
+    );
+  }
+  used.add(step);
+  try {
+    return await commit(tick);
+  } catch (error) {
+    used.delete(step);
+    throw error;
+  }
 }
 
 /** Repeats `ask` until it succeeds. Throws `error` when the tick has to end. */
