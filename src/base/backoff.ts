@@ -12,7 +12,8 @@ export function backOff(
   { clock, random }: { readonly clock: Clock; readonly random: Random },
   attempt: number,
   maxMs: number = MS_MAX,
+  signal?: AbortSignal,
 ): Promise<void> {
   const ceiling = Math.min(maxMs, MS_MIN * 2 ** Math.min(attempt, 10));
-  return sleep(clock, ceiling * (0.5 + random.next() / 2));
+  return sleep(clock, ceiling * (0.5 + random.next() / 2), signal);
 }

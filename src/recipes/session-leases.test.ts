@@ -135,9 +135,25 @@ it('a process that has lost its lock as unhealthy can write, but takes no lock u
   await advance(30_000);
   expect(again.settled).toBe(false);
   expect(await hf.counter('c').add(1)).toBe(1n);
+  await hf.stock('s').add(1);
+  await hf.stock('s').share(1);
   isHealthy = true;
   await advance(10_000);
   expect(again).toMatchObject({ settled: true, error: undefined });
+});
+
+it('`close` ends the pause before a retry', async () => {
+  const clock = new ManualClock();
+  const failing = faultyEngine(engine);
+  const hf = new Client(failing, { clock, ttl: '5m', log: () => {} });
+  await (await hf.lock('x').acquire()).release();
+  const refusal = failing.inject(onMethod('txn', failWith('unavailable')));
+  const acquiring = trackSettlement(hf.lock('x').acquire());
+  while (refusal.hits < 11) await advanceManualClock(clock)(100, turn, () => true);
+  refusal.uninstall();
+  await hf.close();
+  await turn();
+  expect(acquiring).toMatchObject({ settled: true, error: { code: 'closed' } });
 });
 
 it('in a new era, a holder has time to stop before its lock is free', async () => {

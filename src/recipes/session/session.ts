@@ -335,8 +335,14 @@ export class Session implements AsyncDisposable {
     // An earlier copy of the request may still have been applied.
     if (!mayRepeat) throw attempt > 0 ? withOutcome(error, 'unknown') : error;
     if (interruption) interruption.lastError = error;
-    const pause = backOff(this.authority, attempt, this.ttlMs / 10);
-    await (interruption ? interruption.race(pause) : pause);
+    // A pause can take seconds. Its timer must not outlast the call or the session.
+    const stop = new AbortController();
+    const forget = this.onLoss(() => stop.abort());
+    const pause = backOff(this.authority, attempt, this.ttlMs / 10, stop.signal).catch(() => {});
+    await (interruption ? interruption.race(pause) : pause).finally(() => {
+      forget();
+      stop.abort();
+    });
     const again = (): Promise<T> => this.#call(send, interruption, attempt + 1);
     return await this.#requests.runWithinLimit(again, interruption);
   }
