@@ -120,6 +120,7 @@ export class Election {
             await work(leadership);
             hasResigned = leadership.lossReason === 'released';
           } catch (error) {
+            hasResigned = leadership.lossReason === 'released' && isAbort(error, leadership.signal);
             failure = { wasLost: await wasLost(leadership, options.signal) };
             throw error;
           } finally {
@@ -163,8 +164,8 @@ export class Election {
 
   /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
   #logUnlessAbort(error: unknown, signal?: AbortSignal): void {
-    const isAbort = error === signal?.reason || (error as Error | undefined)?.name === 'AbortError';
-    if (isAbort || (HoldfastError.is(error) && STOP_CODES.includes(error.code))) return;
+    if (isAbort(error, signal) || (HoldfastError.is(error) && STOP_CODES.includes(error.code)))
+      return;
     const text = `"${this.name}": the work failed while it stopped: ${error}`;
     this.#context.log('error', text, { election: this.name, error });
   }
@@ -268,4 +269,8 @@ async function wasLost(leadership: Leadership, signal: AbortSignal | undefined):
     if (leadership.held) return answer?.succeeded === false;
   }
   return leadership.lossReason !== 'released';
+}
+
+function isAbort(error: unknown, signal: AbortSignal | undefined): boolean {
+  return error === signal?.reason || (error as Error | undefined)?.name === 'AbortError';
 }

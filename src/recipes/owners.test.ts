@@ -343,6 +343,16 @@ describe('an election', () => {
     expect(work).toHaveBeenCalledTimes(2);
   });
 
+  it('ends `lead` when the work stops through its signal after `resign`', async () => {
+    const leading = connect('a')
+      .election('e')
+      .lead(async (leadership) => {
+        void pause(1).then(() => leadership.resign());
+        await pause(60_000, undefined, { signal: leadership.signal });
+      });
+    await expect(leading).resolves.toBeUndefined();
+  });
+
   it('returns leaders, holders and unique claims that can be serialized', async () => {
     const hf = connect('a');
     const { token } = await hf.election('e').campaign();

@@ -111,3 +111,14 @@ it('a view whose updates have ended with an error gives no old data', async () =
   await view.close();
   expect(view.size).toBe(0);
 });
+
+it('closing a view ends a loop over its changes without an error', async () => {
+  await using client = await connect('memory:');
+  const view = client.view('settings/');
+  const following = (async () => {
+    for await (const _ of view.changes());
+  })();
+  await view.refresh();
+  await view.close();
+  await expect(following).resolves.toBeUndefined();
+});

@@ -109,12 +109,12 @@ export class View implements AsyncDisposable {
     });
   }
 
-  /** Yields the revision after each change, until the client closes. Quick changes may be combined. */
+  /** Yields the revision after each change, until the view or the client closes. Quick changes may be combined. */
   async *changes(options: FollowOptions = {}): AsyncGenerator<Revision, void, undefined> {
     checkFollowOptions(options);
     let reported: Header = { revision: 0, era: 0 };
     const { beginCall, closing } = this.#context;
-    while (!options.signal?.aborted && !closing()) {
+    while (!options.signal?.aborted && !this.#stop.signal.aborted && !closing()) {
       if (this.#failed !== undefined) throw this.#failed;
       if (isOlder(reported, this.#header)) {
         reported = this.#header;
