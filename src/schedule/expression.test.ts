@@ -39,6 +39,8 @@ test.each([
   ['0 25 * * *', BERLIN, /"0 25 \* \* \*" is not a cron expression: Invalid value for hour: 25/],
   ['every day', BERLIN, /is not a cron expression/],
   [undefined as unknown as string, BERLIN, /expected a cron expression/],
+  ['0 12 * * ? *', BERLIN, /six fields begin with the second/],
+  ['2030-01-01T00:00:00', BERLIN, /is not a cron expression/],
   ['0 0 30 2 *', BERLIN, /has no moment in the future/],
   ['0 2 * * *', 'Europe/Berln', /there is no time zone "Europe\/Berln"/],
 ])('%s in %s is refused', (cron, timeZone, message) => {

@@ -55,6 +55,7 @@ export function checkExpression(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
   if (typeof cron !== 'string')
     throw invalidArgument(`expected a cron expression, got ${String(cron)}`);
+  checkDialect(cron);
   // Checking a time zone is slow, and the cache contains only expressions whose zone was used before.
   const isKnown = PARSED.has(idOf(expression));
   if (!isKnown && !isTimeZone(timeZone)) {
@@ -72,6 +73,18 @@ export function checkExpression(expression: Expression, nowMs: number): number {
   if (next === undefined)
     throw invalidArgument(`${JSON.stringify(cron)} has no moment in the future`);
   return next;
+}
+
+/** Refuses two forms that `croner` accepts with a meaning that their author does not expect. */
+function checkDialect(cron: string): void {
+  const fields = cron.trim().split(/\s+/);
+  const problem = `${JSON.stringify(cron)} is not a cron expression`;
+  if (cron.includes(':')) throw invalidArgument(`${problem}: write 02:30 as "30 2 * * *"`);
+  if (fields.length === 6 && fields[4] === '?') {
+    throw invalidArgument(
+      `${problem}: six fields begin with the second, and do not end with the year as on AWS; remove the last field`,
+    );
+  }
 }
 
 function isTimeZone(name: unknown): boolean {
