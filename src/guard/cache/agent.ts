@@ -334,11 +334,11 @@ function canBePurged(path: string): boolean {
 /** Errors: `invalid-argument` for a path of which caches store nothing. */
 export function purgeablePath(target: string): string {
   const path = pagePath(target);
-  if (canBePurged(path) && !hasQuery(target)) return path;
   const shown = JSON.stringify(target.slice(0, 200));
   if (!path.startsWith('/')) {
     throw new HoldfastError('invalid-argument', `${shown} is not a path: begin it with a slash`);
   }
+  if (canBePurged(path) && !hasQuery(target)) return path;
   const text = `caches store nothing for the path ${shown}, so it needs no purge: it has a query, is longer than ${NAME_LENGTH_MAX} characters, or has others than letters, digits and _ - . : @ ~`;
   throw new HoldfastError('invalid-argument', text);
 }

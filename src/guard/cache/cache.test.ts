@@ -588,6 +588,7 @@ it('forwards the answer to a query, also if its content is older than a purge of
   expect([status, headers.get('cache-control')]).toEqual([200, 'no-store']);
   await expect(agent.purge(held(2n), '/item?id=1')).rejects.toThrow('it has a query');
   await expect(agent.purge(held(2n), 'news')).rejects.toThrow('begin it with a slash');
+  await expect(agent.purge(held(2n), '')).rejects.toThrow('begin it with a slash');
   expect(await agent.floor('/item')).toBe(0n);
 });
 
