@@ -28,4 +28,10 @@ describe('a request', () => {
     const deletion = { type: 'delete', deleted: 1_000, prevKvs: [] } as const;
     expect(costOfResults([deletion])).toBeGreaterThan(10);
   });
+
+  test('pays for the former values that it returns', () => {
+    const kv = { key: utf8('k'), value: new Uint8Array(1_000_000) } as KeyValue;
+    expect(costOfResults([{ type: 'put', prevKv: kv }])).toBeGreaterThan(1);
+    expect(costOfResults([{ type: 'delete', deleted: 1, prevKvs: [kv] }])).toBeGreaterThan(1);
+  });
 });

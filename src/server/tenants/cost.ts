@@ -48,7 +48,11 @@ export function costOfResults(results: readonly OperationResult[]): number {
   let ms = 0;
   for (const result of results) {
     if (result.type === 'range') ms += costOfRange(result);
-    if (result.type === 'delete') ms += result.deleted * OPERATION_MS;
+    if (result.type === 'put' && result.prevKv)
+      ms += costOfRange({ kvs: [result.prevKv], count: 0 });
+    if (result.type === 'delete') {
+      ms += result.deleted * OPERATION_MS + costOfRange({ kvs: result.prevKvs, count: 0 });
+    }
     if (result.type === 'txn') ms += costOfResults(result.results);
   }
   return ms;
