@@ -24,7 +24,7 @@ const ROUNDS = 3;
 const OURS = 'holdfast';
 const THEIRS = 'etcd3';
 /** Required factor over `etcd3` with 64 locks at once. */
-const TIMES_MIN = 8;
+const TIMES_MIN = 15;
 
 export const experiment: Experiment = {
   about: 'lock cycles on a real etcd, ours against npm etcd3, 1 and 64 at once',

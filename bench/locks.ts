@@ -82,9 +82,9 @@ function verdict(results: Results, control: Results): Report {
     Number(results[`handover with ${length} waiters, median ms`]);
   const ratios = {
     'throughput against redlock, 64 at once (must be 2 or more)': ratio('cycles/s, 64 at once'),
-    'median latency against redlock, 1 at a time (must be 1.3 or less)':
+    'median latency against redlock, 1 at a time (must be 0.7 or less)':
       ratio('median ms, 1 at once'),
-    'handover, 1,000 waiters against 2 (must be 1.5 or less)': Number(
+    'handover, 1,000 waiters against 2 (must be 1.3 or less)': Number(
       (of(1_000) / of(2)).toFixed(2),
     ),
     'throughput through our server against redlock, 64 at once (must be 1 or more)': Number(
@@ -96,7 +96,7 @@ function verdict(results: Results, control: Results): Report {
   };
   const [throughput = 0, latency = 0, handovers = 0, served = 0] = Object.values(ratios);
   return {
-    ok: throughput >= 2 && latency <= 1.3 && handovers <= 1.5 && served >= 1,
+    ok: throughput >= 2 && latency <= 0.7 && handovers <= 1.3 && served >= 1,
     results: { ...results, ...ratios },
     control: { what: 'redlock 4.2.0, ioredis, Redis with appendfsync always', ...control },
   };

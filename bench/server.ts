@@ -31,12 +31,12 @@ interface Load {
 
 /** The required ratios to etcd. */
 const LOADS: readonly Load[] = [
-  { name: '1x1', connections: 1, streams: 1, put: 0.5, range: 5 },
-  { name: '1x64', connections: 1, streams: 64, put: 1.5, range: 5 },
-  { name: '10x32', connections: 10, streams: 32, put: 2.5, range: 5 },
+  { name: '1x1', connections: 1, streams: 1, put: 1.3, range: 4 },
+  { name: '1x64', connections: 1, streams: 64, put: 2.3, range: 12 },
+  { name: '10x32', connections: 10, streams: 32, put: 2.8, range: 30 },
 ];
-const RENEWALS_MUST = 3;
-const EVENTS_MUST = 1;
+const RENEWALS_MUST = 6;
+const EVENTS_MUST = 3;
 const RESTART_MS_MUST = 2_000;
 const WATCH_STREAMS = 10;
 const TURNS = 4;
@@ -154,7 +154,7 @@ async function footprint(
   results['resident without mapped files: etcd, MB'] = other.ownMegabytes;
   // With few keys the memory of the runtimes dominates, so the comparison counts only in the long
   // form.
-  if (context.long && ours.megabytes > other.megabytes) misses.push('resident memory');
+  if (context.long && ours.megabytes > other.megabytes / 2) misses.push('resident memory');
   await holdfast.stop();
   const from = systemClock.now();
   const again = await startHoldfast(holdfast.directory);
