@@ -335,7 +335,7 @@ export class Client implements AsyncDisposable {
   /** Returns the session of this client with the default TTL, or a new one after a loss. */
   session(options: WaitOptions = {}): Promise<Session> {
     return withLimits(this.#context, options, (interruption) =>
-      withSession(this.#context, { takesNoGrant: true }, interruption, async (session) => session),
+      withSession(this.#context, { ignoreHealth: true }, interruption, async (session) => session),
     );
   }
 

@@ -11,7 +11,7 @@ export const KEY_OPTIONS = {
   json: { type: 'boolean', default: false },
 } as const;
 export const KEY_USAGE: string = `  --prefix               all keys that begin with KEY
-  --json                 for programs: one object in a line for each key
+  --json                 for programs: one JSON object per line
 ${URL_USAGE}`;
 
 /** Errors: `invalid-argument`. */

@@ -83,7 +83,7 @@ describe('signals', () => {
     expect(run.child.exitCode).toBeNull();
     run.child.kill('SIGINT');
     expect(await run.ended).toBe(1);
-    expect(run.said()).not.toContain('"stopped"');
+    expect(run.stderr()).not.toContain('"stopped"');
     session.destroy();
   });
 
@@ -106,7 +106,7 @@ describe('signals', () => {
     await saying(run, /"draining"/);
     run.child.kill('SIGINT');
     expect(await run.ended).toBe(0);
-    expect(run.said()).toContain('"stopped"');
+    expect(run.stderr()).toContain('"stopped"');
   });
 
   test.skipIf(!installed('openssl'))(

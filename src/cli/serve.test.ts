@@ -10,7 +10,7 @@ import { freePort, installed } from '../../test/servers/daemon.ts';
 import * as processes from '../../test/servers/holdfast.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { openEngine } from '../open-engine.ts';
-import { Follower } from '../testing/follower.ts';
+import { WatchRecorder } from '../testing/watch-recorder.ts';
 import { KVService, MaintenanceService, WatchService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/grpc-client.ts';
 
@@ -46,40 +46,40 @@ async function onTerminal(command: readonly string[], until: RegExp): Promise<st
     stdio: ['pipe', 'pipe', 'ignore'],
   });
   children.push(child);
-  let said = '';
+  let output = '';
   for await (const part of child.stdout.setEncoding('utf8')) {
-    const isDone = until.test(said);
-    said += part;
-    if (!isDone && until.test(said)) child.stdin.write('\x03');
+    const isDone = until.test(output);
+    output += part;
+    if (!isDone && until.test(output)) child.stdin.write('\x03');
   }
-  return said;
+  return output;
 }
 
 describe('holdfast serve', () => {
   test.skipIf(!installed('script'))('shows the address of the console on a terminal', async () => {
     const command = [process.execPath, processes.MAIN, 'serve'];
     const options = ['--engine', 'memory:', '--listen', '0'];
-    const said = await onTerminal([...command, ...options], /Access control is off/);
-    expect(said).toMatch(/console {3}http:\/\/127\.0\.0\.1:\d+\/console\//);
+    const output = await onTerminal([...command, ...options], /Access control is off/);
+    expect(output).toMatch(/console {3}http:\/\/127\.0\.0\.1:\d+\/console\//);
     const quiet = await serving();
-    expect(quiet.said()).not.toContain('/console/');
+    expect(quiet.stderr()).not.toContain('/console/');
   });
 
   test('refuses a directory that another server uses, and names its process', async () => {
     const { child } = await serving();
     const second = holdfast('serve', '--engine', `file:${directory}/data`, '--listen', '0');
     expect(await second.ended).not.toBe(0);
-    expect(second.said()).toContain(`in use by process ${child.pid}`);
+    expect(second.stderr()).toContain(`in use by process ${child.pid}`);
   });
 
-  test('starts while a program owns its directory, and takes over when that ends', async () => {
+  test('starts while an embedded engine owns its directory, and takes over when that closes', async () => {
     const first = await serving();
     const guest = await openEngine(`file:${directory}/data`);
     first.child.kill('SIGTERM');
     expect(await first.ended).toBe(0);
     await guest.range({ key: utf8('a') });
     const second = await serving();
-    expect(second.said()).toContain(`process ${process.pid} `);
+    expect(second.stderr()).toContain(`process ${process.pid} `);
     await guest.close();
     const client = new GrpcClient({ port: second.port });
     await client.unary(KVService.Put, { key: utf8('a'), value: utf8('b') });
@@ -102,14 +102,14 @@ describe('holdfast serve', () => {
     expect(end).toBe('etcdserver: server stopped');
     client.destroy();
     expect(await run.ended).toBe(0);
-    expect(run.said()).toContain('"stopped"');
+    expect(run.stderr()).toContain('"stopped"');
     const again = await serving();
     const reader = new GrpcClient({ port: again.port });
     expect((await reader.unary(KVService.Range, { key: utf8('a') })).count).toBe(1);
     reader.destroy();
   });
 
-  test('ends at SIGTERM while a lock of the JSON gateway lasts', async () => {
+  test('exits on SIGTERM while a lock is held through the JSON gateway', async () => {
     const run = await serving();
     const body = JSON.stringify({ name: btoa('job') });
     const url = `http://127.0.0.1:${run.port}/v3/lock/lock`;
@@ -137,7 +137,11 @@ describe('holdfast serve', () => {
     const again = (): Promise<processes.Serving> => serving('--listen', String(port));
     let run = await again();
     const client = await openEngine(`etcd://127.0.0.1:${port}`);
-    const follower = new Follower(client.watch({ key: utf8('k') }), { key: utf8('k') }, 60_000);
+    const follower = new WatchRecorder(
+      client.watch({ key: utf8('k') }),
+      { key: utf8('k') },
+      60_000,
+    );
     await follower.created();
     const written: string[] = [];
     const write = async (): Promise<void> => {
@@ -163,14 +167,14 @@ describe('holdfast serve', () => {
     const { port } = other.address() as AddressInfo;
     const run = holdfast('serve', '--engine', 'memory:', '--listen', String(port));
     expect(await run.ended).toBe(69);
-    expect(run.said()).toContain(`127.0.0.1:${port} is in use by another program`);
+    expect(run.stderr()).toContain(`127.0.0.1:${port} is in use by another program`);
     other.close();
   });
 
   test('refuses a public address without --insecure', async () => {
     const run = holdfast('serve', '--engine', 'memory:', '--listen', '0.0.0.0:0');
     expect(await run.ended).toBe(64);
-    expect(run.said()).toContain('--insecure');
+    expect(run.stderr()).toContain('--insecure');
   });
 
   test('applies the limits of the store', async () => {
@@ -228,7 +232,7 @@ describe('holdfast serve', () => {
   ])('refuses %j', async (options, words) => {
     const run = holdfast('serve', '--listen', '0', ...options);
     expect(await run.ended).toBe(64);
-    expect(run.said()).toContain(words);
+    expect(run.stderr()).toContain(words);
   });
 
   test('refuses a certificate without a key, and an unknown option', async () => {
@@ -237,7 +241,7 @@ describe('holdfast serve', () => {
       holdfast('serve', '--no-such-option'),
     ];
     expect(await half.ended).toBe(64);
-    expect(half.said()).toContain('--cert has no effect without --key');
+    expect(half.stderr()).toContain('--cert has no effect without --key');
     expect(await unknown.ended).toBe(64);
   });
 });

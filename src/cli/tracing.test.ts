@@ -12,7 +12,7 @@ async function ask(run: Serving): Promise<void> {
 async function stopped(run: Serving): Promise<string> {
   run.child.kill('SIGTERM');
   await run.ended;
-  return run.said();
+  return run.stderr();
 }
 
 test('a server that is started with an SDK records spans', async () => {

@@ -5,7 +5,7 @@ test('an empty name of the authority counts as none', () => {
   expect(readGrant({ lock: 'a', token: 5n, authorityName: '' }).authorityName).toBeUndefined();
 });
 
-test('a name that no authority can have is refused, because guards would store it', () => {
+test('an authority name of more than 64 characters is refused, because guards would store it', () => {
   const read = (length: number) =>
     readGrant({ lock: 'a', token: 5n, authorityName: 'x'.repeat(length) });
   expect(read(64).authorityName).toHaveLength(64);

@@ -51,7 +51,7 @@ test('watches of different ranges share the events', async () => {
   expect(alsoBoth).toBe(both);
 });
 
-test('the events for all readers that do not read take limited memory, and none is lost', async () => {
+test('the unread events of all watches together take limited memory, and none is lost', async () => {
   await using engine = await openMemoryEngine();
   const names = keys(40);
   const watches = names.map((key) => engine.watch({ key: utf8(key) }) as WatchQueue);
@@ -84,7 +84,7 @@ test('past events for readers that do not read take limited memory, too', async 
     watch.listen(listener);
     return watch;
   });
-  // Waits for the watches that are behind, as far as their readers read.
+  // `compact` is called only to wait: it first lets the watches catch up until their readers are full.
   await engine.compact(1);
   expect(received).toHaveLength(1);
   const queued = watches.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);

@@ -204,7 +204,7 @@ export class Stock {
   }
 
   #authorityName(interruption: Interruption): Promise<string | undefined> {
-    return withSession(this.#context, { takesNoGrant: true }, interruption, (session) =>
+    return withSession(this.#context, { ignoreHealth: true }, interruption, (session) =>
       Promise.resolve(session.authorityName),
     );
   }

@@ -14,8 +14,8 @@ import { open } from '../engine/etcd/open.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import type { TxnRequest, TxnResult } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
-import { Follower } from '../testing/follower.ts';
 import { eventually, within } from '../testing/waiting.ts';
+import { WatchRecorder } from '../testing/watch-recorder.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import {
   ElectionService,
@@ -283,7 +283,7 @@ describe('a watch across restarts', () => {
     const { received, written } = await restartUnderLoad(5, async (port) => {
       const client = await open(`etcd://127.0.0.1:${port}`);
       const request = { key: utf8('a/'), end: utf8('a0') };
-      const follower = new Follower(client.watch(request), request);
+      const follower = new WatchRecorder(client.watch(request), request);
       await follower.created();
       return {
         received: () => follower.events.map(({ kv }) => Number(text(kv.value))),

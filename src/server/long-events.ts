@@ -30,17 +30,17 @@ export class SharedMemory {
   }
 
   /**
-   * Adds a holder. The memory is charged to one holder at a time: `count` is called with the bytes when the charge
+   * Adds a holder. The memory is charged to one holder at a time: `setCharge` gets the bytes when the charge
    * moves to this holder, and with 0 when it ends. Call the returned function when the events have been sent.
    */
-  hold(count: (bytes: number) => void): () => void {
-    if (this.#holders.size === 0) count(this.#bytes);
-    this.#holders.add(count);
+  hold(setCharge: (bytes: number) => void): () => void {
+    if (this.#holders.size === 0) setCharge(this.#bytes);
+    this.#holders.add(setCharge);
     return () => {
-      const [counted] = this.#holders;
-      this.#holders.delete(count);
-      if (counted !== count) return;
-      count(0);
+      const [charged] = this.#holders;
+      this.#holders.delete(setCharge);
+      if (charged !== setCharge) return;
+      setCharge(0);
       const [next] = this.#holders;
       next?.(this.#bytes);
     };
@@ -58,8 +58,8 @@ export class LongEvents extends SharedMemory {
   }
 
   /**
-   * Yields the framed response, or one response for each fragment, in pieces. Only the first piece
-   * of a response is a copy.
+   * Yields the framed response, or one response for each fragment, in pieces. The first piece
+   * of a response holds its head. The others are views of the shared encoded events.
    */
   *pieces(head: WatchResponseInit, isFragmented: boolean): Generator<Bytes> {
     this.#fragments ??= splitEvents(this.#events).map(fragmentOf);

@@ -6,7 +6,6 @@ import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import type { TxnRequest } from '../model/transaction.ts';
 import { type FaultyEngine, faultyEngine } from './faults.ts';
-import { Follower } from './follower.ts';
 import { PausableClock } from './pausable-clock.ts';
 import {
   delay,
@@ -20,6 +19,7 @@ import {
   sometimes,
 } from './verdicts.ts';
 import { turn } from './waiting.ts';
+import { WatchRecorder } from './watch-recorder.ts';
 
 const key = utf8('k');
 const put = (value: string): TxnRequest => ({
@@ -170,13 +170,13 @@ describe('rules', () => {
 describe('partitions, watches and leases', () => {
   it('a partition loses requests and breaks watches until it is healed', async () => {
     const request = { key };
-    const follower = new Follower(engine.watch(request), request);
+    const follower = new WatchRecorder(engine.watch(request), request);
     await follower.created();
     {
       using _partition = engine.partition();
       await expect(engine.txn(put('1'))).rejects.toMatchObject(lost);
       expect(await follower.failure()).toMatchObject({ code: 'unavailable' });
-      const another = new Follower(engine.watch(request), request);
+      const another = new WatchRecorder(engine.watch(request), request);
       expect(await another.failure()).toMatchObject({ code: 'unavailable' });
       expect(await stored()).toEqual([undefined, 0]);
     }
@@ -202,7 +202,7 @@ describe('partitions, watches and leases', () => {
 
   it('a new watch can resume from the revision of a broken one', async () => {
     const request = { key };
-    const follower = new Follower(engine.watch(request), request);
+    const follower = new WatchRecorder(engine.watch(request), request);
     await follower.created();
     const { header } = await engine.txn(put('1'));
     await follower.take(1);
@@ -210,7 +210,7 @@ describe('partitions, watches and leases', () => {
     expect(await follower.failure()).toMatchObject({ code: 'unavailable' });
     await engine.txn(put('2'));
     const resumed = { key, startRevision: header.revision + 1 };
-    const next = new Follower(engine.watch(resumed), resumed);
+    const next = new WatchRecorder(engine.watch(resumed), resumed);
     const [event] = await next.take(1);
     expect(text(event!.kv.value)).toBe('2');
     await next.close();
@@ -231,7 +231,7 @@ describe('a paused holder', () => {
     const holder = new PausableClock(clock);
     const held = faultyEngine(inner, { clock, holder });
     const request = { key };
-    const follower = new Follower(held.watch(request), request);
+    const follower = new WatchRecorder(held.watch(request), request);
     await follower.created();
     holder.pause();
     const late = held.txn({ success: [{ type: 'delete', key }] });

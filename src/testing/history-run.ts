@@ -18,14 +18,14 @@ import type {
 import type { Event, WatchRequest } from '../model/watch.ts';
 import { expectEqual, fail, show } from './conformance/expect.ts';
 import type { Fixture } from './conformance/suite.ts';
-import { Follower } from './follower.ts';
 import { Resolver, type Step, type WatchStep } from './history-steps.ts';
 import { acceptsRange, Model, Refusal, sameKv } from './model.ts';
 import { validateWatch } from './validators.ts';
 import { eventually, PATIENCE_MS } from './waiting.ts';
+import { WatchRecorder } from './watch-recorder.ts';
 
 interface OpenWatch {
-  readonly follower: Follower;
+  readonly follower: WatchRecorder;
   readonly start: Revision;
 }
 
@@ -248,7 +248,7 @@ class HistoryRun {
     const startRevision = back === undefined ? 0 : this.#resolve.revision(back);
     const range = this.#resolve.range(step);
     const request: WatchRequest = { ...range, startRevision, prevKv, noPut, noDelete };
-    const follower = new Follower(this.#engine.watch(request), request, this.#patienceMs);
+    const follower = new WatchRecorder(this.#engine.watch(request), request, this.#patienceMs);
     const start = startRevision || this.#model.revision + 1;
     if (this.#isEmpty(request)) {
       expectEqual((await follower.failure()).code, 'invalid-argument', 'an empty watch');

@@ -20,7 +20,7 @@ export type {
   ConformanceCase,
   EngineFeature,
   Fixture,
-  Open,
+  OpenFixture,
   OpenOptions,
   Skip,
 } from './conformance/suite.ts';
@@ -32,7 +32,6 @@ export {
   InstalledFault,
   type PartitionOptions,
 } from './faults.ts';
-export { Follower } from './follower.ts';
 export {
   checkLinearizable,
   type Linearization,
@@ -74,3 +73,4 @@ export {
   sometimes,
   type Verdict,
 } from './verdicts.ts';
+export { WatchRecorder } from './watch-recorder.ts';

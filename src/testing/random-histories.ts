@@ -1,12 +1,12 @@
 /**
  * Compares an engine with the reference model on random histories.
  *
- * A failing history is shrunk to a short one, and reported with its seed. This is the only file
+ * A failing history is shrunk to a short one, and reported with its seed. This is the only shipped file
  * that uses fast-check, an optional peer dependency of the package.
  */
 import fc from 'fast-check';
 import { show } from './conformance/expect.ts';
-import type { Open } from './conformance/suite.ts';
+import type { OpenFixture } from './conformance/suite.ts';
 import { runHistory } from './history-run.ts';
 import {
   type CompareStep,
@@ -23,7 +23,7 @@ import {
 } from './history-steps.ts';
 
 export interface AgreementOptions {
-  readonly open: Open;
+  readonly open: OpenFixture;
   readonly histories: number;
   /** The number of steps in each history. */
   readonly length: number;
@@ -75,7 +75,8 @@ export async function agreeWithModel(options: AgreementOptions): Promise<Agreeme
 /** Formats the result for a log, with the seed and the counterexample. */
 export function describeAgreement(agreement: Agreement): string {
   const { histories, steps, seed, counterexample } = agreement;
-  if (!counterexample) return `${histories} histories of ${steps} steps agree (seed ${seed})`;
+  if (!counterexample)
+    return `${histories} histories (${steps} steps in total) agree (seed ${seed})`;
   const lines = counterexample.steps.map((step, i) => `  ${i}. ${show(step)}`);
   return [`seed ${seed}: ${counterexample.difference}`, ...lines].join('\n');
 }
@@ -159,8 +160,8 @@ const put: fc.Arbitrary<PutStep> = fc.record({
 });
 
 /**
- * A put whose refusal does not depend on other puts, because the order within a burst is not
- * defined.
+ * A put for bursts, whose order is not defined. So it must not depend on a key that another put
+ * creates.
  */
 const plainPut: fc.Arbitrary<PutStep> = put.map((step) => ({
   ...step,

@@ -11,7 +11,7 @@ export const MAIN: string = bundled('src/cli/main.ts');
 export interface Run {
   readonly child: ChildProcess;
   /** Its standard error so far, unless that is redirected. */
-  said(): string;
+  stderr(): string;
   /** Resolves with its exit code, or null after a signal. */
   readonly ended: Promise<number | null>;
 }
@@ -29,20 +29,20 @@ export function holdfast(
     cwd: ROOT,
     stdio: ['ignore', 'ignore', log],
   });
-  let said = '';
+  let errors = '';
   child.stderr?.on('data', (chunk: Buffer) => {
-    said += chunk.toString();
+    errors += chunk.toString();
   });
   const ended = once(child, 'close').then(([code]) => code as number | null);
-  return { child, said: () => said, ended };
+  return { child, stderr: () => errors, ended };
 }
 
 /** Resolves when the output matches the pattern. */
 export async function saying(run: Run, pattern: RegExp): Promise<RegExpExecArray> {
   for (;;) {
-    const match = pattern.exec(run.said());
+    const match = pattern.exec(run.stderr());
     if (match) return match;
-    if (run.child.exitCode !== null) throw new Error(run.said());
+    if (run.child.exitCode !== null) throw new Error(run.stderr());
     await Promise.race([once(run.child.stderr!, 'data'), run.ended]);
   }
 }

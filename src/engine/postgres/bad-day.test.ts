@@ -14,7 +14,6 @@ import {
   dropAnswer,
   dropRequest,
   duplicate,
-  Follower,
   faultyEngine,
   type Operation,
   type RegisterInput,
@@ -23,6 +22,7 @@ import {
   replayOf,
   sometimes,
   validateWatch,
+  WatchRecorder,
 } from '../../testing/index.ts';
 import type { Engine } from '../contract.ts';
 import { openPostgresEngine } from './open.ts';
@@ -106,7 +106,7 @@ describe.skipIf(!installed(...postgresCommands))('PostgreSQL on a bad day', () =
   test('watches keep every rule while calls of several engines are lost and doubled', async () => {
     const engines = await Promise.all([1, 2, 3].map(() => openPostgresEngine({ pool })));
     const request = { ...prefixRange(utf8('r/')), startRevision: 2, prevKv: true };
-    const followers = engines.map((engine) => new Follower(engine.watch(request), request));
+    const followers = engines.map((engine) => new WatchRecorder(engine.watch(request), request));
     await Promise.all(followers.map((follower) => follower.created()));
     const faulty = engines.map((engine, i) =>
       faultyEngine(engine, {

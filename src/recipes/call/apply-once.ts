@@ -84,7 +84,7 @@ export async function applyOnceWithin(
   try {
     const result = await withSession(
       context,
-      { mayRetry, takesNoGrant: true },
+      { mayRetry, runsWhileUnhealthy: true },
       interruption,
       (session) => applyOnceOnSession(session, request, interruption),
     );

@@ -34,8 +34,8 @@ export interface ClientContext {
   readonly beginCall: (fail: (error: unknown) => void) => () => void;
   /**
    * Undefined until the client closes. Settles after `close` has resolved and its caller has continued. Failing calls
-   * wait for this promise before they throw, because an uncaught error would end the program before it reaches its own
-   * `process.exit()`.
+   * wait for it before they throw. Otherwise an uncaught error could end the program before the `process.exit()` that
+   * follows `await close()`.
    */
   readonly closing: () => Promise<void> | undefined;
 }
@@ -140,7 +140,7 @@ export interface SessionRetry {
    * Lets the work run while the process is unhealthy. By default the work waits, so that the process does not take back
    * a grant that it has just lost.
    */
-  readonly takesNoGrant?: boolean;
+  readonly runsWhileUnhealthy?: boolean;
 }
 
 /**
@@ -149,11 +149,11 @@ export interface SessionRetry {
  */
 export async function withSession<T>(
   { authority, session: find, log }: ClientContext,
-  { ttl, onLost, mayRetry, takesNoGrant }: SessionRetry,
+  { ttl, onLost, mayRetry, runsWhileUnhealthy }: SessionRetry,
   interruption: Interruption | undefined,
   work: (session: Session) => Promise<T>,
 ): Promise<T> {
-  /** The work has failed with a request in flight, whose claim may exist until the lease ends. */
+  /** An attempt has failed with an unknown outcome. A key that it wrote may remain until the lease ends. */
   let isInDoubt = false;
   let logRetry: ReturnType<typeof retryLogger> | undefined;
   for (let attempt = 0; ; attempt++) {
@@ -168,7 +168,7 @@ export async function withSession<T>(
       const opening = found instanceof Promise && interruption ? interruption.race(found) : found;
       session = opening instanceof Promise ? await opening : opening;
       session.activeCalls++;
-      if (session.isUnhealthy && !takesNoGrant) {
+      if (session.isUnhealthy && !runsWhileUnhealthy) {
         throw new HoldfastError('unavailable', 'the health check of this process fails');
       }
       return await work(session);
@@ -176,15 +176,15 @@ export async function withSession<T>(
       // The caller may end the process with this error, so the locks of the session must be free by then.
       if (session?.lossReason === 'closed') await session.close();
       const lost = HoldfastError.is(error, 'session-lost');
-      // Failed work may have had an effect, whatever the cause. If the call was only interrupted, the work determines
-      // the outcome itself.
+      // Failed work may have had an effect, whatever the cause. Interrupted work reports its own outcome, unless the
+      // session was lost, too.
       const hasFailed = lost || !interruption?.interrupted;
       const workError = session && hasFailed && isRetryable(error) ? error : undefined;
       isInDoubt ||= workError?.outcome === 'unknown';
       if (interruption && isInDoubt) interruption.hasUnknownWrite = true;
       const isOver = interruption?.interrupted || !isRetryable(error);
       if (isOver || (workError && mayRetry?.(workError) === false)) {
-        // The session may have been lost long before the limit has ended the call.
+        // If both have happened, reports the interruption: the session may have been lost much earlier.
         const reason = lost && interruption?.interrupted ? interruption.error : error;
         throw isInDoubt ? withOutcome(reason, 'unknown') : reason;
       }
@@ -198,7 +198,7 @@ export async function withSession<T>(
   }
 }
 
-/** Whether a later attempt may succeed. After a restore, an operator may be about to raise the era. */
+/** Whether a later attempt may succeed. `era-regressed` counts, because an operator can fix it by raising the era. */
 function isRetryable(error: unknown): error is HoldfastError {
   return (
     isTransient(error) ||
@@ -208,8 +208,8 @@ function isRetryable(error: unknown): error is HoldfastError {
 }
 
 /**
- * Logs the first failure of a call, each loss of its session, and one more failure after `LONG_WAIT_MS`. If another
- * store has replaced the authority, the level is `error`, because only an operator can fix that.
+ * Logs the first failure of a call, each loss of its session, and one more failure after `LONG_WAIT_MS`. The level of
+ * `era-regressed` is `error`, because only an operator can fix it.
  */
 export function retryLogger(
   clock: Clock,
@@ -218,14 +218,14 @@ export function retryLogger(
 ): (error: unknown, isLost?: boolean) => void {
   const sinceMs = clock.now();
   let nextMs = 0;
-  let wasReplaced = false;
+  let sawEraRegressed = false;
   return (error, isLost) => {
     const waitedMs = Math.round(clock.now() - sinceMs);
-    const isReplaced = HoldfastError.is(error, 'era-regressed');
-    const isNews = isLost || (isReplaced && !wasReplaced);
-    wasReplaced ||= isReplaced;
+    const isEraRegressed = HoldfastError.is(error, 'era-regressed');
+    const isNews = isLost || (isEraRegressed && !sawEraRegressed);
+    sawEraRegressed ||= isEraRegressed;
     if (waitedMs < nextMs && !isNews) return;
     nextMs = waitedMs < LONG_WAIT_MS ? LONG_WAIT_MS : Number.POSITIVE_INFINITY;
-    log(isReplaced ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
+    log(isEraRegressed ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
   };
 }

@@ -53,28 +53,31 @@ test('writes count until the engine has carried them out, also if their client h
 test.each([
   ['grantLease', LeaseService.LeaseGrant],
   ['revokeLease', LeaseService.LeaseRevoke],
-] as const)('so does %s', async (name, method) => {
-  await using engine = await openMemoryEngine();
-  const disk = deferred<never>();
-  let begun = 0;
-  const waitForDisk = (): Promise<never> => {
-    begun++;
-    return disk.promise;
-  };
-  await using fixture = await ServerFixture.open({
-    engine: { ...engine, [name]: waitForDisk },
-    clientMemoryBytesMax: MIB,
-  });
-  const room = (0.75 * MIB) / LEASE_WRITE_BYTES;
-  const request = { ID: 1n, TTL: 60 };
-  while (begun < room) {
-    const [former, expected] = [fixture.client(), begun + 16];
-    for (let i = 0; i < 16; i++) former.unary(method, request).catch(() => {});
-    await eventually(() => begun === expected, 'the writes to reach the engine');
-    former.destroy();
-  }
+] as const)(
+  'a waiting %s counts against the memory limit after its client has left',
+  async (name, method) => {
+    await using engine = await openMemoryEngine();
+    const disk = deferred<never>();
+    let begun = 0;
+    const waitForDisk = (): Promise<never> => {
+      begun++;
+      return disk.promise;
+    };
+    await using fixture = await ServerFixture.open({
+      engine: { ...engine, [name]: waitForDisk },
+      clientMemoryBytesMax: MIB,
+    });
+    const room = (0.75 * MIB) / LEASE_WRITE_BYTES;
+    const request = { ID: 1n, TTL: 60 };
+    while (begun < room) {
+      const [former, expected] = [fixture.client(), begun + 16];
+      for (let i = 0; i < 16; i++) former.unary(method, request).catch(() => {});
+      await eventually(() => begun === expected, 'the writes to reach the engine');
+      former.destroy();
+    }
 
-  const refused = await within(refusedCall(fixture.client(), method, request), 'the refusal');
-  expect([refused?.code, begun]).toEqual([RESOURCE_EXHAUSTED, room]);
-  disk.reject(new HoldfastError('unavailable', 'the test is over'));
-});
+    const refused = await within(refusedCall(fixture.client(), method, request), 'the refusal');
+    expect([refused?.code, begun]).toEqual([RESOURCE_EXHAUSTED, room]);
+    disk.reject(new HoldfastError('unavailable', 'the test is over'));
+  },
+);

@@ -25,8 +25,8 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import type { Event, WatchRequest } from '../../model/watch.ts';
-import { Follower } from '../follower.ts';
 import { eventually, turn } from '../waiting.ts';
+import { WatchRecorder } from '../watch-recorder.ts';
 import { fail } from './expect.ts';
 import type { Fixture } from './suite.ts';
 
@@ -52,7 +52,7 @@ export class TestStore {
   readonly clock: ManualClock | undefined;
   readonly prefix: Bytes;
   readonly #fixture: Fixture;
-  readonly #followers: Follower[] = [];
+  readonly #followers: WatchRecorder[] = [];
   readonly #leases = new Set<LeaseId>();
   #engine: Engine;
 
@@ -179,17 +179,20 @@ export class TestStore {
   async watch(
     options: Partial<WatchRequest> = {},
     where: KeyRange = this.everything,
-  ): Promise<Follower> {
+  ): Promise<WatchRecorder> {
     const follower = this.startWatch(options, where);
     await follower.created();
     return follower;
   }
 
   /** Like `watch`, without waiting until the watch is created. */
-  startWatch(options: Partial<WatchRequest> = {}, where: KeyRange = this.everything): Follower {
+  startWatch(
+    options: Partial<WatchRequest> = {},
+    where: KeyRange = this.everything,
+  ): WatchRecorder {
     const request = { ...where, ...options };
     const watch = this.engine.watch(request);
-    const follower = new Follower(watch, request, this.#fixture.patienceMs);
+    const follower = new WatchRecorder(watch, request, this.#fixture.patienceMs);
     this.#followers.push(follower);
     return follower;
   }

@@ -5,9 +5,9 @@
 import { text, utf8 } from '../../base/bytes.ts';
 import { fromKey } from '../../model/range.ts';
 import type { Revision } from '../../model/transaction.ts';
-import type { Follower } from '../follower.ts';
 import { type Replay, replayOf, validateWatch } from '../validators.ts';
 import { within } from '../waiting.ts';
+import type { WatchRecorder } from '../watch-recorder.ts';
 import { expectEqual, expectHoldfastError, expectTrue } from './expect.ts';
 import { type ConformanceCase, group } from './suite.ts';
 import type { TestStore } from './test-store.ts';
@@ -21,7 +21,7 @@ export function watchCases(): readonly ConformanceCase[] {
 }
 
 /** Checks the rules that apply to every watch, against the events of another, complete watch. */
-function expectValid(follower: Follower, replay: Replay): void {
+function expectValid(follower: WatchRecorder, replay: Replay): void {
   expectEqual(validateWatch(follower, replay), [], 'the violations of the watch rules');
 }
 
@@ -260,7 +260,7 @@ const EVENTS = [
       const witness = await store.watch({ startRevision: base + 1, prevKv: true });
       for (let i = 0; i < 300; i++) void store.put(`k${i % 7}`, String(i)).catch(() => {});
       await witness.take(50);
-      const followers: Follower[] = [];
+      const followers: WatchRecorder[] = [];
       for (let i = 0; i < 300; i++) {
         const write = i % 5 ? store.put(`k${i % 7}`, String(i)) : store.remove(`k${i % 7}`);
         if (i % 30 === 0) {
@@ -269,7 +269,7 @@ const EVENTS = [
         await write;
       }
       const last = await store.put('last', '');
-      const seenLast = (follower: Follower) => () =>
+      const seenLast = (follower: WatchRecorder) => () =>
         follower.events.some(({ kv }) => kv.modRevision === last);
       for (const follower of [witness, ...followers]) {
         await follower.until(seenLast(follower), 'the last event');

@@ -46,7 +46,7 @@ const MESSAGES: readonly [string, MessageType<object>, object][] = [
 ];
 
 test.each(MESSAGES)(
-  '%s: the parts together are the message, none takes long',
+  '%s: the joined parts decode to the message, and no part is long',
   (_, type, message) => {
     expect(isLong(type, message)).toBe(true);
     expect(encodeShort(type, message)).toBeUndefined();

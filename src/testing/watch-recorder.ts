@@ -3,7 +3,7 @@ import { HoldfastError } from '../model/errors.ts';
 import type { Event, Watch, WatchBatch, WatchRequest } from '../model/watch.ts';
 import { eventually, PATIENCE_MS, within } from './waiting.ts';
 
-export class Follower {
+export class WatchRecorder {
   readonly request: WatchRequest;
   readonly batches: WatchBatch[] = [];
   readonly #watch: Watch;
