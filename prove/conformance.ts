@@ -8,7 +8,7 @@
 import type { Context, Experiment, Results } from '../scripts/experiment.ts';
 import { conformanceCases } from '../src/testing/conformance/cases.ts';
 import { runCase, skipReason } from '../src/testing/conformance/run.ts';
-import type { OpenFixture, Skip } from '../src/testing/conformance/suite.ts';
+import type { OpenEngineFixture, Skip } from '../src/testing/conformance/suite.ts';
 import {
   type Agreement,
   agreeWithModel,
@@ -28,7 +28,7 @@ export const experiment: Experiment = {
   about: 'the engine contract: named cases and random histories, against engines with known bugs',
   async run(context) {
     const histories = Number(context.options.histories ?? (context.long ? 2_000 : 100));
-    const engines: readonly [string, OpenFixture, readonly Skip[]][] = [
+    const engines: readonly [string, OpenEngineFixture, readonly Skip[]][] = [
       ['memory', openMemory, MEMORY_SKIP],
       ['file', openFileIn(context.scratch), []],
     ];
@@ -55,7 +55,7 @@ function skipped(skip: readonly Skip[]): number {
 }
 
 async function failedCases(
-  open: OpenFixture,
+  open: OpenEngineFixture,
   skip: readonly Skip[],
   context: Context,
 ): Promise<readonly string[]> {
@@ -102,7 +102,7 @@ function verdict({ agreed, histories, seed }: Agreement): string {
   return agreed ? 'MISSED by histories' : `caught by history ${histories} of seed ${seed}`;
 }
 
-async function catchingCase(open: OpenFixture): Promise<string | undefined> {
+async function catchingCase(open: OpenEngineFixture): Promise<string | undefined> {
   for (const one of conformanceCases()) {
     if (skipReason(one, MEMORY_SKIP) !== undefined) continue;
     try {
@@ -114,7 +114,7 @@ async function catchingCase(open: OpenFixture): Promise<string | undefined> {
   return undefined;
 }
 
-function mutated(mutant: Mutant): OpenFixture {
+function mutated(mutant: Mutant): OpenEngineFixture {
   return async (options) => {
     const fixture = await openMemory(options);
     return { ...fixture, engine: mutant.wrap(fixture.engine), patienceMs: 200 };

@@ -7,18 +7,18 @@ import { ManualClock } from '../src/base/clock.ts';
 import { seededRandom } from '../src/base/random.ts';
 import { openFileEngine } from '../src/engine/file/engine.ts';
 import { openMemoryEngine } from '../src/engine/memory/engine.ts';
-import type { OpenFixture } from '../src/testing/conformance/suite.ts';
+import type { OpenEngineFixture } from '../src/testing/conformance/suite.ts';
 
 const PREFIX = utf8('test/');
 
-export const openMemory: OpenFixture = async ({ quotaBytes = 0 }) => {
+export const openMemory: OpenEngineFixture = async ({ quotaBytes = 0 }) => {
   const clock = new ManualClock();
   const engine = await openMemoryEngine({ clock, random: seededRandom(1), quotaBytes });
   return { engine, clock, prefix: PREFIX, dispose: () => engine.close() };
 };
 
 /** Opens stores in `folder`. Each is removed at the end of its test. */
-export function openFileIn(folder: string): OpenFixture {
+export function openFileIn(folder: string): OpenEngineFixture {
   return async ({ quotaBytes = 0 }) => {
     const path = join(folder, randomUUID());
     // Before 2020 revisions go on one by one when a store is opened again: see docs/adr/0135.

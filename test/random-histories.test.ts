@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { MUTANTS } from '../prove/conformance/mutants.ts';
-import type { OpenFixture } from '../src/testing/conformance/suite.ts';
+import type { OpenEngineFixture } from '../src/testing/conformance/suite.ts';
 import { agreeWithModel, describeAgreement } from '../src/testing/random-histories.ts';
 import { openFileIn, openMemory } from './engines.ts';
 
@@ -34,7 +34,7 @@ describe('random histories', () => {
 
   it('find a known bug, shrink it to a few steps and find it again from the seed', async () => {
     const mutant = MUTANTS.find(({ bug }) => bug === 'deletes the keys of a lease one by one')!;
-    const open: OpenFixture = async (options) => {
+    const open: OpenEngineFixture = async (options) => {
       const fixture = await openMemory(options);
       return { ...fixture, engine: mutant.wrap(fixture.engine), patienceMs: 200 };
     };

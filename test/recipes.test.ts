@@ -4,13 +4,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, it } from 'vitest';
 import { ManualClock } from '../src/base/clock.ts';
-import type { OpenFixture } from '../src/testing/conformance/suite.ts';
+import type { OpenEngineFixture } from '../src/testing/conformance/suite.ts';
 import { advanceManualClock } from '../src/testing/recipes/manual-time.ts';
 import { runRecipes } from '../src/testing/recipes/run.ts';
 import type { OpenFixture } from '../src/testing/recipes/world.ts';
 import { openFileIn, openMemory } from './engines.ts';
 
-function withManualClock(open: OpenFixture): OpenFixture {
+function withManualClock(open: OpenEngineFixture): OpenFixture {
   return async () => {
     const { engine, clock, dispose } = await open({});
     if (!(clock instanceof ManualClock)) throw new Error('the recipe suite needs a manual clock');

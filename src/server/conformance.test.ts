@@ -5,10 +5,10 @@ import { seededRandom } from '../base/random.ts';
 import { open } from '../engine/etcd/open.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { runConformance } from '../testing/conformance/run.ts';
-import type { OpenFixture } from '../testing/conformance/suite.ts';
+import type { OpenEngineFixture } from '../testing/conformance/suite.ts';
 import { serve } from './serve.ts';
 
-const openThroughServer: OpenFixture = async ({ quotaBytes = 0 }) => {
+const openThroughServer: OpenEngineFixture = async ({ quotaBytes = 0 }) => {
   const behind = await openMemoryEngine({ random: seededRandom(1), quotaBytes });
   // Without the audit log, because its entries would add revisions.
   const server = await serve({ engine: behind, listen: { port: 0 }, audit: false });

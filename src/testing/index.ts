@@ -20,7 +20,7 @@ export type {
   ConformanceCase,
   EngineFeature,
   Fixture,
-  OpenFixture,
+  OpenEngineFixture,
   OpenOptions,
   Skip,
 } from './conformance/suite.ts';

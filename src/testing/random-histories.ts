@@ -6,7 +6,7 @@
  */
 import fc from 'fast-check';
 import { show } from './conformance/expect.ts';
-import type { OpenFixture } from './conformance/suite.ts';
+import type { OpenEngineFixture } from './conformance/suite.ts';
 import { runHistory } from './history-run.ts';
 import {
   type CompareStep,
@@ -23,7 +23,7 @@ import {
 } from './history-steps.ts';
 
 export interface AgreementOptions {
-  readonly open: OpenFixture;
+  readonly open: OpenEngineFixture;
   readonly histories: number;
   /** The number of steps in each history. */
   readonly length: number;

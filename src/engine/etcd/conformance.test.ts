@@ -14,7 +14,11 @@ import { utf8 } from '../../base/bytes.ts';
 import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { conformanceCases } from '../../testing/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../testing/conformance/run.ts';
-import type { ConformanceCase, Fixture, OpenFixture } from '../../testing/conformance/suite.ts';
+import type {
+  ConformanceCase,
+  Fixture,
+  OpenEngineFixture,
+} from '../../testing/conformance/suite.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import type { Engine, TxnOptions } from '../contract.ts';
 import { open } from './open.ts';
@@ -23,7 +27,7 @@ import { CONFORMANCE_SKIPS } from './skips.ts';
 let cases = 0;
 
 /** All cases share one cluster, with the data of earlier cases, as clients do in production. */
-function openOn(url: () => string): OpenFixture {
+function openOn(url: () => string): OpenEngineFixture {
   return async (): Promise<Fixture> => {
     let engine: Engine = await open(url());
     return {
@@ -47,7 +51,7 @@ class Sharing extends EngineWrapper {
   }
 }
 
-function sharing(openFixture: OpenFixture): OpenFixture {
+function sharing(openFixture: OpenEngineFixture): OpenEngineFixture {
   return async (options): Promise<Fixture> => {
     const fixture = await openFixture(options);
     return { ...fixture, engine: new Sharing(fixture.engine) };

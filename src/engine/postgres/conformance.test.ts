@@ -15,7 +15,7 @@ import {
 import { utf8 } from '../../base/bytes.ts';
 import { conformanceCases } from '../../testing/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../testing/conformance/run.ts';
-import type { Fixture, OpenFixture } from '../../testing/conformance/suite.ts';
+import type { Fixture, OpenEngineFixture } from '../../testing/conformance/suite.ts';
 import type { Engine } from '../contract.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';
@@ -24,7 +24,7 @@ const LEASE_MS_MIN = 500;
 let cases = 0;
 
 /** All cases share one schema, with the data of earlier cases, as processes do in production. */
-function openOn(connection: () => PostgresConnection): OpenFixture {
+function openOn(connection: () => PostgresConnection): OpenEngineFixture {
   return async (): Promise<Fixture> => {
     const open = (): Promise<Engine> =>
       openPostgresEngine({ ...connection(), leaseTtlMsMin: LEASE_MS_MIN });

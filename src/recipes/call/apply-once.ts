@@ -84,7 +84,7 @@ export async function applyOnceWithin(
   try {
     const result = await withSession(
       context,
-      { mayRetry, runsWhileUnhealthy: true },
+      { mayRetry, ignoreHealth: true },
       interruption,
       (session) => applyOnceOnSession(session, request, interruption),
     );

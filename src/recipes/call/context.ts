@@ -140,7 +140,7 @@ export interface SessionRetry {
    * Lets the work run while the process is unhealthy. By default the work waits, so that the process does not take back
    * a grant that it has just lost.
    */
-  readonly runsWhileUnhealthy?: boolean;
+  readonly ignoreHealth?: boolean;
 }
 
 /**
@@ -149,7 +149,7 @@ export interface SessionRetry {
  */
 export async function withSession<T>(
   { authority, session: find, log }: ClientContext,
-  { ttl, onLost, mayRetry, runsWhileUnhealthy }: SessionRetry,
+  { ttl, onLost, mayRetry, ignoreHealth }: SessionRetry,
   interruption: Interruption | undefined,
   work: (session: Session) => Promise<T>,
 ): Promise<T> {
@@ -168,7 +168,7 @@ export async function withSession<T>(
       const opening = found instanceof Promise && interruption ? interruption.race(found) : found;
       session = opening instanceof Promise ? await opening : opening;
       session.activeCalls++;
-      if (session.isUnhealthy && !runsWhileUnhealthy) {
+      if (session.isUnhealthy && !ignoreHealth) {
         throw new HoldfastError('unavailable', 'the health check of this process fails');
       }
       return await work(session);

@@ -7,7 +7,7 @@
  */
 import { conformanceCases } from './cases.ts';
 import { fail } from './expect.ts';
-import type { ConformanceCase, EngineFeature, Fixture, OpenFixture, Skip } from './suite.ts';
+import type { ConformanceCase, EngineFeature, Fixture, OpenEngineFixture, Skip } from './suite.ts';
 import { TestStore } from './test-store.ts';
 
 /**
@@ -24,7 +24,7 @@ export interface ConformanceOptions {
   /** The name of the engine in the report. */
   readonly name: string;
   /** Opens an empty engine for one case, or a new prefix on a shared engine. */
-  readonly open: OpenFixture;
+  readonly open: OpenEngineFixture;
   readonly skip?: readonly Skip[];
 }
 
@@ -42,7 +42,7 @@ export function runConformance(framework: Framework, options: ConformanceOptions
 }
 
 /** Runs one case on a new engine. Throws if the case fails. */
-export async function runCase(one: ConformanceCase, open: OpenFixture): Promise<void> {
+export async function runCase(one: ConformanceCase, open: OpenEngineFixture): Promise<void> {
   const fixture = await open(one.options ?? {});
   const store = new TestStore(fixture);
   try {
@@ -64,7 +64,7 @@ export function skipReason(one: ConformanceCase, skip: readonly Skip[]): string 
 function register(
   framework: Framework,
   one: ConformanceCase,
-  open: OpenFixture,
+  open: OpenEngineFixture,
   skip: readonly Skip[],
 ): void {
   const reason = skipReason(one, skip);

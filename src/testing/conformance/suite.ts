@@ -45,7 +45,7 @@ export interface Fixture {
   dispose(): Promise<void>;
 }
 
-export type OpenFixture = (options: OpenOptions) => Promise<Fixture>;
+export type OpenEngineFixture = (options: OpenOptions) => Promise<Fixture>;
 
 export interface ConformanceCase {
   readonly group: string;
