@@ -9,6 +9,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAIN } from '../../test/servers/holdfast.ts';
 import { type Client, connect } from '../client.ts';
 import { eventually } from '../testing/waiting.ts';
+import { EXIT } from './exit-codes.ts';
 
 interface Ran {
   readonly code: number | null;
@@ -103,4 +104,15 @@ test('the era is shown, and raised only on request', async () => {
   expect(await said('era')).toBe('0\n');
   expect(await said('era', '--raise', '--json')).toBe('{"era":1}\n');
   expect(await holdfast(['era', 'raise'])).toMatchObject({ code: 64 });
+});
+
+test('a cooldown begins once, until it is broken', async () => {
+  const cooldown = ['cooldown', 'reminders/42', '1h'];
+  expect(await holdfast(cooldown)).toMatchObject({ code: 0, said: '' });
+  const refused = { code: EXIT.notAcquired, said: expect.stringContaining('may not happen again') };
+  expect(await holdfast(cooldown)).toMatchObject(refused);
+  expect(await said(...cooldown, '--json')).toBe('{"first":false}\n');
+  await holdfast(['break', 'reminders/42', '--reason', 'send it again']);
+  expect(await said(...cooldown, '--json')).toBe('{"first":true}\n');
+  expect(await holdfast(['cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
 });

@@ -130,3 +130,18 @@ describe('secrets', () => {
     expect(line).toMatchObject({ ...details, token: '33' });
   });
 });
+
+describe('flushing', () => {
+  test('waits for a slow reader', async () => {
+    const out = new Writable({ write: (_chunk, _encoding, done) => void setTimeout(done, 20) });
+    const { log, flushed } = logger(out as never);
+    log('info', 'last words');
+    expect(await flushed(10_000)).toBe(true);
+  });
+
+  test('gives up if the reader has stopped', async () => {
+    const { log, flushed } = logger(new Writable({ write() {} }) as never);
+    log('info', 'last words');
+    expect(await flushed(20)).toBe(false);
+  });
+});

@@ -130,3 +130,18 @@ it('a counter that others change all the time is read again after a conflict', a
   engine.rival = () => store.txn({ success: [{ type: 'put', key, value: utf8('7') }] });
   expect(await hf.counter('c').add(1, { wait: 5_000 })).toBe(8n);
 });
+
+it('changes of one client to a counter do not conflict, also if each starts while others wait', async () => {
+  const { engine, hf } = await setUp();
+  const counter = hf.counter('c');
+  await counter.add(1);
+  const before = engine.transactions;
+  await counter.add(1);
+  const perChange = engine.transactions - before;
+  const addTenTimes = async (): Promise<void> => {
+    for (let i = 0; i < 10; i++) await counter.add(1);
+  };
+  await Promise.all([addTenTimes(), addTenTimes(), addTenTimes()]);
+  expect(engine.transactions - before).toBe(31 * perChange);
+  expect(await counter.get()).toBe(32n);
+});

@@ -309,6 +309,20 @@ describe('a client', () => {
     expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
   });
 
+  it('leaves no timer for its log behind after a wait', async () => {
+    const clock = new ManualClock();
+    const { engine, connect } = await setUp({ clock, log: () => {} });
+    const lock = connect('h', engine).lock('a');
+    const holder = await lock.acquire();
+    const timers = clock.pending;
+    const onWait = vi.fn();
+    const waiting = lock.acquire({ onWait });
+    await eventually(() => onWait.mock.calls.length > 0, 'the wait');
+    await holder.release();
+    await waiting;
+    expect(clock.pending).toBe(timers);
+  });
+
   it('logs which candidate is before the own one', async () => {
     const lines: string[] = [];
     await waitLong({ log: (_level, message) => lines.push(message) });

@@ -41,6 +41,17 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('pools of a real s
     await expect.poll(left, { timeout: 5_000 }).toBe('0');
   });
 
+  test('a shared pool has a listener for errors until its last engine closes', async () => {
+    const pool = new pg.Pool({ connectionString: server.url, connectionTimeoutMillis: 10_000 });
+    const first = await openPostgresEngine({ pool, schema: 'listeners' });
+    const second = await openPostgresEngine({ pool, schema: 'listeners' });
+    await first.close();
+    expect(pool.listenerCount('error')).toBe(1);
+    await second.close();
+    expect(pool.listenerCount('error')).toBe(0);
+    await pool.end();
+  });
+
   test('a connection that accepts no writes is replaced, as after a switchover', async () => {
     const pool = new pg.Pool({
       connectionString: server.url,
