@@ -12,7 +12,7 @@ import { cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:f
 import { dirname, join } from 'node:path';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { type Random, seededRandom } from '../src/base/random.ts';
-import { type Mutation, mutationsOf, plant } from './mutants/mutations.ts';
+import { changesCode, type Mutation, mutationsOf, plant } from './mutants/mutations.ts';
 
 export const experiment: Experiment = {
   about: 'the tests notice small faults in the code',
@@ -21,6 +21,8 @@ export const experiment: Experiment = {
 
 const FOUND_MIN = 0.9;
 const TESTS_SECONDS_MAX = 240;
+/** These tests start the command or load it by name, so `vitest related` does not find them. */
+const COMMAND_TESTS = ['test/help-examples', 'test/command-line'];
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed } = context;
@@ -60,9 +62,15 @@ function trackedFiles(pattern: string): string[] {
 function choose(folder: string, count: number, random: Random): Mutation[] {
   const files = trackedFiles(`${folder}/*.ts`)
     .filter((file) => !/\.test\.ts$|^src\/testing\/|\/gen\//.test(file))
-    .map((file) => mutationsOf(file, readFileSync(file, 'utf8')))
-    .filter((mutations) => mutations.length > 0);
-  return Array.from({ length: count }, () => random.pick(random.pick(files)));
+    .map((file) => mutationsOf(file, readFileSync(file, 'utf8')));
+  const chosen: Mutation[] = [];
+  while (chosen.length < count) {
+    const mutations = random.pick(files.filter((left) => left.length > 0));
+    const mutation = random.pick(mutations);
+    mutations.splice(mutations.indexOf(mutation), 1);
+    if (changesCode(readFileSync(mutation.file, 'utf8'), mutation)) chosen.push(mutation);
+  }
+  return chosen;
 }
 
 /**
@@ -72,7 +80,8 @@ function choose(folder: string, count: number, random: Random): Mutation[] {
 function failingTests(copy: string, file: string): string[] | undefined {
   const folder = dirname(file);
   // A fault can make a loop endless.
-  const near = vitest(copy, ['run', folder]) ?? [folder];
+  const nearTests = [folder, ...(file.startsWith('src/cli/') ? COMMAND_TESTS : [])];
+  const near = vitest(copy, ['run', ...nearTests]) ?? nearTests;
   // Hundreds of files may import this one. Those that have no time do not count.
   const failed = near.length > 0 ? near : (vitest(copy, ['related', file, '--run']) ?? []);
   return failed.length > 0 ? failed : undefined;

@@ -1,4 +1,5 @@
 /** Finds places in source code where a small fault can be planted, and plants it. */
+import { transformSync } from 'esbuild';
 
 export interface Mutation {
   readonly file: string;
@@ -38,6 +39,17 @@ export function mutationsOf(file: string, source: string): Mutation[] {
       after: text.replace(found, replacement),
     }));
   });
+}
+
+/** False if the mutation changes only a type, so that the same code runs. */
+export function changesCode(source: string, mutation: Mutation): boolean {
+  const compile = (text: string): string => transformSync(text, { loader: 'ts' }).code;
+  try {
+    return compile(plant(source, mutation)) !== compile(source);
+  } catch {
+    // Every test notices a syntax error, which would flatter the result.
+    return false;
+  }
 }
 
 export function plant(source: string, { line, after }: Mutation): string {
