@@ -1,3 +1,7 @@
+/**
+ * What all guards share, for those who write their own. Each guard is an entry point of its own beside this file, and
+ * needs no registration here.
+ */
 export type { GrantData, LockKind } from '../model/grant.ts';
 export {
   isSealed,
