@@ -1,10 +1,10 @@
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { createServer, type IncomingMessage, type Server } from 'node:http';
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '../test/servers/daemon.ts';
@@ -42,6 +42,7 @@ test('a job that makes another one and does not run it has failed', async () => 
   const jobs: Record<string, (tick: Tick) => unknown> = {
     returned: () => made,
     awaited: async () => void (await post('http://127.0.0.1:1')),
+    'made-earlier': async () => void (await made),
     called: (tick) => command('true')(tick),
   };
   const states: string[] = [];
@@ -51,12 +52,17 @@ test('a job that makes another one and does not run it has failed', async () => 
     await schedule.stop();
   }
   const refused = expect.stringContaining('call it with the tick');
-  expect(states).toEqual([refused, refused, 'done']);
+  expect(states).toEqual([refused, refused, refused, 'done']);
+});
+
+test('a job refuses a grant in place of a tick', async () => {
+  await expect(hf.lock('x').run(command('true') as never)).rejects.toThrow('call it with the tick');
 });
 
 describe('a request', () => {
   const received: IncomingMessage[] = [];
   let answer: (() => void) | undefined;
+  let streaming: ServerResponse | undefined;
   let server: Server;
   let url = '';
   beforeAll(async () => {
@@ -64,6 +70,16 @@ describe('a request', () => {
       received.push(request);
       if (request.url === '/slow') {
         answer = () => response.end();
+        return;
+      }
+      if (request.url === '/progress') {
+        response.write('row 1');
+        streaming = response;
+        return;
+      }
+      if (request.url === '/refused') {
+        response.writeHead(403, { 'content-type': 'application/problem+json' });
+        response.end(JSON.stringify({ detail: 'wrong lock', more: 'x'.repeat(100_000) }));
         return;
       }
       response.writeHead(request.url === '/good' ? 201 : 303, { location: '/good' }).end('text');
@@ -107,6 +123,29 @@ describe('a request', () => {
     expect(received.at(-1)?.headers['idempotency-key']).toBe(
       'billing/2027-01-01T01:00:00.000Z/ada',
     );
+  });
+
+  test.each([
+    { ending: 'end', outcome: 'done' },
+    { ending: 'destroy', outcome: 'Error: the connection closed before the end of the response' },
+    { ending: 'abort', outcome: 'Error: too late' },
+  ] as const)('lasts as long as its response: $ending', async ({ ending, outcome }) => {
+    streaming = undefined;
+    const limit = new AbortController();
+    const posting = attempt((tick) => {
+      tick.grant.abortWith(limit.signal);
+      return post(`${url}/progress`)(tick);
+    }).then(() => 'done', String);
+    await eventually(() => streaming !== undefined, 'the request');
+    expect(await Promise.race([posting, pause(100, 'running')])).toBe('running');
+    if (ending === 'abort') limit.abort(new Error('too late'));
+    else streaming![ending]();
+    expect(await posting).toBe(outcome);
+  });
+
+  test('fails with the start of a problem document', async () => {
+    const message = /^the server answered with the status 403: \{"detail":"wrong lock".{1,500}$/;
+    await expect(attempt(post(`${url}/refused`))).rejects.toThrow(message);
   });
 
   test('ends with the tick, for its reason', async () => {

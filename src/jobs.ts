@@ -2,7 +2,12 @@
  * Ready-made jobs for schedules: a command, an HTTP request, and a PostgreSQL transaction.
  * `hf.schedule('billing', '0 2 1 * *', command('./bill.sh'))`
  */
-import { request as httpRequest, validateHeaderName, validateHeaderValue } from 'node:http';
+import {
+  request as httpRequest,
+  type IncomingMessage,
+  validateHeaderName,
+  validateHeaderValue,
+} from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
@@ -30,18 +35,22 @@ export function command(program: string, ...args: readonly string[]): Job {
   }
   checkCommand(program);
   const holdfast = findHoldfast();
-  return refuseAwait((tick) => runTickCommand(tick, [program, ...args], holdfast));
+  return checkedJob((tick) => runTickCommand(tick, [program, ...args], holdfast));
 }
 
-/** Makes `await command(…)` throw inside another job. It would run nothing, and the tick would count as done. */
-function refuseAwait<T extends Job>(job: T): T {
-  if (!isInsideJob()) return job;
-  const then = (): never => {
+/**
+ * Refuses a call without a tick, and `await command(…)` inside another job. The latter would run nothing, and the tick
+ * would count as done.
+ */
+function checkedJob<T>(run: (tick: Tick) => Promise<T>): (tick: Tick) => Promise<T> {
+  const refuse = (): never => {
     throw invalidArgument(
-      'this makes a job and does not run it: call it with the tick, as in `await command(…)(tick)`',
+      'this is a job for a schedule: call it with the tick, as in `await command(…)(tick)`',
     );
   };
-  return Object.assign(job, { then });
+  const job = async (tick: Tick): Promise<T> => (tick?.scheduledAt ? await run(tick) : refuse());
+  // Outside of a job, an async function may return one.
+  return Object.defineProperty(job, 'then', { get: () => (isInsideJob() ? refuse : undefined) });
 }
 
 /** Returns the path of the `holdfast` executable, which supervises commands. */
@@ -74,7 +83,8 @@ export interface PostOptions extends StepOptions {
 
 /**
  * Sends the tick as JSON. `idempotency-key` is the same for each attempt, and `holdfast-token` has the grant for an HTTP
- * guard. Fails unless the answer has a status from 200 to 299. Redirects are not followed.
+ * guard. Ends with the last byte of the response, and fails unless its status is from 200 to 299. Redirects are not
+ * followed.
  */
 export function post(url: string | URL, options: PostOptions = {}): Job {
   checkOptions(options, { headers: true, step: 'string' });
@@ -84,7 +94,7 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
     throw invalidArgument(`post: ${text} is not a URL with http or https`);
   }
-  return refuseAwait(async (tick) => {
+  return checkedJob(async (tick) => {
     const { id, name, scheduledAt, attempt, grant, signal } = tick;
     const all = {
       'content-type': 'application/json',
@@ -94,10 +104,10 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
       'holdfast-token': String(grant),
     };
     const body = JSON.stringify({ id, name, scheduledAt, attempt, step });
-    const status = await send(new URL(text), { headers: all, body, signal });
-    // The message omits the URL, which may contain a password.
-    if (status < 200 || status > 299) {
-      throw new Error(`the server answered with the status ${status}`);
+    try {
+      await readResponse(await send(new URL(text), { headers: all, body, signal }));
+    } catch (error) {
+      throw signal.aborted ? signal.reason : error;
     }
   });
 }
@@ -120,7 +130,7 @@ function checkHeaders(given: PostOptions['headers']): Record<string, string> {
 /** The connection is idle during a long job. TCP keep-alive detects a server that has gone. */
 const KEEP_ALIVE_MS = 30_000;
 
-/** Resolves with the status of the response. Avoids `fetch`, which gives up on a response after five minutes. */
+/** Avoids `fetch`, which gives up on a response after five minutes. */
 function send(
   url: URL,
   {
@@ -128,18 +138,35 @@ function send(
     signal,
     headers,
   }: Pick<Tick, 'signal'> & { body: string; headers: PostOptions['headers'] },
-): Promise<number> {
+): Promise<IncomingMessage> {
   const request = url.protocol === 'https:' ? httpsRequest : httpRequest;
   return new Promise((resolve, reject) => {
     const sent = request(url, { method: 'POST', agent: false, headers, signal });
     sent.setSocketKeepAlive(true, KEEP_ALIVE_MS);
-    sent.on('error', (error) => reject(signal.aborted ? signal.reason : error));
-    sent.on('response', (response) => {
-      response.destroy();
-      resolve(response.statusCode ?? 0);
-    });
-    sent.end(body);
+    sent.on('error', reject).on('response', resolve).end(body);
   });
+}
+
+/** An error quotes at most this many characters of a problem document (RFC 9457), such as the refusal of a guard. */
+const PROBLEM_LENGTH_MAX = 500;
+
+/** Reads to the end, because a server may write while it works, and may stop if the connection closes. */
+async function readResponse(response: IncomingMessage): Promise<void> {
+  let start = '';
+  try {
+    for await (const text of response.setEncoding('utf8')) {
+      if (start.length < PROBLEM_LENGTH_MAX) start = (start + text).slice(0, PROBLEM_LENGTH_MAX);
+    }
+  } catch (cause) {
+    throw new Error('the connection closed before the end of the response', { cause });
+  }
+  const { statusCode = 0, headers } = response;
+  if (statusCode >= 200 && statusCode <= 299) return;
+  const problem = headers['content-type']?.startsWith('application/problem+json')
+    ? `: ${start}`
+    : '';
+  // The message omits the URL, which may contain a password.
+  throw new Error(`the server answered with the status ${statusCode}${problem}`);
 }
 
 /** The pause before the database is asked again what became of a transaction. */
@@ -192,9 +219,9 @@ export function inTransaction<D extends Database, T>(
       throw new HoldfastError('unavailable', text, { outcome: 'rejected', cause: error });
     }
   };
-  const job = (tick: Tick): Promise<T> => runStepOnce(tick, step, commit);
+  const job = checkedJob((tick) => runStepOnce(tick, step, commit));
   atomicJobs.add(job);
-  return refuseAwait(job);
+  return job;
 }
 
 /** For each attempt, the steps that are running or have succeeded. */
