@@ -160,6 +160,15 @@ function behaves(run: With): void {
     await expect(again).rejects.toMatchObject({ code: 'conflict' });
   });
 
+  it('counts a new attempt for the process that has resumed a grant', async () => {
+    const resumed = { ...held('resumed', 5n), order: ORDERS_PER_HOLDER };
+    const attempts = [];
+    for (const grant of [held('resumed', 5n), resumed, resumed]) {
+      attempts.push(await run((jobs) => jobs.start(grant, 'resumed')));
+    }
+    expect(attempts).toEqual([1, 2, 2].map((attempt) => ({ state: 'run', attempt })));
+  });
+
   it('keeps the highest number of a resumed grant after a start without one', async () => {
     const grant = { ...held('r', 5n), order: ORDERS_PER_HOLDER };
     await run((jobs) => jobs.start({ grant, order: 5 }, 'r'));

@@ -154,8 +154,9 @@ function decideStart(
   // A resumed grant has an order even if this operation has no number.
   const stored = token === present?.token ? present.order : undefined;
   const order = stored === undefined ? grant.order : Math.max(stored, grant.order ?? 0);
-  // The same token again is a retry of the same attempt, because the answer may have been lost.
-  const attempt = present?.token === token ? present.attempts : (present?.attempts ?? 0) + 1;
+  // The same holder again is a retry of the same attempt, because the answer may have been lost.
+  const isRetry = present?.token === token && orderOfHolder(stored) === orderOfHolder(grant.order);
+  const attempt = isRetry ? present.attempts : (present?.attempts ?? 0) + 1;
   const permits =
     grant.permitOf === undefined
       ? undefined
