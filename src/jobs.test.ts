@@ -143,6 +143,15 @@ describe('a request', () => {
     expect(await posting).toBe(outcome);
   });
 
+  test('is refused if the server would take it for a repetition of another one', async () => {
+    const twice = (step?: string) => async (tick: Tick) => {
+      await post(`${url}/good`)(tick);
+      await post(`${url}/good`, { step })(tick);
+    };
+    await expect(attempt(twice())).rejects.toThrow(`already has a request to ${url}`);
+    await attempt(twice('bob'));
+  });
+
   test('fails with the start of a problem document', async () => {
     const message = /^the server answered with the status 403: \{"detail":"wrong lock".{1,500}$/;
     await expect(attempt(post(`${url}/refused`))).rejects.toThrow(message);
@@ -182,6 +191,7 @@ test.each([
 
 test('wrong arguments are refused when the schedule is made', () => {
   expect(() => post('reports')).toThrow(/reports is not a URL/);
+  expect(() => post('htps://ann:secret@reports')).toThrow('post: htps://reports is not');
   expect(() => post('ftp://reports')).toThrow(/is not a URL with http/);
   expect(() => command(undefined as unknown as string)).toThrow(/expected a program/);
   expect(() => command('echo', undefined as unknown as string)).toThrow(/each as a string/);

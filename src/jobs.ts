@@ -12,6 +12,7 @@ import { request as httpsRequest } from 'node:https';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
 import { sleep } from './base/clock.ts';
+import { withoutCredentials } from './base/url.ts';
 import { checkCommand } from './cli/run/start-problem.ts';
 import { runTickCommand } from './cli/run/tick-command.ts';
 import { JobGuard, type JobRecord, PostgresJobs } from './guard/job.ts';
@@ -84,7 +85,7 @@ export interface PostOptions extends StepOptions {
 /**
  * Sends the tick as JSON. `idempotency-key` is the same for each attempt, and `holdfast-token` has the grant for an HTTP
  * guard. Ends with the last byte of the response, and fails unless its status is from 200 to 299. Redirects are not
- * followed.
+ * followed. Several requests to one server in one tick need different values of `step`.
  */
 export function post(url: string | URL, options: PostOptions = {}): Job {
   checkOptions(options, { headers: true, step: 'string' });
@@ -92,9 +93,10 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
   const headers = checkHeaders(options.headers);
   const text = String(url);
   if (!URL.canParse(text) || !/^https?:/i.test(text)) {
-    throw invalidArgument(`post: ${text} is not a URL with http or https`);
+    throw invalidArgument(`post: ${withoutCredentials(text)} is not a URL with http or https`);
   }
-  return checkedJob(async (tick) => {
+  const target = new URL(text);
+  const request = async (tick: Tick): Promise<void> => {
     const { id, name, scheduledAt, attempt, grant, signal } = tick;
     const all = {
       'content-type': 'application/json',
@@ -105,11 +107,12 @@ export function post(url: string | URL, options: PostOptions = {}): Job {
     };
     const body = JSON.stringify({ id, name, scheduledAt, attempt, step });
     try {
-      await readResponse(await send(new URL(text), { headers: all, body, signal }));
+      await readResponse(await send(target, { headers: all, body, signal }));
     } catch (error) {
       throw signal.aborted ? signal.reason : error;
     }
-  });
+  };
+  return checkedJob((tick) => runStepOnce(tick, step, `a request to ${target.origin}`, request));
 }
 
 /** Validates the headers early, because a mistake would otherwise show only at the first tick. */
@@ -219,35 +222,35 @@ export function inTransaction<D extends Database, T>(
       throw new HoldfastError('unavailable', text, { outcome: 'rejected', cause: error });
     }
   };
-  const job = checkedJob((tick) => runStepOnce(tick, step, commit));
+  const job = checkedJob((tick) => runStepOnce(tick, step, 'a transaction', commit));
   atomicJobs.add(job);
   return job;
 }
 
 /** For each attempt, the steps that are running or have succeeded. */
-const USED_STEPS = new WeakMap<Tick, Set<string | undefined>>();
+const USED_STEPS = new WeakMap<Tick, Set<string>>();
 
 /**
- * Refuses a second transaction of the same step in one attempt. It would find the record of the first one, skip its own
- * work, and report success.
+ * Refuses the same `effect` twice in one step of an attempt. The second one would count as a repetition of the first,
+ * and succeed without doing its work.
  */
 async function runStepOnce<T>(
   tick: Tick,
   step: string | undefined,
-  commit: (tick: Tick) => Promise<T>,
+  effect: string,
+  run: (tick: Tick) => Promise<T>,
 ): Promise<T> {
+  const name = `"${effectId(tick, step)}" already has ${effect}`;
   const used = USED_STEPS.get(tick) ?? new Set();
   USED_STEPS.set(tick, used);
-  if (used.has(step)) {
-    throw invalidArgument(
-      `inTransaction: "${effectId(tick, step)}" already has a transaction; give each one its own name, as in \`{ step: customer }\``,
-    );
+  if (used.has(name)) {
+    throw invalidArgument(`${name}; give each one its own name, as in \`{ step: customer }\``);
   }
-  used.add(step);
+  used.add(name);
   try {
-    return await commit(tick);
+    return await run(tick);
   } catch (error) {
-    used.delete(step);
+    used.delete(name);
     throw error;
   }
 }

@@ -1,4 +1,5 @@
 /** Opens the engine that a URL names. Only the module of that engine is loaded. */
+import { withoutCredentials } from './base/url.ts';
 import type { Engine, OnRetry } from './engine/contract.ts';
 import { HoldfastError } from './model/errors.ts';
 import { checkOptions } from './model/options.ts';
@@ -44,8 +45,4 @@ export async function openEngine(
   // `connect` gives its tracer and a signal to every engine.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
   return await open(url, options, onRetry);
-}
-
-export function withoutCredentials(url: string): string {
-  return url.replace(/\/\/.*@/, '//').replace(/\?.*/, '');
 }
