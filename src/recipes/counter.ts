@@ -56,7 +56,10 @@ export class Counter {
 function toBigInt(value: bigint | number): bigint {
   if (typeof value === 'bigint') return value;
   if (Number.isSafeInteger(value)) return BigInt(value);
-  throw new HoldfastError('invalid-argument', `a counter counts in whole numbers, not ${value}`);
+  throw new HoldfastError(
+    'invalid-argument',
+    `a counter counts in whole numbers, not in the ${typeof value} ${value}`,
+  );
 }
 
 function parseNumber(kv: KeyValue | undefined): bigint {

@@ -57,8 +57,8 @@ export interface GuardProxyOptions {
    */
   readonly behindProxy?: boolean | undefined;
   /**
-   * How long the service may work on one request. If the network fails during a request, newer tokens are kept out for
-   * this long, because the service may still work on it. @default 300,000
+   * If the network fails during a request, newer tokens are kept out for this long, because the service may still work
+   * on it. While the connection is alive, the proxy waits for the answer without a limit. @default 300,000
    */
   readonly workMsMax?: number | undefined;
 }

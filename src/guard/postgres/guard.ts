@@ -67,8 +67,8 @@ export class PostgresGuard {
 
   /**
    * Tests the SQL objects of a database, and returns a guard. `target` can be a pool. With `lock` or `kind`, the guard
-   * refuses all other grants. Errors: `resource-unsuitable` when the objects are missing or too old, or admit a stale
-   * token.
+   * refuses all other grants; the `lock` of a call replaces that of the guard. Errors: `resource-unsuitable` when the
+   * objects are missing or too old, or admit a stale token.
    */
   static async open(target: Transaction, options: GuardOptions = {}): Promise<PostgresGuard> {
     checkGuardOptions(options, {});
