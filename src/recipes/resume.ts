@@ -1,6 +1,6 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
 import { utf8 } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { tokenEra } from '../model/token.ts';
 import type { KeyValue, LeaseId, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
@@ -58,7 +58,9 @@ export function renewDetached(
         const { ttlMs } = await session.call(() => engine.keepAlive(lease), interruption);
         return ttlMs;
       } catch (error) {
-        throw HoldfastError.is(error, 'lease-not-found') ? endedError(detached) : error;
+        if (HoldfastError.is(error, 'lease-not-found')) throw endedError(detached);
+        // The renewal may have been applied although the call no longer waits for the answer.
+        throw interruption.interrupted ? withOutcome(error, 'unknown') : error;
       }
     },
     true,
