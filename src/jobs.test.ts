@@ -192,6 +192,7 @@ test.each([
 test('wrong arguments are refused when the schedule is made', () => {
   expect(() => post('reports')).toThrow(/reports is not a URL/);
   expect(() => post('htps://ann:secret@reports')).toThrow('post: htps://reports is not');
+  expect(() => post('ann:secret@reports')).toThrow('post: reports is not');
   expect(() => post('ftp://reports')).toThrow(/is not a URL with http/);
   expect(() => command(undefined as unknown as string)).toThrow(/expected a program/);
   expect(() => command('echo', undefined as unknown as string)).toThrow(/each as a string/);

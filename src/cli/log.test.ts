@@ -137,6 +137,7 @@ describe('flushing', () => {
     const { log, flushed } = logger(out as never);
     log('info', 'last words');
     expect(await flushed(10_000)).toBe(true);
+    expect(out.writableLength).toBe(0);
   });
 
   test('gives up if the reader has stopped', async () => {
