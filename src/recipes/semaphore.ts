@@ -9,7 +9,7 @@ import type { Random } from '../base/random.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken } from '../model/token.ts';
-import type { Compare, KeyValue, TxnResult } from '../model/transaction.ts';
+import type { Compare, KeyValue, RangeResult, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { checkName, sharedLockPrefix } from './authority/keys.ts';
 import { applyOnceOnSession } from './call/apply-once.ts';
@@ -59,6 +59,8 @@ interface Call {
   readonly interruption: Interruption;
   readonly onWait: AcquireOptions['onWait'];
 }
+
+type Permits = Pick<RangeResult, 'kvs'>;
 
 interface HeldPermits {
   readonly oldest: ClaimRecord | undefined;
@@ -181,20 +183,16 @@ export class Semaphore {
       void first.release().catch(() => {});
       return permit;
     } catch (error) {
-      throw await this.#leaveLine(call, first, error);
+      throw await this.#giveUp(call, first, error);
     } finally {
       waiting.dispose();
     }
   }
 
-  /** Gives up the place in the line. Returns the error for the caller. */
-  async #leaveLine(
-    { session, interruption }: Call,
-    first: Grant,
-    error: unknown,
-  ): Promise<unknown> {
-    // If the session is lost, the place remains until the lease expires.
-    const leaving = first.release().then(() => session.alive);
+  /** Releases a place in the line, or a permit, after an error. Returns the error for the caller. */
+  async #giveUp({ session, interruption }: Call, grant: Grant, error: unknown): Promise<unknown> {
+    // If the session is lost, the claim remains until the lease expires.
+    const leaving = grant.release().then(() => session.alive);
     const { clock } = session.authority;
     if (await interruption.waitForConfirmation(clock, leaving).catch(() => false)) return error;
     return unconfirmedEndError(error, interruption, this.name);
@@ -236,13 +234,16 @@ export class Semaphore {
 
   /** Takes a free slot if the comparison `allowed` is true. */
   async #take(
-    { session, permits, line }: Call,
+    call: Call,
     allowed: Compare,
     interruption: Interruption,
   ): Promise<Permit | undefined> {
+    const { session, permits } = call;
     const { engine, clock, random } = session.authority;
+    const readPermits = (): Promise<Permits> =>
+      session.call(() => engine.range(prefixRange(permits)), interruption);
     for (;;) {
-      const { kvs } = await session.call(() => engine.range(prefixRange(permits)), interruption);
+      const { kvs } = await readPermits();
       this.#checkLimit(kvs);
       const slot = this.#freeSlot(permits, kvs, random);
       if (slot === undefined) return undefined;
@@ -278,10 +279,10 @@ export class Semaphore {
       );
       if (result.applied) {
         session.ensureAlive(result.header);
-        const permit = this.#permit({ session, line }, key, slot, result.revision);
+        const permit = this.#permit(call, key, slot, result.revision);
         const [, present] = result.results ?? [];
-        // A client with another number of permits may have taken one since the first read.
-        if (present?.type === 'range') await this.#checkOthers(permit, present.kvs);
+        // If the first answer was lost, so was the result of its read.
+        await this.#checkOthers(call, permit, present?.type === 'range' ? present : readPermits());
         return permit;
       }
       const [check] = result.results;
@@ -289,12 +290,7 @@ export class Semaphore {
     }
   }
 
-  #permit(
-    { session, line }: Pick<Call, 'session' | 'line'>,
-    key: Bytes,
-    slot: number,
-    createRevision: number,
-  ): Permit {
+  #permit({ session, line }: Call, key: Bytes, slot: number, createRevision: number): Permit {
     const { engine } = session.authority;
     const compare = [hasCreateRevision(key, createRevision)];
     const end = (): Promise<TxnResult> =>
@@ -329,12 +325,16 @@ export class Semaphore {
     return slot;
   }
 
-  async #checkOthers(permit: Permit, kvs: readonly KeyValue[]): Promise<void> {
+  /** A client with another number of permits may have taken one between the first read and the write. */
+  async #checkOthers(
+    call: Call,
+    permit: Permit,
+    present: Permits | Promise<Permits>,
+  ): Promise<void> {
     try {
-      this.#checkLimit(kvs);
+      this.#checkLimit((await present).kvs);
     } catch (error) {
-      await permit.release();
-      throw error;
+      throw await this.#giveUp(call, permit, error);
     }
   }
 

@@ -1,6 +1,7 @@
 /** Calls whose answers from the authority are slow, lost or out of date. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, it } from 'vitest';
+import { text } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
@@ -98,4 +99,27 @@ it('detach fails if the grant is released before its answer has arrived', async 
     return result;
   };
   await expect(grant.detach({ ttl: '1h' })).rejects.toMatchObject({ code: 'grant-lost' });
+});
+
+it('a semaphore notices another number of permits although the answer to its write was lost', async () => {
+  await using other = new Client(inner, { log: () => {} });
+  await hf.session();
+  let isFirst = true;
+  engine.txn = async (request, options) => {
+    const isTake = request.success?.some(
+      (one) => one.type === 'put' && text(one.key).includes('permit/'),
+    );
+    if (!isTake || !isFirst) return await inner.txn(request, options);
+    isFirst = false;
+    // One of the two permits has a slot other than the one that the request takes.
+    const permits = [
+      await other.semaphore('s', 2).acquire(),
+      await other.semaphore('s', 2).acquire(),
+    ];
+    await permits.find(({ slot }) => slot === 0)!.release();
+    await inner.txn(request, options);
+    throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
+  };
+  await expect(hf.semaphore('s', 1).acquire()).rejects.toThrow('used with 2 permits elsewhere');
+  expect(await other.semaphore('s', 2).tryAcquire()).toBeDefined();
 });
