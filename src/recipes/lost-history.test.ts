@@ -77,17 +77,20 @@ it('renewDetached goes on with a new session when its session is lost', async ()
   expect(await hf.renewDetached(detached)).toBe(3_600_000);
 });
 
-it('renewDetached reports an unknown outcome if it is aborted before the answer arrives', async () => {
-  const detached = await (await connect('a').lock('x').acquire()).detach({ ttl: '1h' });
-  const { lease } = (await engine.range(prefixRange(utf8('x/')))).kvs[0]!;
-  const controller = new AbortController();
-  const keepAlive = engine.keepAlive.bind(engine);
-  vi.spyOn(engine, 'keepAlive').mockImplementation(async (id, call) => {
-    const answer = await keepAlive(id, call);
-    if (id !== lease) return answer;
-    controller.abort();
-    return new Promise(() => {});
-  });
-  const renewal = connect('b').renewDetached(detached, { signal: controller.signal });
-  await expect(renewal).rejects.toMatchObject({ outcome: 'unknown' });
-});
+it.each(['renewDetached', 'resume'] as const)(
+  '%s reports an unknown outcome if it is aborted during the renewal',
+  async (method) => {
+    const detached = await (await connect('a').lock('x').acquire()).detach({ ttl: '1h' });
+    const { lease } = (await engine.range(prefixRange(utf8('x/')))).kvs[0]!;
+    const controller = new AbortController();
+    const keepAlive = engine.keepAlive.bind(engine);
+    vi.spyOn(engine, 'keepAlive').mockImplementation(async (id, call) => {
+      const answer = await keepAlive(id, call);
+      if (id !== lease) return answer;
+      controller.abort();
+      return new Promise(() => {});
+    });
+    const renewal = connect('b')[method](detached, { signal: controller.signal });
+    await expect(renewal).rejects.toMatchObject({ outcome: 'unknown' });
+  },
+);

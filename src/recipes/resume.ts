@@ -2,7 +2,7 @@
 import { utf8 } from '../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { tokenEra } from '../model/token.ts';
-import type { KeyValue, LeaseId, TxnResult } from '../model/transaction.ts';
+import type { KeyValue, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { type ClientContext, withLimits, withSession } from './call/context.ts';
 import type { Duration } from './call/duration.ts';
@@ -48,23 +48,24 @@ export function renewDetached(
   text: string,
   options: WaitOptions = {},
 ): Promise<number> {
-  return withDetached(
-    context,
-    text,
-    options,
-    async (session, { detached, claim: { lease } }, interruption) => {
-      const { engine } = session.authority;
-      try {
-        const { ttlMs } = await session.call(() => engine.keepAlive(lease), interruption);
-        return ttlMs;
-      } catch (error) {
-        if (HoldfastError.is(error, 'lease-not-found')) throw endedError(detached);
-        // The renewal may have been applied although the call no longer waits for the answer.
-        throw interruption.interrupted ? withOutcome(error, 'unknown') : error;
-      }
-    },
-    true,
-  );
+  return withDetached(context, text, options, renew, true);
+}
+
+/** Renews the lease of a detached claim, and returns its TTL in ms. */
+async function renew(
+  session: Session,
+  { detached, claim: { lease } }: Found,
+  interruption: Interruption,
+): Promise<number> {
+  const { engine } = session.authority;
+  try {
+    const { ttlMs } = await session.call(() => engine.keepAlive(lease), interruption);
+    return ttlMs;
+  } catch (error) {
+    if (HoldfastError.is(error, 'lease-not-found')) throw endedError(detached);
+    // The renewal may have been applied although the call no longer waits for the answer.
+    throw interruption.interrupted ? withOutcome(error, 'unknown') : error;
+  }
 }
 
 /** `isRepeatable`: the work runs again if the session is lost during it. */
@@ -99,7 +100,7 @@ async function withDetached<T>(
         // The text may have been used in a lost history, and both holders would have the same token and order.
         if (tokenEra(BigInt(detached.token)) !== session.era) {
           // A restored lock stays taken until its lease ends, because its holder may still run.
-          await ensureRenewable(session, claim.lease, detached, interruption);
+          await ensureRenewable(session, { detached, claim }, interruption);
           await interruption.race(deleterOf(session, claim)());
           throw endedError(detached);
         }
@@ -115,7 +116,7 @@ async function resumeOn(
   interruption: Interruption,
 ): Promise<Grant> {
   const { identity, id, authority } = session;
-  await ensureRenewable(session, claim.lease, detached, interruption);
+  await ensureRenewable(session, { detached, claim }, interruption);
   const { key, createRevision } = claim;
   const deleteClaim = deleterOf(session, claim);
   const value = utf8(JSON.stringify({ ...parseRecord(claim.value), ...identity }));
@@ -157,14 +158,12 @@ function deleterOf(session: Session, { key, createRevision }: KeyValue): () => P
  */
 async function ensureRenewable(
   session: Session,
-  lease: LeaseId,
-  detached: DetachedGrant,
+  found: Found,
   interruption: Interruption,
 ): Promise<void> {
   try {
-    await session.call(() => session.authority.engine.keepAlive(lease), interruption);
+    await renew(session, found, interruption);
   } catch (error) {
-    if (HoldfastError.is(error, 'lease-not-found')) throw endedError(detached);
     // The lease may belong to another user.
     if (!HoldfastError.is(error, 'permission-denied')) throw error;
   }
