@@ -165,11 +165,18 @@ test.each(['leaver', 'acme/leaver'])(
     expect([await exists(own), await exists(foreign)]).toEqual(['does not exist', 'done']);
 
     // As if the server had stopped before it revoked the lease.
-    const { id: left } = await fixture.engine.grantLease({ ttlMs: 1e12 });
-    const record = { key: utf8(`\0lease/${leaseHex(left)}`), value: utf8(name), lease: left };
-    await fixture.engine.txn({ success: [{ type: 'put', ...record }] });
+    const leftoverLease = async (): Promise<LeaseId> => {
+      const { id } = await fixture.engine.grantLease({ ttlMs: 1e12 });
+      const record = { key: utf8(`\0lease/${leaseHex(id)}`), value: utf8(name), lease: id };
+      await fixture.engine.txn({ success: [{ type: 'put', ...record }] });
+      return id;
+    };
+    const beforeRetry = await leftoverLease();
+    await expect(root.unary(AuthService.UserDelete, { name })).rejects.toThrow('not found');
+    expect(await exists(beforeRetry)).toBe('does not exist');
+    const beforeAdd = await leftoverLease();
     await add();
-    expect(await exists(left)).toBe('does not exist');
+    expect(await exists(beforeAdd)).toBe('does not exist');
   },
 );
 

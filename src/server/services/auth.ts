@@ -43,6 +43,12 @@ export function authService(backend: Backend): Handler[] {
     await backend.access.settled();
     return header();
   };
+  /** A deleted user still has leases if the server stopped during the deletion. */
+  const revokeLeftoverLeases = async (call: Call, name: string): Promise<void> => {
+    backend.requireOperator(call);
+    await backend.access.reload();
+    if (!backend.access.state.users.has(name)) await backend.leaseOwners.revokeAll(name);
+  };
   /** A method that only changes users and roles. */
   const changing = <M extends Method>(
     method: M,
@@ -77,10 +83,7 @@ export function authService(backend: Backend): Handler[] {
     unary(AuthService.UserAdd, async (request, call) => {
       backend.requireOperator(call);
       const user = await newUser(backend, request);
-      // If the server stopped after the deletion of an earlier user of this name, that user may still have leases.
-      await backend.access.reload();
-      const { users: present } = backend.access.state;
-      if (!present.has(user.name)) await backend.leaseOwners.revokeAll(user.name);
+      await revokeLeftoverLeases(call, user.name);
       const act = describeAct(AuthService.UserAdd, request)!;
       return change(call, act, (state) => users.addUser(state, user));
     }),
@@ -96,6 +99,8 @@ export function authService(backend: Backend): Handler[] {
     unary(AuthService.UserDelete, async (request, call) => {
       const { name } = request;
       const act = describeAct(AuthService.UserDelete, request)!;
+      // An earlier call may have deleted the user and then failed.
+      await revokeLeftoverLeases(call, name);
       await change(call, act, (state) => users.deleteUser(state, name));
       await backend.leaseOwners.revokeAll(name);
       return header();
