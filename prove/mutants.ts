@@ -26,12 +26,13 @@ const COMMAND_TESTS = ['test/help-examples', 'test/command-line'];
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed } = context;
-  const count = Number(options.count ?? (long ? 60 : 4));
+  const wanted = Number(options.count ?? (long ? 60 : 4));
   const copy = join(scratch, 'copy');
   for (const name of trackedFiles('.')) cpSync(name, join(copy, name), { recursive: true });
   symlinkSync(join(process.cwd(), 'node_modules'), join(copy, 'node_modules'));
   const folder = typeof options.folder === 'string' ? options.folder : 'src';
-  const mutations = choose(folder, count, seededRandom(seed));
+  const mutations = choose(folder, wanted, seededRandom(seed));
+  const count = mutations.length;
   const unnoticed: Mutation[] = [];
   let isControlClean = true;
   for (const mutation of mutations) {
@@ -58,14 +59,16 @@ function trackedFiles(pattern: string): string[] {
   return stdout.split('\n').filter((file) => file !== '');
 }
 
-/** Any file is as likely as any other, whatever its length. */
+/** Any file is as likely as any other, whatever its length. Returns fewer faults if the folder has no more. */
 function choose(folder: string, count: number, random: Random): Mutation[] {
   const files = trackedFiles(`${folder}/*.ts`)
     .filter((file) => !/\.test\.ts$|^src\/testing\/|\/gen\//.test(file))
     .map((file) => mutationsOf(file, readFileSync(file, 'utf8')));
   const chosen: Mutation[] = [];
   while (chosen.length < count) {
-    const mutations = random.pick(files.filter((left) => left.length > 0));
+    const candidates = files.filter((left) => left.length > 0);
+    if (candidates.length === 0) break;
+    const mutations = random.pick(candidates);
     const mutation = random.pick(mutations);
     mutations.splice(mutations.indexOf(mutation), 1);
     if (changesCode(readFileSync(mutation.file, 'utf8'), mutation)) chosen.push(mutation);
