@@ -1,6 +1,9 @@
 /**
  * Reads ranges in transactions that also write. Short ranges are read during the evaluation of the commit,
  * while all other requests wait. Long ranges are read after it, from a snapshot.
+ *
+ * A large read must be scheduled through `CallOptions.inTurn`, which accounts for its time and memory. Whether a read is
+ * large follows from what it does read, because an estimate can be evaded with orders and filters.
  */
 import type { Bytes } from '../base/bytes.ts';
 import { interval, isSingle } from '../model/range.ts';
@@ -17,6 +20,11 @@ import { bytesOfPair, PAIR_BYTES, ReadLimit, VISIT_BYTES } from './read-limit.ts
 import { finishSync, STEP_BYTES, type Steps } from './steps.ts';
 import type { Snapshot, Table, TableReader } from './table.ts';
 
+/** Thrown for a transaction that reads so much that it must be scheduled through `inTurn` first. */
+export const LARGE_READ: Error = new Error('the transaction reads much');
+
+/** A fixed charge for each range, because many short ranges take as long as a long one. */
+export const RANGE_BYTES = 512;
 /** Charged to the read limit for each key read while other requests wait. Allows 64 Ki keys, or about 80 ms. */
 const WAITED_PAIR_BYTES = 768;
 /**
@@ -28,6 +36,8 @@ const ROLLBACK_BYTES = 16 * 1024 * 1024;
 export class CommitReads {
   readonly #table: Table;
   readonly #limit = new ReadLimit();
+  /** Bytes left before the current request counts as a large read. */
+  #room = 0;
   /** Measures the last long read, which has not been charged to the limit yet. */
   #uncounted: (() => number) | undefined;
   /** Reads of earlier revisions. They begin before the request changes anything. */
@@ -40,11 +50,18 @@ export class CommitReads {
   }
 
   /** Starts the next request. */
-  begin(): void {
+  begin(allowsLargeRead: boolean): void {
+    this.#room = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
     this.#limit.reset();
     this.#uncounted = undefined;
     if (this.#past.size > 0) this.#past.clear();
     if (this.unfinished.length > 0) this.unfinished = [];
+  }
+
+  /** Counts bytes that the current request has read. Throws `LARGE_READ` if they are too many. */
+  charge(bytes: number): void {
+    this.#room -= bytes;
+    if (this.#room < 0) throw LARGE_READ;
   }
 
   /** Cancels the long reads of a refused request. */
@@ -58,7 +75,7 @@ export class CommitReads {
     if ((request.revision ?? 0) <= 0) return;
     this.#countLong();
     const past = this.#readLater(request, true);
-    this.#limit.add(STEP_BYTES + resultBytes(request, past));
+    this.#limit.add(STEP_BYTES + resultBytes(request, past) + WAITED_PAIR_BYTES * past.kvs.length);
     this.#past.set(request, past);
   }
 
@@ -68,11 +85,14 @@ export class CommitReads {
     this.#countLong();
     const short = finishSync(readRange(this.#table, request));
     if (!short) return this.#readLater(request, false);
-    this.#limit.add(resultBytes(request, short.value));
+    const bytes = resultBytes(request, short.value);
+    this.charge(RANGE_BYTES + bytes);
+    this.#limit.add(bytes + WAITED_PAIR_BYTES * short.value.kvs.length);
     return short.value;
   }
 
   #readLater(request: RangeOperation, isPast: boolean): RangeOperationResult {
+    if (Number.isFinite(this.#room)) throw LARGE_READ;
     const result: RangeOperationResult = { type: 'range', kvs: [], more: false, count: 0 };
     const steps = readLater(this.#table.snapshot(), request, isPast, result);
     if (steps.next().done) return result;
@@ -112,23 +132,19 @@ function* readLater(
 }
 
 function resultBytes(request: RangeRequest, { kvs, count }: RangeOperationResult): number {
-  let bytes = VISIT_BYTES * keysVisited(request, count) + WAITED_PAIR_BYTES * kvs.length;
+  let bytes = VISIT_BYTES * keysVisited(request, count);
   for (const pair of kvs) bytes += bytesOfPair(pair);
   return bytes;
 }
 
-/** Measures a range without reading it into memory. Stops at `enough`. */
-export function estimateRangeBytes(
-  table: TableReader,
-  request: RangeRequest,
-  enough: number = Number.POSITIVE_INFINITY,
-): number {
+/** Measures a range without reading it into memory. */
+function estimateRangeBytes(table: TableReader, request: RangeRequest): number {
   const { start, end } = interval(request);
   let left = keysVisited(request, Number.POSITIVE_INFINITY);
   let bytes = 0;
   const add = (stored: Bytes, record: Bytes): boolean => {
     bytes += PAIR_BYTES + stored.length + record.length;
-    return --left > 0 && bytes < enough;
+    return --left > 0;
   };
   const reverse = request.sortOrder === 'descend';
   table.scan(liveKey(start), liveEnd(end), add, { borrow: true, reverse });

@@ -34,10 +34,10 @@ import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch.ts
 import { refusedWatch } from '../model/watch-queue.ts';
 import { backupTooSlow, dump } from './backup.ts';
 import { checkNumber, checkRange, checkTxn, type Limits, type TxnCounts } from './check.ts';
+import { LARGE_READ } from './commit-reads.ts';
 import { aheadOfBacklog, Committer } from './committer.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
-import { LARGE_READ } from './large-reads.ts';
 import { dataBytes, decodeState, headerOf, IDENTITY_KEY, STATE_KEY } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { PastTables } from './past.ts';

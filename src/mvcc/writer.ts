@@ -22,15 +22,15 @@ import type {
   KeyValue,
   LeaseId,
   OperationResult,
+  PlainOperation,
   PutOperation,
   Revision,
   TxnRequest,
 } from '../model/transaction.ts';
 import { isPlain } from '../model/txn-contents.ts';
 import { ChangeLimit, writtenBytes } from './change-limit.ts';
-import { CommitReads } from './commit-reads.ts';
+import { CommitReads, RANGE_BYTES } from './commit-reads.ts';
 import { satisfies, valueBytesCompared } from './compare.ts';
-import { type Branch, LARGE_READ, RANGE_BYTES, remainingReadBudget } from './large-reads.ts';
 import {
   attachmentEnd,
   attachmentKey,
@@ -55,7 +55,7 @@ import {
   withRevision,
 } from './layout.ts';
 import { VISIT_BYTES } from './read-limit.ts';
-import { STEP_BYTES, type Steps } from './steps.ts';
+import type { Steps } from './steps.ts';
 import type { Table } from './table.ts';
 
 /** A lease with more keys ends in several revisions, so that other requests wait for at most about 50 ms. */
@@ -97,6 +97,18 @@ interface Entry {
   readonly record: Bytes | undefined;
 }
 
+/**
+ * The branch that a transaction takes. All comparisons, including nested ones, are evaluated before its first
+ * operation runs.
+ */
+interface Branch {
+  readonly succeeded: boolean;
+  readonly steps: readonly (
+    | PlainOperation
+    | { readonly type: 'branch'; readonly branch: Branch }
+  )[];
+}
+
 export class Writer implements LeaseKeys {
   readonly #table: Table;
   readonly #leases: LeaseRegister;
@@ -122,8 +134,6 @@ export class Writer implements LeaseKeys {
   /** Keys that the comparisons of the current request have visited in ranges, and bytes of their values. */
   #comparedKeys = 0;
   #comparedBytes = 0;
-  /** Bytes left before the current request counts as a large read. */
-  #readRoom = 0;
 
   constructor(
     table: Table,
@@ -168,14 +178,12 @@ export class Writer implements LeaseKeys {
     this.#revision++;
   }
 
-  /** If the transaction reads much and `allowsLargeRead` is false, throws `LARGE_READ` before anything changes. */
+  /** If the transaction reads much and `allowsLargeRead` is false, throws `LARGE_READ` and changes nothing. */
   txn(request: TxnRequest, allowsLargeRead = true): Evaluated {
     this.#comparedKeys = 0;
     this.#comparedBytes = 0;
-    this.#readRoom = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
+    this.#reads.begin(allowsLargeRead);
     const branch = this.#chooseBranch(request);
-    if (!allowsLargeRead && remainingReadBudget(branch, this.#table, this.#readRoom) < 0)
-      throw LARGE_READ;
     const results = this.#runOrUndo(branch);
     const { unfinished } = this.#reads;
     return { succeeded: branch.succeeded, results, revision: this.#finish(), unfinished };
@@ -244,7 +252,7 @@ export class Writer implements LeaseKeys {
 
   #satisfies(compare: Compare): boolean {
     if (isSingle(compare)) return satisfies(compare, this.#recordToCompare(compare.key));
-    this.#readRoom -= RANGE_BYTES;
+    this.#reads.charge(RANGE_BYTES);
     const range = interval(compare);
     let found = false;
     let all = true;
@@ -276,8 +284,7 @@ export class Writer implements LeaseKeys {
   }
 
   #countCompared(bytes: number): void {
-    this.#readRoom -= VISIT_BYTES + bytes;
-    if (this.#readRoom < 0) throw LARGE_READ;
+    this.#reads.charge(VISIT_BYTES + bytes);
     this.#comparedBytes += bytes;
     const isTooLong = ++this.#comparedKeys > COMPARED_KEYS_MAX;
     if (isTooLong || this.#comparedBytes > COMPARED_BYTES_MAX) throw tooMuchCompared();
@@ -341,7 +348,6 @@ export class Writer implements LeaseKeys {
 
   /** Runs the branch. A range can exceed the read limit after earlier writes, and then these are undone. */
   #runOrUndo(branch: Branch): OperationResult[] {
-    this.#reads.begin();
     try {
       this.#checkBranch(branch);
       return this.#run(branch);
