@@ -185,6 +185,13 @@ test('a user without write permission gets no lease, so that it cannot fill the 
   expect(await outcomeOf(engine.grantLease({ ttlMs: 60_000 }))).toBe('permission denied');
 });
 
+test('a user without write permission cannot revoke an empty lease that has no owner', async () => {
+  const { engine } = await as('owner');
+  const { id } = await engine.grantLease({ id: 78n, ttlMs: 60_000 });
+  expect(await outcomeOf((await as('reader')).engine.revokeLease(id))).toBe('permission denied');
+  expect(await outcomeOf(engine.revokeLease(id))).toBe('done');
+});
+
 test('a user cannot write attempt keys of its own lease where it has no write permission', async () => {
   const { engine } = await as('owner');
   const { id } = await engine.grantLease({ ttlMs: 60_000 });

@@ -105,6 +105,8 @@ export class LeaseAccess {
     const isOwn = authorizer.owns(call.identity, id);
     if (isOwn && (use === 'show' || use === 'renew')) return;
     if (!isOwn && owner !== undefined) this.#authorizeForeignLease(id, owner, use, call);
+    // A lease without owner and keys would otherwise be open to users without any permission.
+    if (owner === undefined && use === 'write') authorizer.authorizeGrant(call.identity);
     const right = use === 'read' || use === 'write' ? use : undefined;
     const { state } = access;
     const gaps = right ? authorizer.gaps(call.identity, right) : [];
