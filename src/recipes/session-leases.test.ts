@@ -115,6 +115,20 @@ it('a process whose health check does not end is not healthy', async () => {
   expect(grant.lossReason).toBe('unhealthy');
 });
 
+it('writes under a lease that has ended do not keep an unhealthy process in office', async () => {
+  const clock = new ManualClock();
+  const hf = new Client(engine, { clock, health: { healthy: () => false }, log: () => {} });
+  onTestFinished(() => hf.close());
+  const grant = await hf.lock('x').acquire();
+  for (let i = 0; i < 11; i++) {
+    const writing = hf.transact((txn) => txn.put('k', 'v', 12_345n));
+    await expect(writing).rejects.toMatchObject({ code: 'lease-not-found' });
+    clock.advance(1_000);
+    await turn();
+  }
+  expect(grant.lossReason).toBe('unhealthy');
+});
+
 it('a run that loses its grant during the work does not say that nothing happened', async () => {
   const hf = new Client(engine, { log: () => {} });
   onTestFinished(() => hf.close());

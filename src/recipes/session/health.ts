@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.ts';
 import type { Duration } from '../call/duration.ts';
 import { withTimeout } from '../call/interruption.ts';
 
-/** While the process is not healthy, it renews no lease and takes no grant, so that another process can take over. */
+/** Runs before each renewal. After a failed check, the process renews no lease and takes no grant, so that another can take over. */
 export interface HealthCheck {
   /** The lease is not renewed if this returns false, rejects, or does not settle in time. */
   readonly healthy?: (() => boolean | Promise<boolean>) | undefined;

@@ -325,7 +325,7 @@ export class Session implements AsyncDisposable {
     const isLeaseGone = HoldfastError.is(error, 'lease-not-found');
     if (isLeaseGone) {
       // The missing lease may be that of another holder. A renewal shows whether it is this one.
-      const renewing = this.#renew();
+      const renewing = this.#renew({ isProbe: true });
       await (interruption ? interruption.race(renewing) : renewing);
       const lost = this.#checkLoss();
       if (lost) throw attempt > 0 ? lostInFlight(lost) : lost;
@@ -384,7 +384,8 @@ export class Session implements AsyncDisposable {
     }
   }
 
-  async #renew(): Promise<void> {
+  /** A probe has passed no health check, so it does not extend the deadline. */
+  async #renew({ isProbe = false } = {}): Promise<void> {
     try {
       await this.#delayLeases.renew((id) => this.#send(() => this.authority.engine.keepAlive(id)));
       const sentAtMs = this.authority.clock.now();
@@ -395,6 +396,7 @@ export class Session implements AsyncDisposable {
         this.abandon();
         return;
       }
+      if (isProbe) return;
       this.#problem = undefined;
       const leftMs = this.remainingMs;
       this.#extendDeadline(sentAtMs, Math.min(ttlMs, this.ttlMs));
