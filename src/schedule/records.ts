@@ -90,7 +90,7 @@ export interface ScheduleStatus {
   /** Absent if the expression has no further moment. */
   readonly next: Date | undefined;
   /**
-   * `late`: the next tick should have started, so no process with this schedule runs, or none reaches the authority.
+   * `late`: a tick should have started or continued, so no process with this schedule runs, or none reaches the authority.
    */
   readonly state: 'waiting' | 'running' | 'paused' | 'late';
   /** The ticks that run now, or wait for a process or a retry. */
@@ -117,13 +117,18 @@ export function statusOf(
 }
 
 function stateOf(
-  { nextMs, paused, delayMs = 0 }: ScheduleState,
+  { nextMs, paused, delayMs = 0, open, seenMs }: ScheduleState,
   isRunning: boolean,
   wallMs: number,
 ): ScheduleStatus['state'] {
   if (isRunning) return 'running';
   if (paused) return 'paused';
-  return nextMs !== undefined && nextMs + delayMs < wallMs - LATE_MS_MAX ? 'late' : 'waiting';
+  // The moment of a back-filled tick does not show since when it has waited.
+  const readyMs = open
+    .filter(({ isBackfill }) => !isBackfill)
+    .map(({ atMs, notBeforeMs = 0 }) => Math.max(atMs, notBeforeMs, seenMs));
+  if (nextMs !== undefined) readyMs.push(nextMs + delayMs);
+  return readyMs.some((ms) => ms < wallMs - LATE_MS_MAX) ? 'late' : 'waiting';
 }
 
 /** Such as `2 attempts; taken over; Error: no paper`. */

@@ -1,5 +1,6 @@
 /** Tests the steps of a schedule's state, which are pure functions. */
 import { describe, expect, test } from 'vitest';
+import { statusOf } from './records.ts';
 import {
   backfill,
   define,
@@ -155,9 +156,33 @@ test.each([
 
 test("a tick that is due during a retry is an overlap, also with missed: 'all'", () => {
   const { state, tick } = started(hourly(), at(1));
-  const retry = { ...attempt(at(1), at(2.4)), tick: { ...tick, attempts: 2 }, startedMs: at(1.7) };
+  const retry = {
+    ...attempt(at(1), at(2.4)),
+    tick: { ...tick, attempts: 2, failures: 1 },
+    startedMs: at(1.7),
+  };
   const { reports } = finish(state, { ...RULES, missed: 'all' }, retry, { state: 'done' });
   expect(reports[0]).toMatchObject({ atMs: at(2), state: 'skipped' });
+});
+
+test("a tick that is due during a short takeover still runs with missed: 'all'", () => {
+  const rules = { ...RULES, missed: 'all' } as const;
+  const lost = start(hourly(), rules, at(1), acceptAnyTick);
+  const again = start(lost.state, rules, at(3.8), acceptAnyTick);
+  const end = { ...attempt(at(1), at(4.1)), tick: again.started!, startedMs: at(3.8) };
+  const { state, reports } = finish(again.state, rules, end, { state: 'done' });
+  expect(reports).toMatchObject([{ atMs: at(1), state: 'done' }]);
+  expect(state.nextMs).toBe(at(4));
+});
+
+test('a schedule is late when no process takes over a lost tick, but not before a retry is due', () => {
+  const statusAt = (state: ScheduleState, hours: number): string =>
+    statusOf({ name: 's', state: { ...state, seenMs: at(1) }, runningMs: [] }, at(hours)).state;
+  const { state } = started(hourly(), at(1));
+  expect([statusAt(state, 1.01), statusAt(state, 1.1)]).toEqual(['waiting', 'late']);
+  const rules = { ...RULES, retries: 1, backOffMs: HOUR_MS / 2 };
+  const failed = finish(state, rules, attempt(at(1), at(1)), { state: 'failed' }).state;
+  expect([statusAt(failed, 1.4), statusAt(failed, 1.6)]).toEqual(['waiting', 'late']);
 });
 
 test('a slow job that always fails builds no backlog', () => {

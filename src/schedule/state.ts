@@ -294,7 +294,7 @@ function keepNewestWaiting(step: Step, { overlap, missed }: Rules): Step {
 
 /** Whether a scheduled tick would have ended before the next one, if it had started on time. */
 function isOnlyLate(expression: Expression, { tick, startedMs, endedMs }: Attempt): boolean {
-  if (tick.attempts > 1 || tick.isRequested) return false;
+  if (tick.failures > 0 || tick.isRequested) return false;
   const nextMs = nextMoment(expression, tick.atMs) ?? Number.POSITIVE_INFINITY;
   return tick.atMs + endedMs - startedMs < nextMs;
 }
