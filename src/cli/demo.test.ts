@@ -1,6 +1,6 @@
 /** Runs `holdfast demo` as a process. */
 import { afterEach, expect, test } from 'vitest';
-import { holdfast, type Run, saying } from '../../test/servers/holdfast.ts';
+import { holdfast, type Run, waitForOutput } from '../../test/servers/holdfast.ts';
 
 const runs: Run[] = [];
 afterEach(() => {
@@ -15,8 +15,8 @@ function demo(): Run {
 
 test('a worker that was paused is refused, and the refusal is reported to the authority', async () => {
   const run = demo();
-  const [, url] = await saying(run, /console: (http:\/\/127\.0\.0\.1:\d+)\//);
-  const [, token] = await saying(run, /stale: token (\d+) < mark \d+/);
+  const [, url] = await waitForOutput(run, /console: (http:\/\/127\.0\.0\.1:\d+)\//);
+  const [, token] = await waitForOutput(run, /stale: token (\d+) < mark \d+/);
   const key = btoa(`.holdfast/refused/${token}/`);
   const body = JSON.stringify({ key, range_end: btoa(`.holdfast/refused/${token}0`) });
   let count: string | undefined;
@@ -31,7 +31,7 @@ test('a worker that was paused is refused, and the refusal is reported to the au
 
 test('workers end with the demo, also the one that is paused', async () => {
   const run = demo();
-  await saying(run, /is paused/);
+  await waitForOutput(run, /is paused/);
   run.child.kill('SIGKILL');
   expect(await run.ended).toBeNull();
 });

@@ -3,7 +3,7 @@ import { HoldfastError } from '../model/errors.ts';
 import type { Command, Commands } from './command.ts';
 import { suggest } from './suggestion.ts';
 
-/** Other commands are listed at the end. */
+/** The sections of the command list. Commands that are not named here come last. */
 const GROUPS: Readonly<Record<string, readonly string[]>> = {
   'Run commands': ['run', 'lead', 'cooldown', 'cron'],
   'Locks by hand': ['ls', 'who', 'take', 'renew', 'release', 'break', 'token'],

@@ -11,7 +11,7 @@ import { connect as connectTls } from 'node:tls';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
 import { freePort, installed } from '../../test/servers/daemon.ts';
-import { holdfast, type Serving, saying, serving } from '../../test/servers/holdfast.ts';
+import { holdfast, type Serving, serving, waitForOutput } from '../../test/servers/holdfast.ts';
 import { utf8 } from '../base/bytes.ts';
 import { eventually, within } from '../testing/waiting.ts';
 import { KVService } from '../wire/messages/methods.ts';
@@ -55,7 +55,7 @@ function certificate(name: string): { cert: string; key: string } {
 }
 
 /** The common name of the certificate that the server uses for a new connection. */
-async function shown(port: number): Promise<string> {
+async function servedCommonName(port: number): Promise<string> {
   const socket = connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false });
   await once(socket, 'secureConnect');
   const { CN } = socket.getPeerCertificate().subject;
@@ -79,7 +79,7 @@ describe('signals', () => {
     request.write(Buffer.from([0, 0, 0, 0, 9]));
     await clientOf(run.port).unary(KVService.Put, { key: utf8('a') });
     run.child.kill('SIGTERM');
-    await saying(run, /"draining"/);
+    await waitForOutput(run, /"draining"/);
     expect(run.child.exitCode).toBeNull();
     run.child.kill('SIGINT');
     expect(await run.ended).toBe(1);
@@ -94,7 +94,7 @@ describe('signals', () => {
     socket.write(`POST /v3/kv/put HTTP/1.1\r\n${head}\r\n\r\n`);
     await once(socket, 'data');
     run.child.kill('SIGTERM');
-    await saying(run, /"draining"/);
+    await waitForOutput(run, /"draining"/);
     await within(once(socket, 'close'), 'the end of the connection', 5_000);
     expect(await run.ended).toBe(0);
   });
@@ -103,7 +103,7 @@ describe('signals', () => {
     const run = await started();
     await clientOf(run.port).unary(KVService.Put, { key: utf8('a') });
     run.child.kill('SIGINT');
-    await saying(run, /"draining"/);
+    await waitForOutput(run, /"draining"/);
     run.child.kill('SIGINT');
     expect(await run.ended).toBe(0);
     expect(run.stderr()).toContain('"stopped"');
@@ -114,14 +114,14 @@ describe('signals', () => {
     async () => {
       const [old, fresh] = [certificate('old.example'), certificate('new.example')];
       const run = await started('--cert', old.cert, '--key', old.key);
-      expect(await shown(run.port)).toBe('old.example');
+      expect(await servedCommonName(run.port)).toBe('old.example');
       writeFileSync(old.cert, 'no certificate');
-      await saying(run, /"certificates not reloaded"/);
-      expect(await shown(run.port)).toBe('old.example');
+      await waitForOutput(run, /"certificates not reloaded"/);
+      expect(await servedCommonName(run.port)).toBe('old.example');
       writeFileSync(old.cert, readFileSync(fresh.cert));
       writeFileSync(old.key, readFileSync(fresh.key));
-      await saying(run, /"certificates reloaded"/);
-      expect(await shown(run.port)).toBe('new.example');
+      await waitForOutput(run, /"certificates reloaded"/);
+      expect(await servedCommonName(run.port)).toBe('new.example');
     },
   );
 });
@@ -153,25 +153,31 @@ async function connectOnce(port: number): Promise<void> {
   socket.destroy();
 }
 
+/** Starts a server, lets it fill the pipe `log`, and checks that it still answers. */
+async function serveWithFullLog(log: number) {
+  const port = await freePort();
+  const listen = ['--listen', String(port), '--log-level', 'debug'];
+  const run = holdfast(['serve', '--engine', 'memory:', ...listen], log);
+  children.push(run.child);
+  const client = clientOf(port);
+  await eventually(
+    () =>
+      client.unary(KVService.Put, { key: utf8('a') }).then(
+        () => true,
+        () => false,
+      ),
+    'the server to answer',
+    30_000,
+  );
+  for (let line = 0; line < LINES; line++) await connectOnce(port);
+  await client.unary(KVService.Put, { key: utf8('a') });
+  return { run, client };
+}
+
 describe('a log with a paused reader', () => {
   test('delays no request, and continues when the reader resumes', async () => {
     const { log, reader, read } = await stoppedReader();
-    const port = await freePort();
-    const listen = ['--listen', String(port), '--log-level', 'debug'];
-    const run = holdfast(['serve', '--engine', 'memory:', ...listen], log);
-    children.push(run.child);
-    const client = clientOf(port);
-    await eventually(
-      () =>
-        client.unary(KVService.Put, { key: utf8('a') }).then(
-          () => true,
-          () => false,
-        ),
-      'the server to answer',
-      30_000,
-    );
-    for (let line = 0; line < LINES; line++) await connectOnce(port);
-    await client.unary(KVService.Put, { key: utf8('a') });
+    const { run, client } = await serveWithFullLog(log);
     reader.kill('SIGCONT');
     await eventually(() => read().split('connection accepted').length > 600, 'the log to be read');
     run.child.kill('SIGTERM');
@@ -184,22 +190,7 @@ describe('a log with a paused reader', () => {
 
   test('does not prevent the server from ending', async () => {
     const { log, reader } = await stoppedReader();
-    const port = await freePort();
-    const listen = ['--listen', String(port), '--log-level', 'debug'];
-    const run = holdfast(['serve', '--engine', 'memory:', ...listen], log);
-    children.push(run.child);
-    const client = clientOf(port);
-    await eventually(
-      () =>
-        client.unary(KVService.Put, { key: utf8('a') }).then(
-          () => true,
-          () => false,
-        ),
-      'the server to answer',
-      30_000,
-    );
-    for (let line = 0; line < LINES; line++) await connectOnce(port);
-    await client.unary(KVService.Put, { key: utf8('a') });
+    const { run, client } = await serveWithFullLog(log);
     client.destroy();
     run.child.kill('SIGTERM');
     expect(await within(run.ended, 'the server to end', 10_000)).toBe(0);
@@ -225,7 +216,7 @@ describe('a log with a paused reader', () => {
     closeSync(log);
   });
 
-  test('that stays full loses lines, and contains their number', async () => {
+  test('drops lines while the pipe is full, and later reports how many', async () => {
     const { log, reader, read } = await stoppedReader();
     const program = `
       const { logger } = await import('${bundled('src/cli/log.ts')}');

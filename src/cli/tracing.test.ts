@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
-import { type Serving, saying, serving } from '../../test/servers/holdfast.ts';
+import { type Serving, serving, waitForOutput } from '../../test/servers/holdfast.ts';
 
 const PRELOAD = bundled('test/support/preload-spans.ts');
 
@@ -18,7 +18,7 @@ async function stopped(run: Serving): Promise<string> {
 test('a server that is started with an SDK records spans', async () => {
   const run = await serving(['--engine', 'memory:'], ['--import', PRELOAD]);
   await ask(run);
-  await saying(run, /span etcdserverpb\.KV\/Range/);
+  await waitForOutput(run, /span etcdserverpb\.KV\/Range/);
   expect(await stopped(run)).toContain('tracing with OpenTelemetry');
 });
 

@@ -19,7 +19,7 @@ export const ERROR_CODES = {
   compacted: 'The revision asked for has been compacted away.',
   'future-revision': 'The revision asked for does not exist yet.',
   'no-space':
-    'The store is full; delete keys. On etcd and PostgreSQL then compact, and disarm the alarm.',
+    'The store is full. Delete keys. On etcd and PostgreSQL, also compact and disarm the alarm.',
   'lease-not-found': 'The lease does not exist, has expired or was revoked.',
   'lease-exists': 'A lease with this id already exists.',
   'lease-ttl-too-large': 'The time to live is beyond the limit.',
@@ -43,9 +43,9 @@ export const ERROR_CODES = {
   'filesystem-unsuitable': 'This file system lacks a guarantee that the store needs.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
   'era-regressed':
-    'The authority was restored from older data; raise its era first. Or a different authority answers at its address.',
+    'Either the authority was restored from older data (raise its era), or a different authority answers at its address.',
   'not-acquired':
-    'The lock, permit or leadership was not free within the wait, or a stock has fewer free units.',
+    'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
   'session-lost': 'The session ended; what it held is gone.',
   'grant-lost': 'The grant is no longer held.',
   'not-leader': 'The caller is not the leader.',
@@ -113,7 +113,7 @@ export type LossReason =
   | 'released'
   | 'closed';
 
-export interface ErrorOptions extends ErrorDetails {
+export interface HoldfastErrorOptions extends ErrorDetails {
   readonly outcome?: Outcome;
   readonly cause?: unknown;
 }
@@ -124,7 +124,7 @@ export class HoldfastError extends Error {
   readonly outcome: Outcome;
   readonly details: ErrorDetails;
 
-  constructor(code: ErrorCode, message: string, options: ErrorOptions = {}) {
+  constructor(code: ErrorCode, message: string, options: HoldfastErrorOptions = {}) {
     const { outcome, cause, ...details } = options;
     super(message, cause === undefined ? undefined : { cause });
     this.code = code;

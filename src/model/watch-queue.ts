@@ -10,7 +10,7 @@ import { AsyncQueue } from '../base/queue.ts';
 import { abortError, HoldfastError } from './errors.ts';
 import type { Header } from './transaction.ts';
 import {
-  type ListenedWatch,
+  type ListenableWatch,
   type Watch,
   type WatchBatch,
   type WatchListener,
@@ -38,7 +38,7 @@ export class QueueMemory {
   }
 }
 
-export class WatchQueue implements ListenedWatch {
+export class WatchQueue implements ListenableWatch {
   readonly created: Promise<Header>;
   readonly #producer: WatchProducer;
   readonly #memory: QueueMemory;

@@ -1,6 +1,6 @@
 /** Watches that pass on the batches of other watches. */
 import { HoldfastError } from './errors.ts';
-import type { ListenedWatch, Watch, WatchBatch } from './watch.ts';
+import type { ListenableWatch, Watch, WatchBatch } from './watch.ts';
 import { WatchQueue } from './watch-queue.ts';
 
 export interface RelayOptions {
@@ -36,8 +36,8 @@ export function relayWatch(source: Watch, options: RelayOptions): Watch {
 }
 
 /** Returns the watch itself if it supports listeners. Otherwise its batches are read into a queue. */
-export function supportListener(watch: Watch): ListenedWatch {
-  if ('listen' in watch) return watch as ListenedWatch;
+export function supportListener(watch: Watch): ListenableWatch {
+  if ('listen' in watch) return watch as ListenableWatch;
   const batches = watch[Symbol.asyncIterator]();
   let isReading = false;
   const read = async (): Promise<void> => {

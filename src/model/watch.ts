@@ -67,7 +67,7 @@ export interface WatchListener {
 }
 
 /** A watch that supports a listener instead of iteration. */
-export interface ListenedWatch extends Watch {
+export interface ListenableWatch extends Watch {
   /** Whether the watch was closed or has failed. Its listener may not have got the last batches yet. */
   readonly hasEnded: boolean;
   /** Call this once. Several watches may deliver the same batch object. */

@@ -10,7 +10,7 @@
 import { HoldfastError } from '../model/errors.ts';
 import type { Revision } from '../model/transaction.ts';
 import type {
-  ListenedWatch,
+  ListenableWatch,
   Watch,
   WatchBatch,
   WatchListener,
@@ -38,7 +38,7 @@ class ResumingWatch implements WatchProducer, WatchListener {
   readonly #request: WatchRequest;
   #next: Revision;
   /** The watch on the current engine; `undefined` until it is created. */
-  #inner: ListenedWatch | undefined;
+  #inner: ListenableWatch | undefined;
   /** The reader has requested progress. From then on it gets all notifications. */
   #isProgressWanted = false;
 

@@ -6,7 +6,7 @@ import { type Clock, ManualClock } from '../base/clock.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import type { Operation } from '../model/transaction.ts';
-import type { ListenedWatch, WatchBatch } from '../model/watch.ts';
+import type { ListenableWatch, WatchBatch } from '../model/watch.ts';
 import { LocalEngine } from './local-engine.ts';
 
 const WATCHES = 1_200;
@@ -21,7 +21,7 @@ function slowClock(): Clock {
 
 class Crowd {
   readonly revisions: number[][] = [];
-  readonly watches: ListenedWatch[] = [];
+  readonly watches: ListenableWatch[] = [];
   /** The most batches between two turns of the event loop. */
   mostAtOnce = 0;
   /** All batches, also those without events. */
@@ -44,7 +44,7 @@ class Crowd {
       seen.push(...events.map(({ kv }) => kv.modRevision));
       upTo = header.revision;
     };
-    const watch = engine.watch({ key: utf8(key), progressNotify: true }) as ListenedWatch;
+    const watch = engine.watch({ key: utf8(key), progressNotify: true }) as ListenableWatch;
     watch.listen({ full: false, onBatch, onError: () => {} });
     this.watches.push(watch);
     this.revisions.push(seen);

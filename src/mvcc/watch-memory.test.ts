@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import type { Operation } from '../model/transaction.ts';
-import type { Event, ListenedWatch, Watch, WatchBatch } from '../model/watch.ts';
+import type { Event, ListenableWatch, Watch, WatchBatch } from '../model/watch.ts';
 import type { WatchQueue } from '../model/watch-queue.ts';
 
 const MIB = 2 ** 20;
@@ -36,10 +36,10 @@ test('watches of different ranges share the events', async () => {
   };
   for (const end of ['k1', 'k2', 'l', 'm']) {
     const watch = engine.watch({ key: utf8('k'), end: utf8(end), prevKv: end === 'l' });
-    (watch as ListenedWatch).listen(listener);
+    (watch as ListenableWatch).listen(listener);
   }
   await engine.txn({ success: [put('k0'), put('k1')] });
-  const [one, both, withFormer, alsoBoth] = batches as [
+  const [one, both, withPrevKv, alsoBoth] = batches as [
     WatchBatch,
     WatchBatch,
     WatchBatch,
@@ -47,7 +47,7 @@ test('watches of different ranges share the events', async () => {
   ];
   expect(one.events).toHaveLength(1);
   expect(one.events[0]).toBe(both.events[0]);
-  expect(withFormer.events[1]).toBe(both.events[1]);
+  expect(withPrevKv.events[1]).toBe(both.events[1]);
   expect(alsoBoth).toBe(both);
 });
 
@@ -84,7 +84,7 @@ test('past events for readers that do not read take limited memory, too', async 
     watch.listen(listener);
     return watch;
   });
-  // `compact` is called only to wait: it first lets the watches catch up until their readers are full.
+  // Wait until the watches have filled their listener. `compact` waits for that before it starts.
   await engine.compact(1);
   expect(received).toHaveLength(1);
   const queued = watches.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);

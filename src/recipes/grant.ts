@@ -292,7 +292,7 @@ export class Grant implements AsyncDisposable {
     if (call.interrupted) call.dispose();
     call.throwIfInterrupted();
     // Fails the call when the session is lost or the client closes, because the claim ends with the session.
-    call.on((fail) => session.onLoss(fail));
+    call.interruptOn((fail) => session.onLoss(fail));
     // Once the grant has ended, the client could otherwise close the session as idle.
     session.activeCalls++;
     // The signal must abort before another process can use the lock.

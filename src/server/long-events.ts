@@ -13,6 +13,8 @@ import { WatchResponse, type WatchResponseInit } from '../wire/messages/gen/rpc.
 const FRAGMENT_BYTES = 2 * 2 ** 20;
 /** Size of the pieces in which a fragment is sent. */
 const PIECE_BYTES = 32_768;
+/** An upper estimate of what the encoding of an event adds to its key and values. */
+const ENCODING_BYTES = 100;
 
 interface Fragment {
   readonly length: number;
@@ -20,8 +22,8 @@ interface Fragment {
   encoded(): Bytes;
 }
 
-/** Memory that several streams share. */
-export class SharedMemory {
+/** Accounts for memory that several streams share. */
+export class SharedMemoryCharge {
   readonly #bytes: number;
   readonly #holders = new Set<(bytes: number) => void>();
 
@@ -30,8 +32,8 @@ export class SharedMemory {
   }
 
   /**
-   * Adds a holder. The memory is charged to one holder at a time: `setCharge` gets the bytes when the charge
-   * moves to this holder, and with 0 when it ends. Call the returned function when the events have been sent.
+   * Adds a holder. Only the oldest holder is charged: `setCharge` is called with the size when its turn begins, and
+   * with 0 when it ends. Call the returned function when the events have been sent.
    */
   hold(setCharge: (bytes: number) => void): () => void {
     if (this.#holders.size === 0) setCharge(this.#bytes);
@@ -47,7 +49,7 @@ export class SharedMemory {
   }
 }
 
-export class LongEvents extends SharedMemory {
+export class LongEvents extends SharedMemoryCharge {
   readonly #events: readonly Event[];
   #fragments: readonly Fragment[] | undefined;
 
@@ -58,7 +60,7 @@ export class LongEvents extends SharedMemory {
   }
 
   /**
-   * Yields the framed response, or one response for each fragment, in pieces. The first piece
+   * Yields the bytes to send: one response, or one per fragment if `isFragmented`. The first piece
    * of a response holds its head. The others are views of the shared encoded events.
    */
   *pieces(head: WatchResponseInit, isFragmented: boolean): Generator<Bytes> {
@@ -103,7 +105,7 @@ export function splitEvents(events: readonly Event[]): (readonly Event[])[] {
   let bytes = 0;
   for (const event of events) {
     const { kv, prevKv } = event;
-    const size = 100 + kv.key.length + kv.value.length + (prevKv?.value.length ?? 0);
+    const size = ENCODING_BYTES + kv.key.length + kv.value.length + (prevKv?.value.length ?? 0);
     if (bytes > 0 && bytes + size > FRAGMENT_BYTES) {
       fragments.push([]);
       bytes = 0;

@@ -13,7 +13,7 @@ import { eventToWire } from '../wire/messages/convert.ts';
 import { WatchResponse, type WatchResponseInit } from '../wire/messages/gen/rpc.ts';
 import type { StreamCall } from '../wire/net/grpc-server.ts';
 import type { Backend } from './backend.ts';
-import { LongEvents, SharedMemory, splitEvents } from './long-events.ts';
+import { LongEvents, SharedMemoryCharge, splitEvents } from './long-events.ts';
 
 export interface WatchOutlet {
   /** While this is true, do not call `sendEvents`; wait for `onRoom`. */
@@ -81,7 +81,7 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
 
   /** Counts a long batch for only one of the streams that share it. */
   #hold(batch: WatchBatch): void {
-    const memory = LONG.get(batch) ?? new SharedMemory(weighEvents(batch.events));
+    const memory = LONG.get(batch) ?? new SharedMemoryCharge(weighEvents(batch.events));
     LONG.set(batch, memory);
     let counted = 0;
     const count = (bytes: number): void => {
@@ -146,7 +146,7 @@ export class ObjectOutlet implements WatchOutlet, AsyncIterable<WatchResponseIni
 
 type Fragments = readonly WatchResponseInit['events'][];
 
-const LONG = new WeakMap<WatchBatch, SharedMemory>();
+const LONG = new WeakMap<WatchBatch, SharedMemoryCharge>();
 const WHOLE = new WeakMap<WatchBatch, Fragments>();
 const SPLIT = new WeakMap<WatchBatch, Fragments>();
 

@@ -38,7 +38,7 @@ export function holdfast(
 }
 
 /** Resolves when the output matches the pattern. */
-export async function saying(run: Run, pattern: RegExp): Promise<RegExpExecArray> {
+export async function waitForOutput(run: Run, pattern: RegExp): Promise<RegExpExecArray> {
   for (;;) {
     const match = pattern.exec(run.stderr());
     if (match) return match;
@@ -57,6 +57,6 @@ export async function serving(
   nodeArgs: readonly string[] = [],
 ): Promise<Serving> {
   const run = holdfast(['serve', '--listen', '0', ...args], 'pipe', nodeArgs);
-  const [, port] = await saying(run, /"url":"https?:\/\/127\.0\.0\.1:(\d+)"/);
+  const [, port] = await waitForOutput(run, /"url":"https?:\/\/127\.0\.0\.1:(\d+)"/);
   return { ...run, port: Number(port) };
 }

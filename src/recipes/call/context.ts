@@ -33,9 +33,8 @@ export interface ClientContext {
    */
   readonly beginCall: (fail: (error: unknown) => void) => () => void;
   /**
-   * Undefined until the client closes. Settles after `close` has resolved and its caller has continued. Failing calls
-   * wait for it before they throw. Otherwise an uncaught error could end the program before the `process.exit()` that
-   * follows `await close()`.
+   * Undefined until the client closes. Failing calls wait for this promise before they throw. It settles only after the
+   * code that follows `await close()` has run. Otherwise an uncaught error could end the program before that code.
    */
   readonly closing: () => Promise<void> | undefined;
 }
@@ -70,7 +69,7 @@ export async function withLimits<T>(
   checkOptions(options, names as OptionNames<WaitOptions>);
   const interruption = new Interruption();
   try {
-    interruption.on(beginCall).limit(authority.clock, options);
+    interruption.interruptOn(beginCall).limit(authority.clock, options);
     return await work(interruption);
   } catch (error) {
     if (closing()) await closing();
@@ -148,7 +147,7 @@ export interface SessionRetry {
  * Only for work that may start again, such as waiting in a line.
  */
 export async function withSession<T>(
-  { authority, session: find, log }: ClientContext,
+  { authority, session: getSession, log }: ClientContext,
   { ttl, onLost, mayRetry, ignoreHealth }: SessionRetry,
   interruption: Interruption | undefined,
   work: (session: Session) => Promise<T>,
@@ -164,9 +163,8 @@ export async function withSession<T>(
         const pause = backOff(authority, attempt - 1);
         await (interruption ? interruption.race(pause) : pause);
       }
-      const found = find(ttl);
-      const opening = found instanceof Promise && interruption ? interruption.race(found) : found;
-      session = opening instanceof Promise ? await opening : opening;
+      const found = getSession(ttl);
+      session = found instanceof Promise ? await (interruption?.race(found) ?? found) : found;
       session.activeCalls++;
       if (session.isUnhealthy && !ignoreHealth) {
         throw new HoldfastError('unavailable', 'the health check of this process fails');
@@ -176,15 +174,15 @@ export async function withSession<T>(
       // The caller may end the process with this error, so the locks of the session must be free by then.
       if (session?.lossReason === 'closed') await session.close();
       const lost = HoldfastError.is(error, 'session-lost');
-      // Failed work may have had an effect, whatever the cause. Interrupted work reports its own outcome, unless the
-      // session was lost, too.
+      // Take the outcome from the error if the work failed or its session was lost. Work that was only interrupted
+      // reports its own outcome.
       const hasFailed = lost || !interruption?.interrupted;
       const workError = session && hasFailed && isRetryable(error) ? error : undefined;
       isInDoubt ||= workError?.outcome === 'unknown';
       if (interruption && isInDoubt) interruption.hasUnknownWrite = true;
       const isOver = interruption?.interrupted || !isRetryable(error);
       if (isOver || (workError && mayRetry?.(workError) === false)) {
-        // If both have happened, reports the interruption: the session may have been lost much earlier.
+        // If the call was interrupted and its session was lost, report the interruption: the loss may be much older.
         const reason = lost && interruption?.interrupted ? interruption.error : error;
         throw isInDoubt ? withOutcome(reason, 'unknown') : reason;
       }

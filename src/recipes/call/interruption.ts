@@ -55,7 +55,7 @@ export class Interruption {
   /** If `call` is interrupted, this instance is interrupted too. */
   constructor(call?: Interruption) {
     this.#state = call ? call.#state : newCallState();
-    if (call) this.on(call.onInterrupt);
+    if (call) this.interruptOn(call.onInterrupt);
   }
 
   /** The last error of a request. It becomes the cause if the call times out. */
@@ -124,7 +124,7 @@ export class Interruption {
   }
 
   /** Interrupts when `subscribe` calls its callback. `subscribe` returns a function that unsubscribes. */
-  on(subscribe: (fail: (error: unknown) => void) => () => void): this {
+  interruptOn(subscribe: (fail: (error: unknown) => void) => () => void): this {
     this.#cleanups.push(subscribe((error) => this.interrupt(error)));
     return this;
   }

@@ -413,7 +413,7 @@ export class LockClaim {
 
 /** Interrupts a wait when the session is lost or the call is interrupted. */
 export function untilSessionLost(session: Session, call: Interruption | undefined): Interruption {
-  return new Interruption(call).on((fail) => session.onLoss(fail));
+  return new Interruption(call).interruptOn((fail) => session.onLoss(fail));
 }
 
 /** Whether the first request was rejected and has no other copy in flight, so that no claim exists. */

@@ -15,7 +15,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { KeyRange } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
 import type {
-  ListenedWatch,
+  ListenableWatch,
   WatchBatch,
   WatchListener,
   WatchRequest as WatchRange,
@@ -95,7 +95,7 @@ async function serveFrames(
 
 interface RunningWatch {
   readonly id: number;
-  readonly watch: ListenedWatch;
+  readonly watch: ListenableWatch;
   /** The engine of the watch. */
   readonly view: ServiceEngine;
   readonly range: KeyRange;
@@ -221,7 +221,7 @@ class WatchStream {
     const bytes = WATCH_BYTES + KEY_COPIES * (key.length + rangeEnd.length);
     const hasRoom = this.#call.countUntilEnd(bytes);
     const view = this.#backend.view(this.#call);
-    let watch: ListenedWatch | undefined;
+    let watch: ListenableWatch | undefined;
     let header: Header;
     try {
       if (!hasRoom) throw refusal('too many requests');
@@ -252,7 +252,10 @@ class WatchStream {
     this.#askForProgress(running);
   }
 
-  #open(view: ServiceEngine, range: WatchRange): Promise<{ watch: ListenedWatch; header: Header }> {
+  #open(
+    view: ServiceEngine,
+    range: WatchRange,
+  ): Promise<{ watch: ListenableWatch; header: Header }> {
     const { signal, queueKey: client } = this.#call;
     return this.#backend.remoteCalls.run('start of a watch', this.#call, async () => {
       this.#authorize(view, range);

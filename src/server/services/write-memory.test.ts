@@ -36,10 +36,10 @@ test('writes count until the engine has carried them out, also if their client h
     clientMemoryBytesMax: 4 * MIB,
   });
   const { clientMemory } = fixture.server.backend;
-  const former = fixture.client();
-  for (let i = 0; i < 2; i++) former.unary(KVService.Put, PUT).catch(() => {});
+  const leavingClient = fixture.client();
+  for (let i = 0; i < 2; i++) leavingClient.unary(KVService.Put, PUT).catch(() => {});
   await eventually(() => begun === 2, 'the writes to reach the engine');
-  former.destroy();
+  leavingClient.destroy();
   await eventually(() => clientMemory.heldBytes === 0, 'the end of the connection');
 
   const client = fixture.client();
@@ -70,10 +70,10 @@ test.each([
     const room = (0.75 * MIB) / LEASE_WRITE_BYTES;
     const request = { ID: 1n, TTL: 60 };
     while (begun < room) {
-      const [former, expected] = [fixture.client(), begun + 16];
-      for (let i = 0; i < 16; i++) former.unary(method, request).catch(() => {});
+      const [leavingClient, expected] = [fixture.client(), begun + 16];
+      for (let i = 0; i < 16; i++) leavingClient.unary(method, request).catch(() => {});
       await eventually(() => begun === expected, 'the writes to reach the engine');
-      former.destroy();
+      leavingClient.destroy();
     }
 
     const refused = await within(refusedCall(fixture.client(), method, request), 'the refusal');

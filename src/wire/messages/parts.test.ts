@@ -4,7 +4,7 @@ import { decode, encode, encodeFramed, encodeShort } from './codec.ts';
 import type { MessageType } from './descriptor.ts';
 import { LeaseTimeToLiveResponse, RangeResponse, TxnResponse } from './gen/rpc.ts';
 import { toJson, toJsonParts } from './json.ts';
-import { cutMessage, isLong } from './parts.ts';
+import { isLong, splitMessage } from './parts.ts';
 
 const pairs = (count: number, bytes = 10): object[] =>
   Array.from({ length: count }, (_, i) => ({
@@ -50,7 +50,7 @@ test.each(MESSAGES)(
   (_, type, message) => {
     expect(isLong(type, message)).toBe(true);
     expect(encodeShort(type, message)).toBeUndefined();
-    const cutting = cutMessage(type, message);
+    const cutting = splitMessage(type, message);
     let step = cutting.next();
     while (!step.done) step = cutting.next();
     const encoded = step.value.map((part) => {

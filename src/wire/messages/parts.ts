@@ -21,7 +21,7 @@ export interface Part {
 /** The approximate size of a part. */
 const PART_BYTES = 32_768;
 /**
- * `cutMessage` keeps the first parts encoded, up to this total size. It only measures later parts,
+ * `splitMessage` keeps the first parts encoded, up to this total size. It only measures later parts,
  * and `Part.encode` encodes them.
  */
 const KEPT_BYTES = 1_048_576;
@@ -87,7 +87,7 @@ function memoryOfItems(field: Field, items: readonly unknown[]): number {
 }
 
 /** Splits a message into parts and determines their lengths. */
-export function* cutMessage(type: MessageType<object>, message: object): Generator<void, Part[]> {
+export function* splitMessage(type: MessageType<object>, message: object): Generator<void, Part[]> {
   const parts: Part[] = [];
   let keptBytes = 0;
   const add = (partType: MessageType<object>, content: Loose): void => {

@@ -7,7 +7,7 @@ import { endOf } from '../../base/abort.ts';
 import type { Bytes } from '../../base/bytes.ts';
 import { framePrefix } from '../grpc/message-reader.ts';
 import { RESPONSE_HEADERS } from '../grpc/request.ts';
-import { cutMessage, type Part } from '../messages/parts.ts';
+import { type Part, splitMessage } from '../messages/parts.ts';
 import type { ServerCall } from './grpc-server-call.ts';
 import type { TimeSlicer } from './time-slicer.ts';
 
@@ -21,7 +21,7 @@ export async function sendInParts(
   timeSlicer: TimeSlicer,
 ): Promise<void> {
   const { queueKey } = call.session;
-  const cutting = cutMessage(call.method.response, message);
+  const cutting = splitMessage(call.method.response, message);
   const parts = await timeSlicer.run(cutting, queueKey, () => call.isOver, endOf(call));
   if (!parts) return;
   const length = parts.reduce((sum, part) => sum + part.length, 0);
