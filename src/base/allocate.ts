@@ -9,9 +9,10 @@
  */
 import type { Bytes } from './bytes.ts';
 
-const SLAB_BYTES = 8_192;
+/** Small, because a client can arrange that each piece that the server keeps for it lies in another slab. */
+const SLAB_BYTES = 2_048;
 /** Larger arrays get memory of their own, because a slab would hold too few of them. */
-const PIECE_BYTES_MAX = 1_024;
+const PIECE_BYTES_MAX = 512;
 
 let slab = new ArrayBuffer(SLAB_BYTES);
 let used = 0;

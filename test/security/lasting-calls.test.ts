@@ -4,7 +4,7 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from 'nod
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { ManualClock } from '../../src/base/clock.ts';
 import { systemClock } from '../../src/base/system.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
@@ -21,9 +21,13 @@ import {
   HealthService,
   KVService,
   LockService,
+  WatchService,
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
+import { ClientMemoryBudget } from '../../src/wire/net/client-memory-budget.ts';
 import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcServer } from '../../src/wire/net/grpc-server.ts';
+import { listen } from '../../src/wire/net/server.ts';
 import { refusedCall, ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;
@@ -140,6 +144,32 @@ test('a stream keeps nothing of the requests that it has handed on', async () =>
     }),
   );
   expect(bytes).toBeLessThan(50 * LONG);
+});
+
+test('requests that wait in a stream take about the memory that is counted for them', async () => {
+  const grpc = new GrpcServer();
+  // This handler takes no request.
+  grpc.bidiStream(WatchService.Watch, async function* () {
+    yield await new Promise<never>(() => {});
+  });
+  const budget = new ClientMemoryBudget(2 ** 28);
+  const server = await listen({ port: 0, budget, accept: (session) => grpc.accept(session) });
+  const client = new GrpcClient({ port: server.port });
+  onTestFinished(() => {
+    client.destroy();
+    return server.close();
+  });
+  const request = { createRequest: { filters: new Array(228).fill(0) } };
+  const [streams, requests] = [200, 100];
+  const bytes = await retainedBytes(async () => {
+    for (let i = 0; i < streams; i++) {
+      const stream = client.stream(WatchService.Watch);
+      for (let k = 0; k < requests; k++) stream.send(request);
+    }
+    await eventually(() => budget.heldBytes > streams * requests * 490, 'the requests to arrive');
+    return server;
+  });
+  expect(bytes).toBeLessThan(2 * budget.heldBytes);
 });
 
 test('the audit log keeps no long texts of clients while it limits their entries', async () => {

@@ -1,6 +1,6 @@
 /** The server side of a streaming gRPC call. */
 import { endOf } from '../../base/abort.ts';
-import type { Bytes } from '../../base/bytes.ts';
+import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import { AsyncQueue } from '../../base/queue.ts';
 import { MessageReader } from '../grpc/message-reader.ts';
 import { RESPONSE_HEADERS, type RequestHead } from '../grpc/request.ts';
@@ -26,7 +26,7 @@ import { REQUESTS_PER_TURN } from './time-slicer.ts';
 const QUEUE_BYTES = 65_536;
 /** The approximate memory of a call and its handler in addition to the stream. */
 const CALL_BYTES = 4_096;
-/** Estimated memory of a decoded request in addition to its encoded size, which may be 0. */
+/** Estimated memory of a request in addition to its encoded size, which may be 0. */
 const REQUEST_BYTES = 256;
 
 /** A request of a stream is counted by its encoded size, so it must not decode into long lists. */
@@ -35,10 +35,9 @@ export const STREAM_FIELDS_MAX = 256;
 /** The limit is low, because thousands of calls may send the same long message at the same time. */
 const PIECES_BACKLOG_BYTES = 32_768;
 
+/** A request waits in encoded form, because the decoded one can take many times the memory that is counted for it. */
 interface Queued {
-  readonly request: object;
-  /** Estimated memory. */
-  readonly bytes: number;
+  message: Bytes;
 }
 
 /**
@@ -121,7 +120,11 @@ export class StreamCall extends ServerCall {
     return this.#take(this.#queue.shift()!) as Request;
   }
 
-  #take({ request, bytes }: Queued): object {
+  #take(queued: Queued): object {
+    const { message } = queued;
+    // The suspended iterator still refers to the entry.
+    queued.message = EMPTY;
+    const bytes = message.length + REQUEST_BYTES;
     this.#queuedBytes -= bytes;
     this.#takenBytes = bytes;
     this.#noteHeld();
@@ -129,7 +132,12 @@ export class StreamCall extends ServerCall {
       this.stream.credit(this.#owed);
       this.#owed = 0;
     }
-    return request;
+    try {
+      return decode(this.method.request, message, STREAM_FIELDS_MAX);
+    } catch (error) {
+      this.fail(error);
+      throw CALL_IS_OVER;
+    }
   }
 
   protected get arrivingSinceMs(): number {
@@ -143,8 +151,7 @@ export class StreamCall extends ServerCall {
       reader.push(bytes);
       for (let message = reader.next(); message !== undefined; message = reader.next()) {
         this.#arrivingSinceMs = Number.POSITIVE_INFINITY;
-        const request = decode(this.method.request, message, STREAM_FIELDS_MAX);
-        this.#received(request, message.length + REQUEST_BYTES);
+        this.#received(message);
         if (this.isOver) return;
       }
       if (reader.pending === 0) this.#arrivingSinceMs = Number.POSITIVE_INFINITY;
@@ -174,11 +181,11 @@ export class StreamCall extends ServerCall {
     this.#held = held;
   }
 
-  #received(request: object, bytes: number): void {
+  #received(message: Bytes): void {
     this.#start();
     if (this.isOver) return;
-    this.#queuedBytes += bytes;
-    this.#queue.push({ request, bytes });
+    this.#queuedBytes += message.length + REQUEST_BYTES;
+    this.#queue.push({ message: new Uint8Array(message) });
   }
 
   onEnd(): void {
