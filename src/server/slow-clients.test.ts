@@ -118,3 +118,19 @@ test('a change that waits for earlier writes delays neither other changes nor ot
   await followed;
   await other.close();
 });
+
+test('the leases of a deleted user end while the deletion waits for earlier writes', async () => {
+  await open(engine);
+  const { id } = await backend.authorizedView(callOf('ann'), []).grantLease({ ttlMs: 60_000 });
+  const earlierWrites = deferred<void>();
+  backend.access.onChange(() => earlierWrites.promise);
+  const { run } = services(backend, new Readiness()).get(AuthService.UserDelete.path)!;
+  const removed = run({ name: 'ann' } as never, callOf('root')) as Promise<object>;
+  const hasEnded = (): Promise<boolean> =>
+    engine.leaseInfo(id).then(
+      () => false,
+      () => true,
+    );
+  await eventually(hasEnded, 'the end of the lease').finally(() => earlierWrites.resolve());
+  await removed;
+});

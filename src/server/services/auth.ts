@@ -29,8 +29,7 @@ export function authService(backend: Backend): Handler[] {
   const header = async (): Promise<HeaderOnly> => ({
     header: backend.header((await backend.reads.status()).header),
   });
-  /** Stores an operator's change. A permission that it revokes ends before the response is sent. */
-  const change = async (call: Call, act: Act, transition: Transition): Promise<HeaderOnly> => {
+  const commit = async (call: Call, act: Act, transition: Transition): Promise<void> => {
     backend.requireOperator(call);
     const allowed: Transition = (state) => {
       // Checked again, because another operator may have deleted the caller in between.
@@ -40,6 +39,10 @@ export function authService(backend: Backend): Handler[] {
     await backend.audit.inSameTransaction(call, act, (makeAddition) =>
       backend.access.commit(allowed, makeAddition),
     );
+  };
+  /** Stores an operator's change. A permission that it revokes ends before the response is sent. */
+  const change = async (call: Call, act: Act, transition: Transition): Promise<HeaderOnly> => {
+    await commit(call, act, transition);
     await backend.access.settled();
     return header();
   };
@@ -101,7 +104,11 @@ export function authService(backend: Backend): Handler[] {
       const act = describeAct(AuthService.UserDelete, request)!;
       // An earlier call may have deleted the user and then failed.
       await revokeLeftoverLeases(call, name);
-      await change(call, act, (state) => users.deleteUser(state, name));
+      await commit(call, act, (state) => users.deleteUser(state, name));
+      // Free the user's locks before the wait for earlier writes, which any user can make long.
+      await backend.leaseOwners.revokeAll(name);
+      await backend.access.settled();
+      // One of those writes may have recorded another lease.
       await backend.leaseOwners.revokeAll(name);
       return header();
     }),
