@@ -41,9 +41,6 @@ function results(): string {
 Each section names the command that measured it, on a machine with two virtual cores that clients and servers
 share. Other machines give other figures; compare the ratios. *Must* is the limit below or above which the command fails.
 
-The figures of \`npm run bench -- server\` were measured before the store moved from LMDB to
-[plain files](../docs/adr/0131-the-embedded-store-in-plain-files.md).
-
 ${parts.length > 0 ? parts.join('\n\n') : 'Nothing has been measured yet.'}
 `;
 }
