@@ -48,7 +48,7 @@ async function run(context: Context): Promise<Report> {
   }
   const noticed = count - unnoticed.length;
   return {
-    ok: noticed >= count * FOUND_MIN && isControlClean,
+    ok: noticed >= wanted * FOUND_MIN && isControlClean,
     results: { faults: count, noticed, 'share that the tests notice': noticed / count },
     control: { what: 'the same tests without the fault', broke: noticed > 0 && isControlClean },
   };
