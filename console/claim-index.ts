@@ -1,7 +1,7 @@
 /** The claims below a prefix: built from one read, then updated by the events of a watch. */
 import { type Bytes, compareBytes, text } from '../src/base/bytes.ts';
 import type { Header, KeyValue, RangeResult } from '../src/model/transaction.ts';
-import type { Event } from '../src/model/watch.ts';
+import type { Event } from '../src/model/watch/watch.ts';
 import { Claims, type Line } from '../src/recipes/line/find-lines.ts';
 import type { Changes } from './changes.ts';
 

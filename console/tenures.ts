@@ -7,7 +7,7 @@
  * estimated.
  */
 import { text } from '../src/base/bytes.ts';
-import type { Event } from '../src/model/watch.ts';
+import type { Event } from '../src/model/watch/watch.ts';
 import {
   type Claim,
   Claims,

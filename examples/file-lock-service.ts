@@ -18,7 +18,7 @@ import { prefixRange } from '../src/model/range.ts';
 import { makeToken } from '../src/model/token.ts';
 import { eventually } from '../src/testing/waiting.ts';
 import { LeaseService, LockService } from '../src/wire/messages/methods.ts';
-import { GrpcClient } from '../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { type EtcdCluster, startEtcdCluster } from '../test/servers/etcd.ts';
 import { type Serving, serving } from '../test/servers/holdfast.ts';
 import { startCuttableProxy } from './support/partition.ts';

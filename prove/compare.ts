@@ -17,7 +17,7 @@ import type { Method } from '../src/wire/messages/descriptor.ts';
 import { toJson } from '../src/wire/messages/json.ts';
 import { KVService, LeaseService, WatchService } from '../src/wire/messages/methods.ts';
 import { attachedStatus } from '../src/wire/messages/status.ts';
-import { GrpcClient } from '../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { startEtcd } from '../test/servers/etcd.ts';
 
 interface Step {

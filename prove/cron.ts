@@ -7,18 +7,13 @@
  * Control: the same effects without the job guard. A process that was stopped then writes its bill late, although
  * another one has taken over the tick.
  */
-import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
+
+import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { compareHosts } from './cron/hosts.ts';
+import type { Part } from './cron/part.ts';
 import { runProcesses } from './cron/processes.ts';
 import { type SimulationResult, simulate } from './cron/simulation.ts';
 import { measureSpeed } from './cron/speed.ts';
-
-/** `twice` counts ticks with two effects in the control. */
-export interface Part {
-  readonly ok: boolean;
-  readonly results: Results;
-  readonly twice?: number;
-}
 
 const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
   simulation: simulateFaults,

@@ -13,8 +13,8 @@ import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { text, utf8 } from '../src/base/bytes.ts';
 import { type FileEngine, openFileEngine } from '../src/engine/file/engine.ts';
 import { segmentFile, segmentsIn } from '../src/engine/file/files.ts';
+import type { SyncThread } from '../src/engine/file/journal/sync-policy.ts';
 import { loadStore } from '../src/engine/file/load.ts';
-import type { SyncThread } from '../src/engine/file/sync-policy.ts';
 import { HoldfastError } from '../src/model/errors.ts';
 import { liveKey, valueOfRecord } from '../src/mvcc/layout.ts';
 

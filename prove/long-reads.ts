@@ -11,7 +11,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { utf8 } from '../src/base/bytes.ts';
 import { KVService, LeaseService } from '../src/wire/messages/methods.ts';
-import { GrpcClient } from '../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { ask, quantile, startChild } from './support/child.ts';
 import { runFirst } from './support/priority.ts';
 

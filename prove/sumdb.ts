@@ -7,7 +7,7 @@
 import { execFileSync } from 'node:child_process';
 import { join, resolve } from 'node:path';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
-import { generateEd25519 } from '../src/base/ed25519.ts';
+import { generateEd25519 } from '../src/base/node/ed25519.ts';
 import { parseCheckpoint, parseHashes, writeCheckpointText } from '../src/witness/checkpoint.ts';
 import {
   LOG_KEY,

@@ -10,7 +10,7 @@ import { join } from 'node:path';
 import { bundled } from '../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { type InternalFileOptions, openFileEngine } from '../src/engine/file/engine.ts';
-import type { SyncThread } from '../src/engine/file/sync-policy.ts';
+import type { SyncThread } from '../src/engine/file/journal/sync-policy.ts';
 import type { Script } from './durability/child.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type RunResult, start, strace, verify } from './durability/supervisor.ts';

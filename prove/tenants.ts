@@ -13,7 +13,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import type { TenantLimits } from '../src/server/tenants/quotas.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
-import { GrpcClient } from '../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { ask, quantile, startChild } from './support/child.ts';
 import type { Tally } from './tenants/flood.ts';
 import { QuietTenant, type Waits } from './tenants/quiet.ts';

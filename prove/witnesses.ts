@@ -11,9 +11,9 @@ import { join } from 'node:path';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { fromBase64url } from '../src/base/base64url.ts';
 import { type Bytes, EMPTY } from '../src/base/bytes.ts';
-import { generateEd25519 } from '../src/base/ed25519.ts';
+import { generateEd25519 } from '../src/base/node/ed25519.ts';
+import { systemClock } from '../src/base/node/system.ts';
 import { seededRandom } from '../src/base/random.ts';
-import { systemClock } from '../src/base/system.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
 import {
   generateSealKey,

@@ -20,6 +20,7 @@ export {
   type LossReason,
   type Outcome,
 } from './model/errors.ts';
+export type { GrantKind, GrantRecord } from './model/grant.ts';
 export type { SealedToken, Sealer, SealRequest } from './model/seal.ts';
 export { formatToken, parseToken, type Token } from './model/token.ts';
 export type { Compare, KeyValue, Revision } from './model/transaction.ts';
@@ -34,7 +35,7 @@ export type { WaitOptions } from './recipes/call/interruption.ts';
 export type { LevelLogger, Log, LogFields, LogLevel } from './recipes/call/log.ts';
 export type { Counter } from './recipes/counter.ts';
 export type { CampaignOptions, Election, Leader, Leadership } from './recipes/election.ts';
-export type { DetachOptions, Grant, GrantKind, GrantRecord } from './recipes/grant.ts';
+export type { DetachOptions, Grant } from './recipes/grant.ts';
 export type { Group, GroupEvent, JoinOptions, Member, Membership } from './recipes/group.ts';
 export type {
   AcquireResult,

@@ -9,7 +9,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../test/servers/postgres.ts';
-import { systemClock, systemRandom } from './base/system.ts';
+import { systemClock, systemRandom } from './base/node/system.ts';
 import { Client, connect } from './client.ts';
 import { openMemoryEngine } from './engine/memory/engine.ts';
 import { PostgresGuard } from './guard/postgres/guard.ts';

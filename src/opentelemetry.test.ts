@@ -17,7 +17,7 @@ import { openTelemetry } from './opentelemetry.ts';
 import { type RunningServer, serve } from './server/serve.ts';
 import { eventually } from './testing/waiting.ts';
 import { KVService, WatchService } from './wire/messages/methods.ts';
-import { GrpcClient } from './wire/net/grpc-client.ts';
+import { GrpcClient } from './wire/net/client/grpc-client.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
 

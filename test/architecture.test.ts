@@ -3,6 +3,7 @@
  * ARCHITECTURE.md draws the same table. Every ban names its replacement.
  */
 import { readFileSync } from 'node:fs';
+import { posix } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { BUNDLED } from '../scripts/bundle.mjs';
 import { missingOptional } from '../scripts/complete-lock.mjs';
@@ -21,11 +22,7 @@ import {
  * What every module that is not pure may import: basic types, and access to the clock, random
  * numbers and the file system.
  */
-const COMMON = [
-  ...['base', 'base/system.ts', 'base/ed25519.ts'],
-  ...['base/directories.ts', 'base/file-system.ts', 'base/local-socket.ts', 'base/process-lock.ts'],
-  'model',
-] as const;
+const COMMON = ['base', 'base/node', 'model'] as const;
 const ENGINE = [...COMMON, 'mvcc', 'engine/contract.ts', 'engine'] as const;
 
 /**
@@ -35,18 +32,7 @@ const ENGINE = [...COMMON, 'mvcc', 'engine/contract.ts', 'engine'] as const;
  */
 const MODULES: Readonly<Record<string, readonly string[]>> = {
   base: [],
-  'base/system.ts': ['base'],
-  'base/ed25519.ts': [],
-  'base/directories.ts': [],
-  'base/file-system.ts': [],
-  'base/local-socket.ts': ['base', 'base/system.ts', 'base/directories.ts'],
-  'base/process-lock.ts': [
-    'base',
-    'base/system.ts',
-    'base/directories.ts',
-    'base/file-system.ts',
-    'base/local-socket.ts',
-  ],
+  'base/node': ['base'],
   model: ['base'],
   mvcc: ['base', 'model', 'engine/contract.ts'],
   wire: ['base', 'model'],
@@ -145,7 +131,7 @@ const SOURCE_BANS: readonly Ban[] = [
     pattern: /\bDate\.now\(|\bnew Date\(\)|\bperformance\.now\(|\bprocess\.(hrtime|uptime)\b/,
     instead: 'a Clock (base/clock.ts)',
     except: [
-      'base/system.ts',
+      'base/node/system.ts',
       'recipes/session/watchdog.ts',
       'server/access/passwords.ts',
       'cli',
@@ -155,13 +141,13 @@ const SOURCE_BANS: readonly Ban[] = [
   {
     pattern: /\bMath\.random\(|\brandomUUID\(/,
     instead: 'a Random (base/random.ts)',
-    except: ['base/system.ts'],
+    except: ['base/node/system.ts'],
   },
   {
     // The lookbehind permits `socket.setTimeout`, which is not a timer of ours.
     pattern: /(?:globalThis\.|(?<![.\w]))set(Timeout|Interval)\(/,
     instead: 'clock.wakeAt, or sleep of base/clock.ts',
-    except: ['base/system.ts'],
+    except: ['base/node/system.ts'],
   },
   { pattern: /\bconsole\.\w+\(/, instead: 'an error or an observer', except: ['cli'] },
   { pattern: /\bprocess\.exit\(/, instead: 'an error or a hook', except: ['cli', 'cli/run'] },
@@ -171,7 +157,7 @@ const SOURCE_BANS: readonly Ban[] = [
   },
   {
     pattern: /\bmkdir(Sync)?\([^;]*recursive: true/,
-    instead: 'makeDirectory of base/directories.ts: Node.js may loop forever',
+    instead: 'makeDirectory of base/node/directories.ts: Node.js may loop forever',
   },
   { pattern: /\bexport default\b/, instead: 'a named export' },
 ];
@@ -187,7 +173,7 @@ const BANS: readonly Ban[] = [
   { pattern: /\bPromise\.try\b|\bObject\.groupBy\b|\bMap\.groupBy\b/, instead: 'a loop' },
   {
     pattern: /\.export\(\{ format: 'jwk' \}\)/,
-    instead: 'base/ed25519.ts: the process may hang on Node 20',
+    instead: 'base/node/ed25519.ts: the process may hang on Node 20',
   },
   { pattern: /\b(test|it|describe|bench)\.only\b/, instead: 'a filter on the command line' },
 ];
@@ -200,6 +186,22 @@ const LINES_MAX = 500;
 const LONGER: Readonly<Record<string, number>> = {
   // This is a parser and generator for one small language, which is easier to follow in one file.
   'scripts/generate-messages.mjs': 560,
+};
+
+/** About fifteen files are as many as a reader can survey. */
+const FOLDER_FILES_MAX = 17;
+
+/**
+ * These files hold a part of a larger class and call it back, so they import its type. An interface in between would
+ * only repeat its members.
+ */
+const PART_OF: Readonly<Record<string, string>> = {
+  'src/engine/table/savepoint.ts': './ordered-table.ts',
+  'src/recipes/session/attempt.ts': './session.ts',
+  'src/recipes/session/claim-monitor.ts': './session.ts',
+  'src/wire/http2/receiver.ts': './connection.ts',
+  'src/wire/http2/stream.ts': './connection.ts',
+  'src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
 };
 
 /** This file contains the banned patterns. */
@@ -308,6 +310,30 @@ function lengthFaults(tree: SourceTree): string[] {
     );
 }
 
+function crowdedFolders(tree: SourceTree): string[] {
+  const folders = shipped(tree).map(({ path }) => posix.dirname(path));
+  return [...new Set(folders)].filter(
+    (folder) => folders.filter((other) => other === folder).length > FOLDER_FILES_MAX,
+  );
+}
+
+/** Returns the import cycles of the tree, each as a chain of files. Imports of types count. */
+function importCycles(tree: SourceTree): string[] {
+  const cycles: string[] = [];
+  const finished = new Set<string>();
+  const visit = (path: string, chain: readonly string[]): void => {
+    if (chain.includes(path)) cycles.push([...chain.slice(chain.indexOf(path)), path].join(' → '));
+    if (chain.includes(path) || finished.has(path)) return;
+    for (const target of new Set(tree.get(path)?.imports)) {
+      if (!target.startsWith('.') || target === PART_OF[path]) continue;
+      visit(resolveFrom(path, target), [...chain, path]);
+    }
+    finished.add(path);
+  };
+  for (const path of tree.keys()) visit(path, []);
+  return cycles;
+}
+
 type Exports = Readonly<Record<string, Readonly<Record<string, string>> | string>>;
 
 /**
@@ -385,6 +411,14 @@ describe('the architecture', () => {
     expect(lengthFaults(tree)).toEqual([]);
   });
 
+  test('folders have few files', () => {
+    expect(crowdedFolders(tree)).toEqual([]);
+  });
+
+  test('no files import each other, except a class and its parts', () => {
+    expect(importCycles(tree)).toEqual([]);
+  });
+
   test('the exports of the package point to sources that list their public names', () => {
     expect(exportFaults(tree, manifest.exports)).toEqual([]);
   });
@@ -444,8 +478,8 @@ describe('control: planted faults are reported', () => {
     [
       'a pure module that uses the real clock',
       'src/mvcc/a.ts',
-      "import { systemClock } from '../base/system.ts';",
-      'src/base/system.ts',
+      "import { systemClock } from '../base/node/system.ts';",
+      'src/base/node/system.ts',
     ],
     [
       'a module that uses the testing kit',
@@ -499,7 +533,7 @@ describe('control: planted faults are reported', () => {
     const planted = plantedTree({
       'src/base/a.ts':
         '/** Like Math.random(), but seeded. */\nconst url = "http://x"; // Date.now()',
-      'src/base/system.ts': 'const wall = Date.now();',
+      'src/base/node/system.ts': 'const wall = Date.now();',
     });
     expect(banFaults(planted)).toEqual([]);
   });
@@ -530,6 +564,24 @@ describe('control: planted faults are reported', () => {
 
   test('a file that is too long', () => {
     expect(lengthFaults(plantedTree({ 'src/base/a.ts': 'x\n'.repeat(501) }))).toHaveLength(1);
+  });
+
+  test('a folder with too many files, where tests do not count', () => {
+    const folderOf = (count: number, ending: string): SourceTree =>
+      plantedTree(
+        Object.fromEntries(Array.from({ length: count }, (_, i) => [`src/base/${i}${ending}`, ''])),
+      );
+    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.ts'))).toEqual(['src/base']);
+    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.test.ts'))).toEqual([]);
+  });
+
+  test('an import cycle that is closed by a type', () => {
+    const planted = plantedTree({
+      'src/base/a.ts': "import { b } from './b.ts';\nimport { c } from './c.ts';",
+      'src/base/b.ts': "import { c } from './c.ts';\nimport type { A } from './a.ts';",
+      'src/base/c.ts': '',
+    });
+    expect(importCycles(planted)).toEqual(['src/base/a.ts → src/base/b.ts → src/base/a.ts']);
   });
 
   test('exports that point to a missing file, to a wrong file, or use export *', () => {

@@ -17,7 +17,7 @@ import {
   LockService,
   WatchService,
 } from '../src/wire/messages/methods.ts';
-import { GrpcClient } from '../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { installed } from './servers/daemon.ts';
 
 const run = promisify(execFile);

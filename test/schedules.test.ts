@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import { afterEach, expect, test, vi } from 'vitest';
 import { simulate } from '../prove/cron/simulation.ts';
 import { SOURCE_FLAGS } from '../scripts/source.mjs';
-import { command } from '../src/cli/cron.ts';
+import { command } from '../src/cli/schedules/cron.ts';
 import { MAIN } from './servers/holdfast.ts';
 
 // A busy machine may give this process little time.

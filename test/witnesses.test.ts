@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../scripts/source.mjs';
-import { systemClock } from '../src/base/system.ts';
+import { systemClock } from '../src/base/node/system.ts';
 import { openFileEngine } from '../src/engine/file/engine.ts';
 import { openMemoryEngine } from '../src/engine/memory/engine.ts';
 import { fetchSealKeys } from '../src/guard/seals/fetched-seal-keys.ts';

@@ -4,8 +4,8 @@
  */
 import grpc from '@grpc/grpc-js';
 import { KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcServer } from '../../src/wire/net/grpc-server.ts';
-import { listen } from '../../src/wire/net/server.ts';
+import { GrpcServer } from '../../src/wire/net/server/grpc-server.ts';
+import { listen } from '../../src/wire/net/server/server.ts';
 import { protobufJs } from '../../test/messages/references.ts';
 
 const HEADER = {

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { utf8 } from '../../src/base/bytes.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 
 const PUTS_PER_TXN = 100;
 const TXNS_AT_ONCE = 16;

@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { systemClock } from '../../src/base/system.ts';
+import { systemClock } from '../../src/base/node/system.ts';
 import { freePort } from '../../test/servers/daemon.ts';
 
 export interface HoldfastServer {

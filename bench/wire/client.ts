@@ -7,7 +7,7 @@ import grpc from '@grpc/grpc-js';
 import { deferred } from '../../src/base/deferred.ts';
 import { clientHeaders } from '../../src/wire/grpc/request.ts';
 import { headerValue } from '../../src/wire/http2/headers.ts';
-import { connect } from '../../src/wire/net/client.ts';
+import { connect } from '../../src/wire/net/client/client.ts';
 import { measureRate } from '../support/cycles.ts';
 
 const PATH = '/echo.Echo/Unary';

@@ -6,9 +6,9 @@ import http2 from 'node:http2';
 import grpc from '@grpc/grpc-js';
 import type { Bytes } from '../../src/base/bytes.ts';
 import { concatBytes } from '../../src/base/bytes.ts';
-import type { StreamHandler } from '../../src/wire/http2/connection.ts';
 import type { Header } from '../../src/wire/http2/headers.ts';
-import { listen } from '../../src/wire/net/server.ts';
+import type { StreamHandler } from '../../src/wire/http2/stream.ts';
+import { listen } from '../../src/wire/net/server/server.ts';
 
 const PATH = '/echo.Echo/Unary';
 

@@ -4,7 +4,7 @@ import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { utf8 } from '../../src/base/bytes.ts';
 import { prefixRange } from '../../src/model/range.ts';
-import type { Event } from '../../src/model/watch.ts';
+import type { Event } from '../../src/model/watch/watch.ts';
 import { headerToModel } from '../../src/wire/messages/convert.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { watchChanges } from '../changes.ts';

@@ -9,8 +9,8 @@ import { type Deferred, deferred } from '../../src/base/deferred.ts';
 import type { CallOptions, Capabilities, Engine } from '../../src/engine/contract.ts';
 import { abortError, HoldfastError } from '../../src/model/errors.ts';
 import type { Header } from '../../src/model/transaction.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../src/model/watch.ts';
-import { WatchQueue } from '../../src/model/watch-queue.ts';
+import { WatchQueue } from '../../src/model/watch/queue.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../src/model/watch/watch.ts';
 
 const QUEUED_BYTES_MAX = 2 ** 20;
 

@@ -17,8 +17,8 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../src/model/transaction.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../src/model/watch.ts';
-import { relayWatch } from '../../src/model/watch-relay.ts';
+import { relayWatch } from '../../src/model/watch/relay.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../src/model/watch/watch.ts';
 import { EngineWrapper } from '../../src/testing/engine-wrapper.ts';
 
 export interface Mutant {

@@ -2,8 +2,8 @@
 import { fork } from 'node:child_process';
 import type { Context } from '../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import type { Part } from '../cron.ts';
 import { nextMessage } from '../support/child.ts';
+import type { Part } from './part.ts';
 
 const HOSTS = ['UTC', 'Europe/Berlin', 'America/New_York', 'Asia/Tokyo', 'Australia/Lord_Howe'];
 

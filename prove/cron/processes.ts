@@ -9,8 +9,8 @@ import { type Client, connect } from '../../src/client.ts';
 import { type Daemon, installed } from '../../test/servers/daemon.ts';
 import { startEtcd } from '../../test/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../../test/servers/postgres.ts';
-import type { Part } from '../cron.ts';
 import { startChild } from '../support/child.ts';
+import type { Part } from './part.ts';
 
 const PROCESSES = 5;
 const SCHEDULES = 5;

@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context } from '../../scripts/experiment.ts';
 import { connect } from '../../src/client.ts';
-import type { Part } from '../cron.ts';
 import { quantile } from '../support/child.ts';
+import type { Part } from './part.ts';
 
 const IDLE_SCHEDULES = 10_000;
 const IDLE_PERCENT_MAX = 1;

@@ -9,14 +9,14 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type Bytes, getUint32, getUint48 } from '../../src/base/bytes.ts';
-import { applyChanges } from '../../src/engine/file/changes.ts';
 import {
   checkpointFile,
   checkpointsIn,
   segmentFile,
   segmentsIn,
 } from '../../src/engine/file/files.ts';
-import { BATCH_HEAD, roundToSectors } from '../../src/engine/file/journal-format.ts';
+import { applyChanges } from '../../src/engine/file/journal/changes.ts';
+import { BATCH_HEAD, roundToSectors } from '../../src/engine/file/journal/format.ts';
 import { loadStore } from '../../src/engine/file/load.ts';
 import { OrderedTable } from '../../src/engine/table/ordered-table.ts';
 import { HoldfastError } from '../../src/model/errors.ts';

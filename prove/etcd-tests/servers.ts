@@ -9,7 +9,7 @@ import { createServer, type IncomingMessage, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { TlsOptions } from 'node:tls';
-import { systemClock } from '../../src/base/system.ts';
+import { systemClock } from '../../src/base/node/system.ts';
 import type { EmbeddedOptions } from '../../src/engine/embedded-options.ts';
 import { openFileEngine } from '../../src/engine/file/engine.ts';
 import { signedTokens, type Tokens } from '../../src/server/access/tokens.ts';

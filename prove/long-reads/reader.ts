@@ -4,7 +4,7 @@
  */
 import { utf8 } from '../../src/base/bytes.ts';
 import { KVService, WatchService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { runInBackground } from '../support/priority.ts';
 
 runInBackground();

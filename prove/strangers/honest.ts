@@ -7,7 +7,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { utf8 } from '../../src/base/bytes.ts';
 import { CompareTarget } from '../../src/wire/messages/gen/rpc.ts';
 import { KVService, LeaseService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { runFirst } from '../support/priority.ts';
 
 const [port = '', token = ''] = process.argv.slice(2);

@@ -8,7 +8,7 @@ import { utf8 } from '../../src/base/bytes.ts';
 import { openFileEngine } from '../../src/engine/file/engine.ts';
 import { serve } from '../../src/server/serve.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 
 const [directory = '', mode = ''] = process.argv.slice(2);
 const KEYS = 30_000;

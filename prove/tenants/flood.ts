@@ -7,7 +7,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { utf8 } from '../../src/base/bytes.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { KVService, WatchService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { runInBackground } from '../support/priority.ts';
 
 const [port = '', token = ''] = process.argv.slice(2);

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { utf8 } from '../../src/base/bytes.ts';
 import { LeaseService, LockService } from '../../src/wire/messages/methods.ts';
-import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import type { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 
 /** Latencies in ms. */
 export interface Waits {

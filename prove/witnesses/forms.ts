@@ -9,11 +9,11 @@ import type { VerifierKey } from '../../src/witness/note.ts';
 import { parsePolicy } from '../../src/witness/policy.ts';
 import {
   dealShares,
-  parseThresholdKey,
   readShare,
   THRESHOLD,
   ThresholdCertifier,
 } from '../../src/witness/threshold.ts';
+import { parseThresholdKey } from '../../src/witness/threshold-key.ts';
 
 type Keys = SealRule['keys'];
 export type Signatures = ReadonlyMap<VerifierKey, Bytes>;

@@ -7,7 +7,6 @@
  *
  * A piece shares its `buffer` with others. Pass on the array, never `array.buffer`, and transfer neither.
  */
-import type { Bytes } from './bytes.ts';
 
 /** Small, because a client can arrange that each piece that the server keeps for it lies in another slab. */
 const SLAB_BYTES = 2_048;
@@ -18,7 +17,7 @@ let slab = new ArrayBuffer(SLAB_BYTES);
 let used = 0;
 
 /** A new array, all zero. */
-export function allocate(length: number): Bytes {
+export function allocate(length: number): Uint8Array {
   if (length > PIECE_BYTES_MAX) return new Uint8Array(length);
   if (used + length > SLAB_BYTES) {
     slab = new ArrayBuffer(SLAB_BYTES);
@@ -30,7 +29,7 @@ export function allocate(length: number): Bytes {
 }
 
 /** Copies `source` from `start` to `end`, exclusive. */
-export function copyBytes(source: Bytes, start = 0, end: number = source.length): Bytes {
+export function copyBytes(source: Uint8Array, start = 0, end: number = source.length): Uint8Array {
   const length = end - start;
   const copy = allocate(length);
   if (length > COPIED_IN_LOOP_MAX) copy.set(source.subarray(start, end));
@@ -39,7 +38,7 @@ export function copyBytes(source: Bytes, start = 0, end: number = source.length)
 }
 
 /** Writes `source` into `target` at `at` and returns the offset after it. */
-export function writeBytes(target: Bytes, at: number, source: Bytes): number {
+export function writeBytes(target: Uint8Array, at: number, source: Uint8Array): number {
   const { length } = source;
   if (length > WRITTEN_IN_LOOP_MAX) target.set(source, at);
   else for (let i = 0; i < length; i++) target[at + i] = source[i]!;

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { ManualClock, sleep, sleepAwareClock, waitUntil } from './clock.ts';
-import { systemClock } from './system.ts';
+import { systemClock } from './node/system.ts';
 
 describe('the manual clock', () => {
   test('alarms fire in order of time, then of registration, each at its own time', () => {

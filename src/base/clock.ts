@@ -1,5 +1,5 @@
 /**
- * The clock that code gets as an argument, and a manual one for tests. The machine's clock is in `system.ts`.
+ * The clock that code gets as an argument, and a manual one for tests. The machine's clock is in `node/system.ts`.
  *
  * All deadlines use `now`, which never goes back and includes the time that the machine was suspended. `wall`
  * is for display.
@@ -187,7 +187,7 @@ interface Clocks {
   wallMs(): number;
 }
 
-/** The readings from which `sleepAwareClock` is made. `system.ts` supplies those of the machine. */
+/** The readings from which `sleepAwareClock` is made. `node/system.ts` supplies those of the machine. */
 export interface TimeSources extends Clocks {
   setTimer(delayMs: number, fire: () => void, background: boolean): () => void;
 }

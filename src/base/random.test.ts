@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
+import { systemRandom } from './node/system.ts';
 import { seededRandom } from './random.ts';
-import { systemRandom } from './system.ts';
 
 const draws = (seed: number, count = 20): number[] => {
   const random = seededRandom(seed);

@@ -1,6 +1,6 @@
 /**
  * Random numbers that code gets as an argument, so that tests and simulations are repeatable (xoshiro128**,
- * seeded by splitmix32). Not for secrets: use `systemRandom` in `system.ts`.
+ * seeded by splitmix32). Not for secrets: use `systemRandom` in `node/system.ts`.
  */
 export interface Random {
   /** A number in [0, 1). */

@@ -4,3 +4,12 @@
 export function withoutCredentials(url: string): string {
   return url.replace(/^[^/]*@|(\/\/).*@/, '$1').replace(/\?.*/, '');
 }
+
+/** `decodeURIComponent`, except that malformed text is returned unchanged. */
+export function decodeComponent(part: string): string {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}

@@ -3,12 +3,12 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { command as audit } from './audit.ts';
-import { command as backup } from './backup.ts';
-import { command as guard } from './guard.ts';
-import { command as restore } from './restore.ts';
-import { command as sealKeys } from './seal-keys.ts';
-import { command as verify } from './verify.ts';
+import { command as audit } from './audit/audit.ts';
+import { command as guard } from './guards/guard.ts';
+import { command as sealKeys } from './guards/seal-keys.ts';
+import { command as backup } from './store/backup.ts';
+import { command as restore } from './store/restore.ts';
+import { command as verify } from './store/verify.ts';
 
 test.each([
   ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],

@@ -18,7 +18,7 @@ import { VERSION } from '../engine/embedded-options.ts';
 import { openEngine } from '../open-engine.ts';
 import { eventually } from '../testing/waiting.ts';
 import { AuthService } from '../wire/messages/methods.ts';
-import { GrpcClient } from '../wire/net/grpc-client.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 180_000 });

@@ -1,7 +1,7 @@
 /** Options and helpers for the commands that use locks as a client. */
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { toPath } from '../base/directories.ts';
+import { toPath } from '../base/node/directories.ts';
 import { type Client, type ClientOptions, connect } from '../client.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { isDirectory } from './command.ts';

@@ -2,7 +2,7 @@
 import { HoldfastError } from '../model/errors.ts';
 import { openToRead } from './client-options.ts';
 import type { Command, Commands } from './command.ts';
-import { readLines } from './locks.ts';
+import { readLines } from './locks/list-locks.ts';
 
 /** The limit is short, because a person waits for the completion. */
 const MS_MAX = 2_000;

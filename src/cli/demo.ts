@@ -11,14 +11,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { sleep } from '../base/clock.ts';
-import { systemClock as clock, systemRandom as random } from '../base/system.ts';
+import { systemClock as clock, systemRandom as random } from '../base/node/system.ts';
 import { type Client, connect } from '../client.ts';
 import { FencedDirectory } from '../guard/file/index.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { openEngine } from '../open-engine.ts';
 import { serve } from '../server/serve.ts';
 import type { Command } from './command.ts';
-import { listenOn } from './serve.ts';
+import { listenOn } from './serve/serve.ts';
 import { terminated } from './signals.ts';
 
 const USAGE = `holdfast demo: watch in the console how a guard refuses a worker that was paused

@@ -20,7 +20,7 @@ import {
 import { invalidArgument } from '../model/errors.ts';
 import { milliseconds } from '../recipes/call/duration.ts';
 import { type Command, runVerb } from './command.ts';
-import { table } from './locks.ts';
+import { table } from './locks/list-locks.ts';
 import { suggest } from './suggestion.ts';
 
 export const command: Command = {

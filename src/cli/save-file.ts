@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { syncDirectory } from '../base/directories.ts';
+import { syncDirectory } from '../base/node/directories.ts';
 
 /**
  * Writes to a temporary name first, so that `target` is always complete. Resolves with the number of bytes, once the

@@ -1,6 +1,6 @@
 /** Waits for the signals that end a process. */
 import { constants } from 'node:os';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 
 /** Ctrl-C can arrive twice: a terminal sends it to the whole process group, and a parent process may forward it. */
 const ECHO_MS = 300;

@@ -13,7 +13,7 @@
  * - An engine never repeats a write with an unknown outcome. The recipes do, because they can check it first.
  */
 import type { Bytes } from '../base/bytes.ts';
-import type { QueueKey } from '../base/round-robin.ts';
+import type { QueueKey } from '../base/collections/round-robin.ts';
 import type { HoldfastError } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type { KeyRange } from '../model/range.ts';
@@ -28,7 +28,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../model/transaction.ts';
-import type { Watch, WatchRequest } from '../model/watch.ts';
+import type { Watch, WatchRequest } from '../model/watch/watch.ts';
 
 export type { EngineMetricsSnapshot, Status };
 

@@ -12,7 +12,7 @@
 
 import type { Bytes } from '../base/bytes.ts';
 import { compareBytes } from '../base/bytes.ts';
-import { IdMap } from '../base/id-map.ts';
+import { IdMap } from '../base/collections/id-map.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';

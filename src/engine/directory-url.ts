@@ -1,6 +1,6 @@
 /** The directory that a URL names: `file:./path`, `file:/path`, `file:///path`, or a plain path. */
 import { resolve } from 'node:path';
-import { toPath } from '../base/directories.ts';
+import { toPath } from '../base/node/directories.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 const SERVER_ADDRESS = /^([^/\\]+:\d+|localhost|\d+(\.\d+){3})$/;

@@ -1,8 +1,8 @@
 /** The options of all embedded engines, and their defaults. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock } from '../base/clock.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
-import { systemClock, systemRandom } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 import type { LocalEngineOptions } from '../mvcc/local-engine.ts';
@@ -45,7 +45,7 @@ export const VERSION = '0.1.0';
 const QUOTA_BYTES = 8 * 2 ** 30;
 /** A table can address 32 GiB. Snapshots and fragmentation take a part of that. */
 const QUOTA_BYTES_MAX = 16 * 2 ** 30;
-/** The changes of one request, including the former values, may be four times this size (`mvcc/change-limit.ts`). */
+/** The changes of one request, including the former values, may be four times this size (`mvcc/write/change-limit.ts`). */
 const REQUEST_BYTES_MAX = 16 * 2 ** 20;
 const RETAIN_BYTES_MIN = 16 * 2 ** 20;
 const RETAIN_BYTES_MAX = 64 * 2 ** 20;

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { lateKeys } from '../../test/late-keys.ts';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Redis, startRedis } from '../../test/servers/redis.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { RedisGuard } from './redis.ts';
 import { generateSealKey, sealKeySet, sealToken } from './seals/seal.ts';

@@ -7,7 +7,7 @@
  */
 import { createHash } from 'node:crypto';
 import { toHex } from '../base/bytes.ts';
-import { systemRandom } from '../base/system.ts';
+import { systemRandom } from '../base/node/system.ts';
 import { HoldfastError, type Outcome } from '../model/errors.ts';
 import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';

@@ -19,7 +19,7 @@ import type { Duplex } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { concatBytes } from '../base/bytes.ts';
 import { waitUntil } from '../base/clock.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { orderOfHolder } from '../model/grant.ts';
 import type { OptionNames } from '../model/options.ts';

@@ -1,6 +1,6 @@
 /** Runs a bounded number of tasks at a time. The others wait in order, and have not begun yet. */
 import { onAbort } from '../base/abort.ts';
-import { IN_ORDER, RoundRobin } from '../base/round-robin.ts';
+import { IN_ORDER, RoundRobin } from '../base/collections/round-robin.ts';
 import { abortError } from './errors.ts';
 
 /** Registers `fail` to be called when a wait is cancelled. Returns a function that removes it. */

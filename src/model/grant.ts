@@ -6,6 +6,28 @@ import { HoldfastError } from './errors.ts';
 import type { SealedToken } from './seal.ts';
 import { parseToken, type Token } from './token.ts';
 
+export type GrantKind =
+  | 'lock'
+  | 'read-write-lock'
+  | 'semaphore'
+  | 'multi-lock'
+  | 'election'
+  | 'group';
+
+/** The JSON form of a grant, for logs and for guards in other processes. */
+export interface GrantRecord {
+  readonly lock: string | readonly string[];
+  readonly kind: GrantKind;
+  readonly mode?: 'read' | 'write' | undefined;
+  readonly slot?: number;
+  readonly name: string;
+  readonly token: string;
+  readonly authorityName: string | undefined;
+  readonly holder: string;
+  readonly held: boolean;
+  readonly order?: number | undefined;
+}
+
 /** Guards store the name with each mark. */
 export const AUTHORITY_NAME_LENGTH_MAX = 64;
 

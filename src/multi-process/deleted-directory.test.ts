@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { sleep } from '../base/clock.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import { nextTerm } from '../engine/file/owner.ts';
 import { MultiProcessEngine } from './multi-process-engine.ts';
 

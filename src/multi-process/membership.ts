@@ -12,8 +12,8 @@ import { join } from 'node:path';
 import { linkAbort } from '../base/abort.ts';
 import { backOff } from '../base/backoff.ts';
 import { type Deferred, deferred } from '../base/deferred.ts';
-import { socketAddress } from '../base/local-socket.ts';
-import { backgroundClock, systemClock, systemRandom } from '../base/system.ts';
+import { socketAddress } from '../base/node/local-socket.ts';
+import { backgroundClock, systemClock, systemRandom } from '../base/node/system.ts';
 import type { Engine } from '../engine/contract.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import {

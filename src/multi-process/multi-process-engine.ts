@@ -7,7 +7,7 @@
  * engine. Watches continue where they were.
  */
 import { abortable } from '../base/abort.ts';
-import { refProcess, systemClock, unrefProcess } from '../base/system.ts';
+import { refProcess, systemClock, unrefProcess } from '../base/node/system.ts';
 import type {
   CallOptions,
   Capabilities,
@@ -32,7 +32,7 @@ import type {
   TxnResult,
 } from '../model/transaction.ts';
 import { mayWrite } from '../model/txn-contents.ts';
-import type { Watch, WatchRequest } from '../model/watch.ts';
+import type { Watch, WatchRequest } from '../model/watch/watch.ts';
 import { type JoinOptions, joinDirectory, type Loss, type Membership } from './membership.ts';
 import { ProcessLeases } from './process-leases.ts';
 import { openResumingWatch } from './resuming-watch.ts';

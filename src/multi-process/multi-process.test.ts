@@ -15,7 +15,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
 import { text, utf8 } from '../base/bytes.ts';
-import { probeSocket } from '../base/local-socket.ts';
+import { probeSocket } from '../base/node/local-socket.ts';
 import { connect } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
@@ -23,7 +23,7 @@ import { SPARE_JOURNAL } from '../engine/file/files.ts';
 import { ownerOf } from '../engine/file/owner.ts';
 import { TOKEN_KEYS_KEY } from '../model/own-keys.ts';
 import { readBackup } from '../mvcc/backup.ts';
-import { Writer } from '../mvcc/writer.ts';
+import { Writer } from '../mvcc/write/writer.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 import { open } from './open.ts';
 

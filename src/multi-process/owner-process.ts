@@ -1,7 +1,7 @@
 /** What the system says about the process of an owner. */
 import { readFileSync } from 'node:fs';
 import { hostname } from 'node:os';
-import { statFields } from '../base/proc-stat.ts';
+import { statFields } from '../base/node/proc-stat.ts';
 import type { Owner } from '../engine/file/owner.ts';
 
 /** Whether the process is stopped by a signal. False if that cannot be determined. */

@@ -9,7 +9,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock, sleep } from '../base/clock.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import { type Client, connect } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openFileEngine } from '../engine/file/engine.ts';

@@ -13,9 +13,14 @@
  */
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { type Bytes, text, toHex, utf8 } from '../base/bytes.ts';
-import { type LocalSocket, listenIn, probeSocket, removeSocket } from '../base/local-socket.ts';
-import { statFields } from '../base/proc-stat.ts';
-import { systemClock, systemRandom } from '../base/system.ts';
+import {
+  type LocalSocket,
+  listenIn,
+  probeSocket,
+  removeSocket,
+} from '../base/node/local-socket.ts';
+import { statFields } from '../base/node/proc-stat.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Engine } from '../engine/contract.ts';
 import { leaseHex } from '../model/lease.ts';
 import { prefixEnd, prefixRange } from '../model/range.ts';

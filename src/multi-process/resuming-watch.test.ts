@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
-import type { WatchBatch, WatchRequest } from '../model/watch.ts';
-import { WatchQueue } from '../model/watch-queue.ts';
+import { WatchQueue } from '../model/watch/queue.ts';
+import type { WatchBatch, WatchRequest } from '../model/watch/watch.ts';
 import { openResumingWatch } from './resuming-watch.ts';
 
 const LOST = new HoldfastError('unavailable', 'the owner has ended');

@@ -9,15 +9,15 @@
  */
 import { HoldfastError } from '../model/errors.ts';
 import type { Revision } from '../model/transaction.ts';
+import { type WatchProducer, WatchQueue } from '../model/watch/queue.ts';
+import { supportListener } from '../model/watch/relay.ts';
 import type {
   ListenableWatch,
   Watch,
   WatchBatch,
   WatchListener,
   WatchRequest,
-} from '../model/watch.ts';
-import { type WatchProducer, WatchQueue } from '../model/watch-queue.ts';
-import { supportListener } from '../model/watch-relay.ts';
+} from '../model/watch/watch.ts';
 
 export interface WatchSource {
   /** Opens the watch on the current engine. Waits if there is none. */

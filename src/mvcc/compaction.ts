@@ -4,10 +4,10 @@
  * continue after a restart.
  */
 import type { Revision } from '../model/transaction.ts';
-import type { Committer } from './committer.ts';
 import { LOG_END, LOG_START, logBytes, logKey, revisionOfLog, type State } from './layout.ts';
 import type { Table, TableReader } from './table.ts';
-import type { Writer } from './writer.ts';
+import type { Committer } from './write/committer.ts';
+import type { Writer } from './write/writer.ts';
 
 /** Revisions removed in one step. */
 const STEP_REVISIONS = 5_000;

@@ -30,6 +30,12 @@ import { crc32c } from '../base/checksum.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../model/transaction.ts';
 import type { TableReader } from './table.ts';
 
+/** The changes of one revision, in order. */
+export interface RevisionChanges {
+  readonly revision: Revision;
+  readonly changes: readonly LoggedChange[];
+}
+
 const K = 0x6b;
 const R = 0x72;
 const L = 0x6c;

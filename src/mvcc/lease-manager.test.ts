@@ -4,18 +4,18 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import { systemRandom } from '../base/system.ts';
+import { systemRandom } from '../base/node/system.ts';
 import type { Engine } from '../engine/contract.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { turn } from '../testing/waiting.ts';
-import { Committer } from './committer.ts';
 import { decodeLease, encodeLease, FRESH_STATE, leaseKey } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { LocalEngine } from './local-engine.ts';
 import type { Table } from './table.ts';
+import { Committer } from './write/committer.ts';
 
 const TTL_MS = 2_000;
 

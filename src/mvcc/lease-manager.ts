@@ -3,7 +3,7 @@
 import { startsWith, utf8 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
 import type { Clock } from '../base/clock.ts';
-import { IdMap } from '../base/id-map.ts';
+import { IdMap } from '../base/collections/id-map.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -12,7 +12,6 @@ import { DETACHED_LEASES } from '../model/own-keys.ts';
 import { prefixEnd } from '../model/range.ts';
 import type { LeaseId, Revision } from '../model/transaction.ts';
 import { checkLease } from './check.ts';
-import type { Committer } from './committer.ts';
 import {
   type ClockReading,
   decodeLease,
@@ -23,10 +22,12 @@ import {
   leaseOfKey,
   leaseOfRecord,
   liveKey,
+  type RevisionChanges,
 } from './layout.ts';
 import { type Lease, LeaseTable } from './lease-table.ts';
 import type { TableReader } from './table.ts';
-import { leaseNotFound, type RevisionChanges, type Writer } from './writer.ts';
+import type { Committer } from './write/committer.ts';
+import { leaseNotFound, type Writer } from './write/writer.ts';
 
 /** The most leases that one sweep ends. The event loop runs before the next sweep. */
 const SWEEP_LEASES = 1_000;

@@ -5,7 +5,7 @@
  * countdown for the lease (`mustStoreRenewal`), the renewal must first replace it there. Countdowns are stored at a
  * restart, and when half of the stored time has passed without a renewal.
  */
-import { IdMap } from '../base/id-map.ts';
+import { IdMap } from '../base/collections/id-map.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { type Steps, sortInSteps } from './steps.ts';
 

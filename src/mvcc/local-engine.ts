@@ -1,7 +1,7 @@
 /**
  * Implements the engine contract on a `Store`. All embedded engines use this.
  *
- * Writes go through the group commit in `committer.ts`. Most renewals change only memory. Reads take data and
+ * Writes go through the group commit in `write/committer.ts`. Most renewals change only memory. Reads take data and
  * revision from the same view of the committed table, so they are consistent and see durable data only.
  * After a failed commit only ranges, read-only transactions, checksums and backups work.
  */
@@ -30,25 +30,25 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../model/transaction.ts';
-import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch.ts';
-import { refusedWatch } from '../model/watch-queue.ts';
+import { refusedWatch } from '../model/watch/queue.ts';
+import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/watch.ts';
 import { backupTooSlow, dump } from './backup.ts';
 import { checkNumber, checkRange, checkTxn, type Limits, type TxnCounts } from './check.ts';
-import { LARGE_READ } from './commit-reads.ts';
-import { aheadOfBacklog, Committer } from './committer.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
 import { dataBytes, decodeState, headerOf, IDENTITY_KEY, STATE_KEY } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
-import { PastTables } from './past.ts';
-import { compactedError, readRevision } from './read.ts';
-import { Reader, withinLimit } from './reader.ts';
+import { PastTables } from './read/past.ts';
+import { compactedError, readRevision } from './read/read.ts';
+import { Reader, withinLimit } from './read/reader.ts';
 import { Space } from './space.ts';
 import { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';
 import type { Snapshot, Store } from './table.ts';
-import { WatchHub } from './watch-hub.ts';
-import type { Writer } from './writer.ts';
+import { WatchHub } from './watch/watch-hub.ts';
+import { LARGE_READ } from './write/commit-reads.ts';
+import { aheadOfBacklog, Committer } from './write/committer.ts';
+import type { Writer } from './write/writer.ts';
 
 export interface LocalEngineOptions extends Retention {
   readonly store: Store;

@@ -7,7 +7,7 @@ import { OrderedTable } from '../engine/table/ordered-table.ts';
 import type { Compare, Operation, PutOperation, TxnRequest } from '../model/transaction.ts';
 import { checkTxn } from './check.ts';
 import { encodeLease, FRESH_STATE, leaseKey } from './layout.ts';
-import { Writer } from './writer.ts';
+import { Writer } from './write/writer.ts';
 
 const LIMITS = { keyBytesMax: 512, requestBytesMax: 1_500_000, operationsMax: 128 };
 

@@ -7,7 +7,7 @@ import { removeOldest } from './compaction.ts';
 import { dataBytes, logBytes } from './layout.ts';
 import type { LeaseTable } from './lease-table.ts';
 import type { Store } from './table.ts';
-import type { Writer } from './writer.ts';
+import type { Writer } from './write/writer.ts';
 
 /** Space beyond the quota for the records of a server. */
 const RESERVED_BYTES = 16 * 1024 * 1024;

@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import type { InTurn } from '../engine/contract.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { MemoryStore } from '../engine/memory/store.ts';

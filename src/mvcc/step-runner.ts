@@ -4,7 +4,7 @@
  * of the event loop. Short computations beyond that budget are queued. The queue has priority in every second slice and
  * serves clients round-robin.
  */
-import { type QueueKey, RoundRobin } from '../base/round-robin.ts';
+import { type QueueKey, RoundRobin } from '../base/collections/round-robin.ts';
 import type { OnGrowth } from '../engine/contract.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 import { finishSync, type Steps } from './steps.ts';

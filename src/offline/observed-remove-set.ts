@@ -17,8 +17,8 @@
  */
 
 import { toHex } from '../base/bytes.ts';
+import { systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
-import { systemRandom } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { checkElement, corrupt, GrowOnlySet, isStringArray, parseJson } from './grow-only-set.ts';
 

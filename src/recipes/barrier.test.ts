@@ -4,7 +4,7 @@ import { ManualClock } from '../base/clock.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
-import type { Watch, WatchBatch } from '../model/watch.ts';
+import type { Watch, WatchBatch } from '../model/watch/watch.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { advanceManualClock } from '../testing/recipes/manual-time.ts';

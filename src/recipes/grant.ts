@@ -7,10 +7,16 @@
  *
  * Most methods are bound, so a grant can be destructured: `({ token, signal, ensureHeld }) => …`.
  */
+
 import { abortable, onAbort } from '../base/abort.ts';
 import { type Bytes, text } from '../base/bytes.ts';
 import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
-import { formatGrant, ORDERS_PER_HOLDER } from '../model/grant.ts';
+import {
+  formatGrant,
+  type GrantKind,
+  type GrantRecord,
+  ORDERS_PER_HOLDER,
+} from '../model/grant.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import { formatToken, type Token } from '../model/token.ts';
@@ -26,16 +32,9 @@ import {
 } from './call/interruption.ts';
 import { detachClaim, endedError } from './line/detached.ts';
 import { hasCreateRevision } from './line/line.ts';
+import type { Holding } from './session/claim-monitor.ts';
 import { SealCache, type SealOptions } from './session/seals.ts';
-import type { Holding, Session } from './session/session.ts';
-
-export type GrantKind =
-  | 'lock'
-  | 'read-write-lock'
-  | 'semaphore'
-  | 'multi-lock'
-  | 'election'
-  | 'group';
+import type { Session } from './session/session.ts';
 
 /** The argument of the constructor of `Grant`, which recipes create. */
 export interface GrantInit {
@@ -77,20 +76,6 @@ export interface DetachOptions extends WaitOptions {
 const DETACH_OPTIONS: OptionNames<DetachOptions> = { ...WAIT_OPTIONS, ttl: true };
 const NONE: readonly Bytes[] = [];
 const ignore = (): void => {};
-
-/** The JSON form of a grant, for logs and for guards in other processes. */
-export interface GrantRecord {
-  readonly lock: string | readonly string[];
-  readonly kind: GrantKind;
-  readonly mode?: 'read' | 'write' | undefined;
-  readonly slot?: number;
-  readonly name: string;
-  readonly token: string;
-  readonly authorityName: string | undefined;
-  readonly holder: string;
-  readonly held: boolean;
-  readonly order?: number | undefined;
-}
 
 export class Grant implements AsyncDisposable {
   readonly kind: GrantKind;

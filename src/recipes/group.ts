@@ -12,7 +12,6 @@ import { makeToken, type Token } from '../model/token.ts';
 import type { Compare, KeyValue, TxnResult } from '../model/transaction.ts';
 import { isTransient, parseRecord } from './authority/authority.ts';
 import { checkName, claimKey, reservedKey } from './authority/keys.ts';
-import { applyOnceOnSession } from './call/apply-once.ts';
 import {
   type ClientContext,
   type FollowOptions,
@@ -26,6 +25,7 @@ import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interr
 import { jsonable } from './call/jsonable.ts';
 import { rewrite } from './call/rewrite.ts';
 import { Grant } from './grant.ts';
+import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 
 export interface Member {

@@ -9,10 +9,11 @@ import { makeToken, type Token } from '../model/token.ts';
 import type { KeyValue, OperationResult } from '../model/transaction.ts';
 import { readWithEra } from './authority/authority.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
-import { type ApplyRequest, applyOnce, applyOnceWithin } from './call/apply-once.ts';
+import { applyOnce, applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { jsonable } from './call/jsonable.ts';
+import type { ApplyRequest } from './session/apply.ts';
 
 export interface UniqueClaim {
   readonly by: string;

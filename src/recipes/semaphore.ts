@@ -7,16 +7,16 @@
 import { type Bytes, concatBytes, text, toHex, utf8 } from '../base/bytes.ts';
 import type { Random } from '../base/random.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
+import type { GrantRecord } from '../model/grant.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken } from '../model/token.ts';
 import type { Compare, KeyValue, RangeResult, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { checkName, sharedLockPrefix } from './authority/keys.ts';
-import { applyOnceOnSession } from './call/apply-once.ts';
 import { type ClientContext, instrumented, withSession } from './call/context.ts';
 import { follow } from './call/follow.ts';
 import type { Interruption } from './call/interruption.ts';
-import { Grant, type GrantInit, type GrantRecord } from './grant.ts';
+import { Grant, type GrantInit } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
 import { grantsOfCall, runWithGrant } from './line/call-grants.ts';
 import { type ClaimRecord, toClaim } from './line/claim.ts';
@@ -35,6 +35,7 @@ import {
 } from './line/lock-claim.ts';
 import { readOldest } from './line/read-oldest.ts';
 import { logWait } from './line/wait-log.ts';
+import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 
 export class Permit extends Grant {

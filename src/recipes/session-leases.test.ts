@@ -1,7 +1,7 @@
 /** Sessions and their leases: which events end a session. */
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
-import { systemClock, systemRandom } from '../base/system.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';

@@ -17,11 +17,12 @@ import type {
 } from '../model/transaction.ts';
 import { retryUntilAnswered } from './authority/authority.ts';
 import { toBytes } from './authority/keys.ts';
-import { type Applied, applyOnce, applyOnceWithin } from './call/apply-once.ts';
+import { applyOnce, applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant } from './grant.ts';
 import { checkWork } from './line/call-grants.ts';
+import type { Applied } from './session/apply.ts';
 
 export interface Transaction {
   /** Reads a key below the namespace of the client. All reads of one run are from the same revision. */

@@ -9,7 +9,7 @@ import { deferred } from '../base/deferred.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import type { Header, KeyValue, RangeResult, Revision } from '../model/transaction.ts';
-import type { Watch } from '../model/watch.ts';
+import type { Watch } from '../model/watch/watch.ts';
 import { retryUntilAnswered } from './authority/authority.ts';
 import { toBytes } from './authority/keys.ts';
 import {

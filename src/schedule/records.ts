@@ -7,7 +7,7 @@
  *   tick/billing/001767229200000-…    the report on the ticks of a period, which were all skipped; keyed by its end
  */
 import { type Bytes, binaryString, text } from '../base/bytes.ts';
-import { decodeComponent } from '../base/decode-component.ts';
+import { decodeComponent } from '../base/url.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type KeyRange, prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';

@@ -1,6 +1,8 @@
 /** What a job gets: one attempt to run a tick. */
+
+import type { GrantRecord } from '../model/grant.ts';
 import { formatToken, type Token } from '../model/token.ts';
-import type { Grant, GrantRecord } from '../recipes/grant.ts';
+import type { Grant } from '../recipes/grant.ts';
 import type { OpenTick } from './state.ts';
 
 /** The JSON form of a tick, for logs. */

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { AuthService } from '../wire/messages/methods.ts';
-import { GrpcClient } from '../wire/net/grpc-client.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
 
 const ROOT = { name: 'root', password: 'secret' };

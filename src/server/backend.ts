@@ -1,9 +1,9 @@
 /** What all services of a server share: the engine, access control, tenants, and the audit log. */
+
 import { type LinkedAbort, linkAbort } from '../base/abort.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
-import type { QueueKey } from '../base/round-robin.ts';
-import { systemRandom } from '../base/system.ts';
+import { systemRandom } from '../base/node/system.ts';
 import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
 import { abortError } from '../model/errors.ts';
 import { type LeaseInfo, type LeaseKeysRequest, randomLeaseId } from '../model/lease.ts';
@@ -11,13 +11,8 @@ import { refuseServerAsEngine } from '../model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
-import { ClientMemoryBudget } from '../wire/net/client-memory-budget.ts';
-import {
-  Authorizer,
-  type Identity,
-  type Requirement,
-  requiredAccess,
-} from './access/authorizer.ts';
+import { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
+import { Authorizer, type Requirement, requiredAccess } from './access/authorizer.ts';
 import { LeaseAccess } from './access/lease-access.ts';
 import { LeaseOwners } from './access/lease-owners.ts';
 import { LoginThrottle } from './access/login-throttle.ts';
@@ -29,11 +24,12 @@ import { NO_ACCESS_CONTROL } from './access/users.ts';
 import { detectForcedRelease, mayForceRelease } from './audit/forced-releases.ts';
 import { AuditLog } from './audit/log.ts';
 import { AuditRecorder } from './audit/recorder.ts';
+import type { Call } from './call.ts';
+import { Reads, type ScheduledEngine } from './limits/reads.ts';
+import { RemoteCalls } from './limits/remote-calls.ts';
+import { UserLeases } from './limits/user-leases.ts';
+import { WriteMemory } from './limits/write-memory.ts';
 import { SealKeys } from './sealing/keys.ts';
-import { Reads, type ScheduledEngine } from './services/reads.ts';
-import { RemoteCalls } from './services/remote-calls.ts';
-import { UserLeases } from './services/user-leases.ts';
-import { WriteMemory } from './services/write-memory.ts';
 import { Shutdown } from './shutdown.ts';
 import type { TenantLimits } from './tenants/quotas.ts';
 import { Tenants } from './tenants/tenants.ts';
@@ -74,49 +70,6 @@ export interface BackendOptions extends ServiceOptions {
   readonly clientUrls: () => readonly string[];
   /** Only access control keeps other machines out, so it cannot be turned off. */
   readonly needsAccessControl?: boolean;
-}
-
-/** The context of one request: its caller, its connection, and the signal that ends it. */
-export interface Call {
-  readonly identity: Identity;
-  /** Ends waits when the call ends. A write that has been sent to the engine is not cancelled. */
-  readonly signal: AbortSignal;
-  /** If false, `signal` has not aborted. Cheaper to check than `signal`, which is created lazily. */
-  readonly isOver?: boolean;
-  readonly connection: Connection;
-  /** The call came over the JSON gateway, whose clients do not control how long a connection lasts. */
-  readonly isGateway?: boolean;
-  /** Identifies the client in queues, where clients take turns. */
-  readonly queueKey: QueueKey;
-  /** IP address of the client; empty for a Unix socket. */
-  readonly address: string;
-  /**
-   * Calls the listener if the client gives up the call while the answer is on its way. Returns a function that removes the
-   * listener. Absent over HTTP/1.1.
-   */
-  onUnreceived?(listener: () => void): () => void;
-  /** Sets the memory that is counted for the response. Call this before the response is created. */
-  countAnswerBytes(bytes: number): void;
-  /**
-   * Returns a promise if the client has left many other responses unread. It resolves when the
-   * client has read them, or when the call ends. Absent if the connection has one call at a time.
-   */
-  whenAnswersRead?(): Promise<void> | undefined;
-  /**
-   * Counts memory that is held until the call ends. A negative number releases it earlier. Returns
-   * false if the connection holds too much.
-   */
-  countUntilEnd(bytes: number): boolean;
-  /** Returns gRPC metadata or an HTTP header, by its name in lower case. */
-  header(name: string): string | undefined;
-  /** Common name of the verified client certificate; empty without one. */
-  readonly certificate?: string;
-}
-
-/** A client's connection. */
-export interface Connection {
-  /** Calls `listener` when the connection ends, or at once if it has ended. Returns a function that removes it. */
-  onEnd(listener: () => void): () => void;
 }
 
 /** What services may use of an engine directly. Everything that may read much is in `Reads`. */

@@ -26,7 +26,7 @@ import {
   WatchService,
 } from '../wire/messages/methods.ts';
 import { attachedStatus, UNAVAILABLE } from '../wire/messages/status.ts';
-import { GrpcClient } from '../wire/net/grpc-client.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
 
 const STOPPED = { code: UNAVAILABLE, message: 'etcdserver: server stopped' };

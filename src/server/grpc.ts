@@ -2,17 +2,17 @@
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
-import type { QueueKey } from '../base/round-robin.ts';
+import type { QueueKey } from '../base/collections/round-robin.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
-import type { StreamHandler } from '../wire/http2/connection.ts';
+import type { StreamHandler } from '../wire/http2/stream.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { FAILED_PRECONDITION, plainRpcError } from '../wire/messages/status.ts';
-import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/grpc-server.ts';
-import type { ServerSession } from '../wire/net/server-session.ts';
+import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/server/grpc-server.ts';
+import type { ServerSession } from '../wire/net/server/server-session.ts';
 import type { Identity } from './access/authorizer.ts';
-import type { Call, Connection } from './backend.ts';
+import type { Call, Connection } from './call.ts';
 import { type Callers, type Credentials, certificateName } from './callers.ts';
-import { connectionOn } from './exchange.ts';
+import { connectionOn } from './http/exchange.ts';
 import type { Handler } from './services/service.ts';
 
 export interface GrpcOptions {

@@ -19,7 +19,8 @@ import {
 } from '../wire/messages/methods.ts';
 import { StoredTokens } from './access/stored-tokens.ts';
 import * as users from './access/users.ts';
-import { Backend, type Call } from './backend.ts';
+import { Backend } from './backend.ts';
+import type { Call } from './call.ts';
 import { Readiness } from './services/health.ts';
 import { services } from './services/index.ts';
 

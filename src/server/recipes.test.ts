@@ -3,7 +3,7 @@
  * cases run concurrently to wait for their leases at the same time.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import type { Engine } from '../engine/contract.ts';
 import { open as openEtcd } from '../engine/etcd/open.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
@@ -12,7 +12,7 @@ import { advanceRealTime } from '../testing/recipes/real-time.ts';
 import { runRecipeCase } from '../testing/recipes/run.ts';
 import type { Fixture, OpenFixture } from '../testing/recipes/world.ts';
 import { AuthService } from '../wire/messages/methods.ts';
-import { GrpcClient } from '../wire/net/grpc-client.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 import { serve } from './serve.ts';
 
 /** Long enough that a busy machine still renews in time. */

@@ -23,9 +23,9 @@ import {
   MaintenanceService,
   WatchService,
 } from '../wire/messages/methods.ts';
-import { GrpcClient } from '../wire/net/grpc-client.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
+import { FORWARDED_CALLS_MAX, REMOTE_CALLS_MAX } from './limits/remote-calls.ts';
 import { type RunningServer, serve } from './serve.ts';
-import { FORWARDED_CALLS_MAX, REMOTE_CALLS_MAX } from './services/remote-calls.ts';
 
 let etcd: Etcd;
 

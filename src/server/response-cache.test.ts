@@ -9,7 +9,7 @@ import { openFileEngine } from '../engine/file/engine.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { eventually } from '../testing/waiting.ts';
 import { KVService, LeaseService } from '../wire/messages/methods.ts';
-import type { GrpcClient } from '../wire/net/grpc-client.ts';
+import type { GrpcClient } from '../wire/net/client/grpc-client.ts';
 
 const KEY = utf8('leader');
 

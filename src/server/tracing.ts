@@ -5,7 +5,7 @@
 import type { Span, Tracer } from '../base/tracer.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { statusOf } from '../wire/messages/status.ts';
-import type { Call } from './backend.ts';
+import type { Call } from './call.ts';
 import type { Handler, StreamHandler, UnaryHandler } from './services/service.ts';
 
 export type Handlers = ReadonlyMap<string, Handler>;

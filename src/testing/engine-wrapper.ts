@@ -13,7 +13,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../model/transaction.ts';
-import type { Watch, WatchRequest } from '../model/watch.ts';
+import type { Watch, WatchRequest } from '../model/watch/watch.ts';
 
 export class EngineWrapper implements Engine {
   protected readonly inner: Engine;

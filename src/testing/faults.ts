@@ -8,8 +8,8 @@
  */
 import { abortable, linkAbort } from '../base/abort.ts';
 import { type Clock, sleep } from '../base/clock.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
-import { systemClock, systemRandom } from '../base/system.ts';
 import type { CallOptions, Engine, Status } from '../engine/contract.ts';
 import { abortError, HoldfastError, type Outcome } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
@@ -22,8 +22,8 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../model/transaction.ts';
-import type { Watch, WatchRequest } from '../model/watch.ts';
-import { refusedWatch } from '../model/watch-queue.ts';
+import { refusedWatch } from '../model/watch/queue.ts';
+import type { Watch, WatchRequest } from '../model/watch/watch.ts';
 import { EngineWrapper } from './engine-wrapper.ts';
 import { FaultyWatch } from './faulty-watch.ts';
 import type { PausableClock } from './pausable-clock.ts';

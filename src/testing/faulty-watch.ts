@@ -1,7 +1,7 @@
 /** A watch that can be broken, and whose batches can be delayed. */
 import type { HoldfastError } from '../model/errors.ts';
 import type { Header } from '../model/transaction.ts';
-import type { Watch, WatchBatch } from '../model/watch.ts';
+import type { Watch, WatchBatch } from '../model/watch/watch.ts';
 
 export class FaultyWatch implements Watch {
   readonly created: Promise<Header>;

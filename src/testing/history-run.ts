@@ -15,9 +15,9 @@ import type {
   Revision,
   TxnRequest,
 } from '../model/transaction.ts';
-import type { Event, WatchRequest } from '../model/watch.ts';
+import type { Event, WatchRequest } from '../model/watch/watch.ts';
 import { expectEqual, fail, show } from './conformance/expect.ts';
-import type { Fixture } from './conformance/suite.ts';
+import type { Fixture } from './conformance/test-store.ts';
 import { Resolver, type Step, type WatchStep } from './history-steps.ts';
 import { acceptsRange, Model, Refusal, sameKv } from './model.ts';
 import { validateWatch } from './validators.ts';

@@ -19,11 +19,11 @@ export {
 export type {
   ConformanceCase,
   EngineFeature,
-  Fixture,
   OpenEngineFixture,
   OpenOptions,
   Skip,
 } from './conformance/suite.ts';
+export type { Fixture } from './conformance/test-store.ts';
 export { EngineWrapper } from './engine-wrapper.ts';
 export {
   type FaultOptions,

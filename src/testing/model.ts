@@ -22,7 +22,7 @@ import type {
   Revision,
   TxnRequest,
 } from '../model/transaction.ts';
-import type { Event, WatchRequest } from '../model/watch.ts';
+import type { Event, WatchRequest } from '../model/watch/watch.ts';
 import type { Change } from './validators.ts';
 
 /** Thrown when the request must be refused. An engine may use any of the codes. */

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
-import type { Event, WatchBatch, WatchRequest } from '../model/watch.ts';
+import type { Event, WatchBatch, WatchRequest } from '../model/watch/watch.ts';
 import { type Change, replayOf, validateWatch } from './validators.ts';
 
 const kv = (key: string, mod: number, create: number, version: number): KeyValue => ({

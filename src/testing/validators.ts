@@ -8,7 +8,7 @@
 import { binaryString, compareBytes, equalBytes, printable } from '../base/bytes.ts';
 import { contains, interval } from '../model/range.ts';
 import type { KeyValue, Revision } from '../model/transaction.ts';
-import type { Event, WatchBatch, WatchRequest } from '../model/watch.ts';
+import type { Event, WatchBatch, WatchRequest } from '../model/watch/watch.ts';
 
 export interface WatchRecord {
   readonly request: WatchRequest;

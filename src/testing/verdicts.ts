@@ -4,7 +4,7 @@ import type { ErrorCode, Outcome } from '../model/errors.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { LeaseGrantRequest } from '../model/lease.ts';
 import type { LeaseId, RangeRequest, Revision, TxnRequest } from '../model/transaction.ts';
-import type { WatchRequest } from '../model/watch.ts';
+import type { WatchRequest } from '../model/watch/watch.ts';
 
 /** The methods of an engine, and what each is called with. */
 export interface Requests {

@@ -3,7 +3,7 @@
  * whether a result is correct. A hang becomes a failure with a description.
  */
 import { sleep } from '../base/clock.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 
 export const PATIENCE_MS = 15_000;
 

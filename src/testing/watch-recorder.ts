@@ -1,6 +1,6 @@
 /** Reads a watch in the background and records its batches, so that a test can wait for events. */
 import { HoldfastError } from '../model/errors.ts';
-import type { Event, Watch, WatchBatch, WatchRequest } from '../model/watch.ts';
+import type { Event, Watch, WatchBatch, WatchRequest } from '../model/watch/watch.ts';
 import { eventually, PATIENCE_MS, within } from './waiting.ts';
 
 export class WatchRecorder {

@@ -4,8 +4,8 @@
  */
 import { text } from '../base/bytes.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
+import { systemClock } from '../base/node/system.ts';
 import { readBody } from '../base/read-body.ts';
-import { systemClock } from '../base/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { VerifierKey } from './note.ts';
 import { isQuorum, type KnownWitness, type Policy } from './policy.ts';

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
-import { systemClock } from '../base/system.ts';
+import { systemClock } from '../base/node/system.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { FencedDirectory } from '../guard/file/index.ts';
 import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../guard/seals/seal.ts';

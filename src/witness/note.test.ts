@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { generateEd25519 } from '../base/ed25519.ts';
+import { generateEd25519 } from '../base/node/ed25519.ts';
 import {
   LOG_KEY,
   parseNote,

@@ -21,7 +21,7 @@ import {
   putUint32,
   utf8,
 } from '../base/bytes.ts';
-import type { Ed25519Pair } from '../base/ed25519.ts';
+import type { Ed25519Pair } from '../base/node/ed25519.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 /** The type byte of a key: the key of a log, or of a witness. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { generateEd25519 } from '../base/ed25519.ts';
+import { generateEd25519 } from '../base/node/ed25519.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
 import { LOG_KEY, type SignerKey, signerKey, signNote, WITNESS_KEY } from './note.ts';
 import { parsePolicy, verifyCheckpoint } from './policy.ts';

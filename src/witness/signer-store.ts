@@ -4,7 +4,7 @@
  * later era and refuses to sign.
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import { type Ed25519Pair, generateEd25519 } from '../base/ed25519.ts';
+import { type Ed25519Pair, generateEd25519 } from '../base/node/ed25519.ts';
 import type { Engine } from '../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { SIGNER_KEY } from '../model/own-keys.ts';

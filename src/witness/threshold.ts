@@ -4,49 +4,22 @@
  * `place`). The witness signs a share with this secret. Enough shares combine to a signature by the value at 0, which
  * no witness knows.
  */
-import { createHash } from 'node:crypto';
+
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, EMPTY, text } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { type AskOptions, askWitnesses } from './ask.ts';
 import { joinSignatures, signedText } from './certificate.ts';
 import { calculate, type Share } from './curve-thread.ts';
-import { fromBase64, toBase64, type VerifierKey } from './note.ts';
+import type { VerifierKey } from './note.ts';
 import type { Policy } from './policy.ts';
+import { parseThresholdKey, type ThresholdKey, writeThresholdKey } from './threshold-key.ts';
 
 /** The key id of these certificates. */
 export const THRESHOLD = 'threshold';
 
-const COEFFICIENT_BYTES = 96;
 /** How many verification results are cached. */
 const CHECKED_MAX = 1_000;
-
-export interface ThresholdKey {
-  /** `ID+KEY`, as in policy files. */
-  readonly text: string;
-  /** The public coefficients of the polynomial, in Base64. The first one is the public key of certificates. */
-  readonly coefficients: string;
-  /** How many shares give a signature. */
-  readonly needed: number;
-}
-
-/** Errors: `invalid-argument`. */
-export function parseThresholdKey(text: string): ThresholdKey {
-  const [, coefficients = ''] = /^[0-9a-f]{8}\+(.+)$/.exec(text) ?? [];
-  const bytes = fromBase64(coefficients);
-  const needed = (bytes?.length ?? 0) / COEFFICIENT_BYTES;
-  if (bytes && needed > 0 && Number.isInteger(needed) && text === writeThresholdKey(bytes)) {
-    return { text, coefficients, needed };
-  }
-  throw invalidArgument(
-    'the threshold key is damaged: copy the whole line of holdfast witness deal',
-  );
-}
-
-function writeThresholdKey(coefficients: Bytes): string {
-  const id = createHash('sha256').update(coefficients).digest('hex').slice(0, 8);
-  return `${id}+${toBase64(coefficients)}`;
-}
 
 /** What `holdfast witness --share` reads. */
 interface ShareFile {

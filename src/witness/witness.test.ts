@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
-import { generateEd25519 } from '../base/ed25519.ts';
+import { generateEd25519 } from '../base/node/ed25519.ts';
 import { openFileEngine } from '../engine/file/engine.ts';
 import { restore } from '../engine/file/restore.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';

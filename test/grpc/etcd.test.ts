@@ -18,7 +18,7 @@ import {
   WatchService,
 } from '../../src/wire/messages/methods.ts';
 import { STATUS } from '../../src/wire/messages/status.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { installed } from '../servers/daemon.ts';
 import { type Etcd, startEtcd } from '../servers/etcd.ts';
 

@@ -8,7 +8,7 @@ import { runInNewContext } from 'node:vm';
 import { expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { startEcho } from './echo.ts';
 
 const AT_ONCE = 64;

@@ -13,9 +13,9 @@ import {
   MaintenanceService,
   WatchService,
 } from '../../src/wire/messages/methods.ts';
-import { connect } from '../../src/wire/net/client.ts';
-import { ClientMemoryBudget } from '../../src/wire/net/client-memory-budget.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { connect } from '../../src/wire/net/client/client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+import { ClientMemoryBudget } from '../../src/wire/net/limits/client-memory-budget.ts';
 import { type Echo, startEcho } from './echo.ts';
 
 let echo: Echo;

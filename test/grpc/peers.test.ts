@@ -8,7 +8,7 @@ import { frameMessage } from '../../src/wire/grpc/message-reader.ts';
 import { clientHeaders } from '../../src/wire/grpc/request.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { DEADLINE_EXCEEDED, UNIMPLEMENTED } from '../../src/wire/messages/status.ts';
-import { connect } from '../../src/wire/net/client.ts';
+import { connect } from '../../src/wire/net/client/client.ts';
 import { protobufJs } from '../messages/references.ts';
 import { installed } from '../servers/daemon.ts';
 import { type Echo, startEcho } from './echo.ts';

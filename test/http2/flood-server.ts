@@ -6,8 +6,8 @@ import { readFileSync } from 'node:fs';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import type { Rate } from '../../src/base/token-bucket.ts';
 import type { Limits } from '../../src/wire/http2/limits.ts';
-import { ClientMemoryBudget } from '../../src/wire/net/client-memory-budget.ts';
-import { listen } from '../../src/wire/net/server.ts';
+import { ClientMemoryBudget } from '../../src/wire/net/limits/client-memory-budget.ts';
+import { listen } from '../../src/wire/net/server/server.ts';
 import { Echo } from './harness.ts';
 
 const [mode, keyFile, certFile] = process.argv.slice(2);

@@ -12,7 +12,7 @@ import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { type Bytes, concatBytes, EMPTY, utf8 } from '../../src/base/bytes.ts';
 import { PREFACE } from '../../src/wire/http2/frame.ts';
 import { HpackEncoder } from '../../src/wire/http2/hpack/encode.ts';
-import type { ClientSession } from '../../src/wire/net/client.ts';
+import type { ClientSession } from '../../src/wire/net/client/client.ts';
 import { encodeFrame, rawFrame } from './frame-codec.ts';
 import { type Certificate, client, echoes, type Undo } from './harness.ts';
 import { encodeBlock, REQUEST } from './script.ts';

@@ -9,11 +9,11 @@ import { type Bytes, concatBytes, equalBytes } from '../../src/base/bytes.ts';
 import { deferred } from '../../src/base/deferred.ts';
 import type { HoldfastError } from '../../src/model/errors.ts';
 import { clientHeaders } from '../../src/wire/grpc/request.ts';
-import type { StreamHandler } from '../../src/wire/http2/connection.ts';
 import { type Header, type HeaderList, headerValue } from '../../src/wire/http2/headers.ts';
-import type { Stream } from '../../src/wire/http2/stream.ts';
-import { type ClientOptions, type ClientSession, connect } from '../../src/wire/net/client.ts';
-import { type Http2Server, listen, type ServerOptions } from '../../src/wire/net/server.ts';
+import type { Stream, StreamHandler } from '../../src/wire/http2/stream.ts';
+import { type ClientSession, connect } from '../../src/wire/net/client/client.ts';
+import type { ClientOptions } from '../../src/wire/net/client/client-session.ts';
+import { type Http2Server, listen, type ServerOptions } from '../../src/wire/net/server/server.ts';
 
 /** The required tools: command → Debian package. */
 export const TOOLS: Readonly<Record<string, string>> = {

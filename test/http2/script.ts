@@ -3,18 +3,13 @@
  * end`, output such as `rst 1 PROTOCOL_ERROR`. Cases and properties compare these lines.
  */
 import { type Bytes, concatBytes, EMPTY, text } from '../../src/base/bytes.ts';
-import {
-  Connection,
-  type ConnectionOptions,
-  type Role,
-  type StreamHandler,
-} from '../../src/wire/http2/connection.ts';
+import { Connection, type ConnectionOptions, type Role } from '../../src/wire/http2/connection.ts';
 import { errorName } from '../../src/wire/http2/errors.ts';
 import { PREFACE } from '../../src/wire/http2/frame.ts';
 import type { Header, HeaderList } from '../../src/wire/http2/headers.ts';
 import { HpackEncoder } from '../../src/wire/http2/hpack/encode.ts';
 import { BufferPool, OutputBuffer } from '../../src/wire/http2/output.ts';
-import type { Stream } from '../../src/wire/http2/stream.ts';
+import type { Stream, StreamHandler } from '../../src/wire/http2/stream.ts';
 import { decodeFrame, encodeFrame, type Frame } from './frame-codec.ts';
 
 export type MakeConnection = (role: Role, options: ConnectionOptions) => Connection;

@@ -9,8 +9,8 @@ import { ManualClock } from '../../src/base/clock.ts';
 import { connect } from '../../src/client.ts';
 import type { Engine } from '../../src/engine/contract.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
-import type { AuditEntry } from '../../src/model/audit.ts';
-import { ChainCheck, type Verdict } from '../../src/model/audit-chain.ts';
+import { ChainCheck, type Verdict } from '../../src/model/audit/chain.ts';
+import type { AuditEntry } from '../../src/model/audit/entry.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { isAuditedMethod } from '../../src/server/audit/audited-methods.ts';
 import { AUDIT_KEY, AuditLog } from '../../src/server/audit/log.ts';
@@ -26,7 +26,7 @@ import {
   METHODS,
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { PASSWORDS, refusedCall, ServerFixture } from './server-fixture.ts';
 
 let fixture: ServerFixture;

@@ -12,7 +12,7 @@ import { serve } from '../../src/server/serve.ts';
 import { eventually } from '../../src/testing/waiting.ts';
 import { KVService, LeaseService } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
 
 const TOO_MANY = {

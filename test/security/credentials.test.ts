@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Clock, ManualClock } from '../../src/base/clock.ts';
-import { systemClock } from '../../src/base/system.ts';
+import { systemClock } from '../../src/base/node/system.ts';
 import { Authorizer } from '../../src/server/access/authorizer.ts';
 import { signedTokens, type Tokens } from '../../src/server/access/tokens.ts';
 import { NO_ACCESS_CONTROL } from '../../src/server/access/users.ts';

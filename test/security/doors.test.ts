@@ -17,8 +17,8 @@ import {
   METHOD_BY_PATH,
   METHODS,
 } from '../../src/wire/messages/methods.ts';
-import { connect } from '../../src/wire/net/client.ts';
-import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { connect } from '../../src/wire/net/client/client.ts';
+import type { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { PASSWORDS, refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
 
 /** Methods that need no login. */

@@ -15,8 +15,8 @@ import {
   SECTOR_BYTES,
   START,
   writeBatchHead,
-} from '../../src/engine/file/journal-format.ts';
-import type * as recovery from '../../src/engine/file/recovery.ts';
+} from '../../src/engine/file/journal/format.ts';
+import type * as recovery from '../../src/engine/file/journal/recovery.ts';
 import { mutate } from '../http2/fuzz.ts';
 
 export const TERM = 1;
@@ -194,5 +194,7 @@ export async function plantInReader(scratch: string, name: string): Promise<Reco
   const at = source.indexOf(from);
   if (at < 0) throw new Error(`the fault is outdated; the source does not contain: ${from}`);
   await writeFile(path, source.slice(0, at) + to + source.slice(at + from.length));
-  return (await import(pathToFileURL(join(home, 'engine/file/recovery.ts')).href)) as Recovery;
+  return (await import(
+    pathToFileURL(join(home, 'engine/file/journal/recovery.ts')).href
+  )) as Recovery;
 }

@@ -6,11 +6,11 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { ManualClock } from '../../src/base/clock.ts';
-import { systemClock } from '../../src/base/system.ts';
+import { systemClock } from '../../src/base/node/system.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { AuditLog } from '../../src/server/audit/log.ts';
 import { AuditRecorder } from '../../src/server/audit/recorder.ts';
-import type { Call } from '../../src/server/backend.ts';
+import type { Call } from '../../src/server/call.ts';
 import { healthService, Readiness } from '../../src/server/services/health.ts';
 import { Shutdown } from '../../src/server/shutdown.ts';
 import { eventually } from '../../src/testing/waiting.ts';
@@ -24,10 +24,10 @@ import {
   WatchService,
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
-import { ClientMemoryBudget } from '../../src/wire/net/client-memory-budget.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
-import { GrpcServer } from '../../src/wire/net/grpc-server.ts';
-import { listen } from '../../src/wire/net/server.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+import { ClientMemoryBudget } from '../../src/wire/net/limits/client-memory-budget.ts';
+import { GrpcServer } from '../../src/wire/net/server/grpc-server.ts';
+import { listen } from '../../src/wire/net/server/server.ts';
 import { refusedCall, ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;

@@ -7,7 +7,7 @@ import { serve } from '../../src/server/serve.ts';
 import { EngineWrapper } from '../../src/testing/engine-wrapper.ts';
 import { ElectionService, HealthService, KVService } from '../../src/wire/messages/methods.ts';
 import { attachedStatus, INTERNAL, INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { ServerFixture } from './server-fixture.ts';
 
 const cleanups: (() => unknown)[] = [];

@@ -15,7 +15,7 @@ import {
   WatchService,
 } from '../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
-import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import type { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { type Denial, refusedCall, ServerFixture } from './server-fixture.ts';
 
 const DENIED = 'etcdserver: permission denied';

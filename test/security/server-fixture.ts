@@ -16,7 +16,7 @@ import type { Method } from '../../src/wire/messages/descriptor.ts';
 import { toJson } from '../../src/wire/messages/json.ts';
 import { AuthService, KVService } from '../../src/wire/messages/methods.ts';
 import { attachedStatus } from '../../src/wire/messages/status.ts';
-import { GrpcClient, type GrpcClientOptions } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient, type GrpcClientOptions } from '../../src/wire/net/client/grpc-client.ts';
 
 export const PASSWORDS = {
   root: 'root-secret-4711',

@@ -14,12 +14,12 @@ import { locate } from '../../scripts/packages.mjs';
 import { utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { deferred } from '../../src/base/deferred.ts';
-import { followCertificates, tlsFrom } from '../../src/cli/certificates.ts';
+import { followCertificates, tlsFrom } from '../../src/cli/serve/certificates.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { openEngine } from '../../src/open-engine.ts';
 import { deleteUser } from '../../src/server/access/users.ts';
 import { AuthService, KVService, LeaseService } from '../../src/wire/messages/methods.ts';
-import type { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import type { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { type Serving, serving } from '../servers/holdfast.ts';
 import { refusedCall, ServerFixture } from './server-fixture.ts';
 

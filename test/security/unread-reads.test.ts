@@ -12,7 +12,7 @@ import { eventually } from '../../src/testing/waiting.ts';
 import { encodeFramed } from '../../src/wire/messages/codec.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
 import { AuthService, KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/grpc-client.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 
 const KEYS = 20_000;
 const REQUESTS = 30;

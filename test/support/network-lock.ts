@@ -4,7 +4,7 @@
  */
 import { mkdirSync } from 'node:fs';
 import { deferred } from '../../src/base/deferred.ts';
-import { ProcessLock } from '../../src/base/process-lock.ts';
+import { ProcessLock } from '../../src/base/node/process-lock.ts';
 
 const DIRECTORY = new URL('../../.cache/network-lock', import.meta.url).pathname;
 /** The longest time for which another file of tests may keep the lock. */

@@ -1,6 +1,6 @@
 /** Checks the disk and the file system of a directory. */
 import { statfsSync } from 'node:fs';
-import { sharedFileSystem, temporaryFileSystem } from '../../base/file-system.ts';
+import { sharedFileSystem, temporaryFileSystem } from '../../base/node/file-system.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const FREE_BYTES_MIN = 2 ** 30;

@@ -1,7 +1,7 @@
 /** Checks whether guards accept new grants. After a restore without a new era, they refuse all of them. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { highestToken } from '../../guard/marks/mark.ts';
 import { readMarks } from '../../guard/marks/mark-store.ts';
 import { MarkTable } from '../../guard/marks/mark-table.ts';

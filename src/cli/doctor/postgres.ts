@@ -1,5 +1,5 @@
 /** Checks a PostgreSQL: its version and clock, poolers on the way, and the guard in it. */
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { loadPg } from '../../engine/postgres/open.ts';
 import { checkClock } from './clock.ts';
 import { type Finding, ok, warning } from './finding.ts';

@@ -3,7 +3,7 @@
  * nested `holdfast run` begins a session of its own. Without the `/proc` of Linux only the first group is known.
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
-import { statFields } from '../../base/proc-stat.ts';
+import { statFields } from '../../base/node/proc-stat.ts';
 
 /** The position of `num_threads` among the fields that follow the name in `/proc/PID/stat`. */
 const THREADS_FIELD = 17;

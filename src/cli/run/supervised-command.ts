@@ -4,7 +4,7 @@
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
-import { systemClock as clock } from '../../base/system.ts';
+import { systemClock as clock } from '../../base/node/system.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import { environmentOf } from './environment.ts';
 import { signalSession } from './process-groups.ts';

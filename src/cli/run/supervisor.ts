@@ -7,7 +7,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
-import { systemClock as clock } from '../../base/system.ts';
+import { systemClock as clock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Command } from '../command.ts';
 import { hasOtherMembers, signalSession } from './process-groups.ts';

@@ -1,6 +1,6 @@
 /** Runs a command as the attempt of a tick. It is dead before another attempt can start. */
 import { onAbort } from '../../base/abort.ts';
-import { systemClock as clock } from '../../base/system.ts';
+import { systemClock as clock } from '../../base/node/system.ts';
 import { STOP_MS } from '../../schedule/run-job.ts';
 import { JobTerminatedError, type Tick } from '../../schedule/tick.ts';
 import { describeStartError } from './start-problem.ts';

@@ -1,6 +1,6 @@
 /** Reads and prunes the audit log of a Holdfast server. An etcd server has none. */
-import type { AuditEntry } from '../../model/audit.ts';
-import type { SignedHead } from '../../model/audit-export.ts';
+import type { AuditEntry } from '../../model/audit/entry.ts';
+import type { SignedHead } from '../../model/audit/export.ts';
 import { AuditService } from '../../wire/messages/methods.ts';
 import type { Channel } from './channel.ts';
 

@@ -18,7 +18,7 @@ import {
   type ClientListener,
   GrpcClient,
   type StreamClientCall,
-} from '../../wire/net/grpc-client.ts';
+} from '../../wire/net/client/grpc-client.ts';
 import type { Endpoint, EtcdConfig } from './config.ts';
 
 type RequestOf<M extends Method> = M['request'] extends MessageType<infer _T, infer I> ? I : never;

@@ -14,11 +14,8 @@ import { utf8 } from '../../base/bytes.ts';
 import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { conformanceCases } from '../../testing/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../testing/conformance/run.ts';
-import type {
-  ConformanceCase,
-  Fixture,
-  OpenEngineFixture,
-} from '../../testing/conformance/suite.ts';
+import type { ConformanceCase, OpenEngineFixture } from '../../testing/conformance/suite.ts';
+import type { Fixture } from '../../testing/conformance/test-store.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import type { Engine, TxnOptions } from '../contract.ts';
 import { open } from './open.ts';

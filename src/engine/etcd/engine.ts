@@ -2,12 +2,12 @@
  * The engine for an etcd cluster or a Holdfast server.
  *
  * The operations of the contract are those of etcd, so most of this code converts requests and answers. It
- * adds the era (`history.ts`), failover, and watches that survive their connection.
+ * adds the era (`era/history.ts`), failover, and watches that survive their connection.
  */
 import { abortable } from '../../base/abort.ts';
 import { compareBytes } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
-import { refProcess, systemClock, unrefProcess } from '../../base/system.ts';
+import { refProcess, systemClock, unrefProcess } from '../../base/node/system.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import {
   LEASE_ID_MAX,
@@ -30,8 +30,8 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { attachesLease, mayWrite } from '../../model/txn-contents.ts';
-import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch.ts';
-import { QueueMemory, refusedWatch } from '../../model/watch-queue.ts';
+import { QueueMemory, refusedWatch } from '../../model/watch/queue.ts';
+import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch/watch.ts';
 import { checkRange, checkTxn } from '../../mvcc/check.ts';
 import {
   rangeResultToModel,
@@ -57,22 +57,22 @@ import type {
   TxnOptions,
 } from '../contract.ts';
 import { type Auditor, createAuditor } from './auditor.ts';
+import type { Footprint } from './batch/footprint.ts';
+import { nestTxns, unnestResults } from './batch/nested-txns.ts';
+import { type SendOptions, TxnBatcher } from './batch/txn-batcher.ts';
 import { Channel } from './channel.ts';
-import { findCompactRevision, hasFirstRevision } from './compact-revision.ts';
 import { type EtcdConfig, hasRestrictedRights } from './config.ts';
-import { guardEra, isSerializableRead } from './era-guard.ts';
-import { Eras } from './eras.ts';
-import type { Footprint } from './footprint.ts';
-import { History } from './history.ts';
-import { nestTxns, unnestResults } from './nested-txns.ts';
+import { guardEra, isSerializableRead } from './era/era-guard.ts';
+import { Eras } from './era/eras.ts';
+import { History } from './era/history.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
 import { RenewalLimits, renewLease } from './renew-lease.ts';
 import { createSealer, readAuthorityName } from './server-extensions.ts';
 import { watchSpace } from './space-warning.ts';
-import { type SendOptions, TxnBatcher } from './txn-batcher.ts';
 import { progressOvertakesEvents, versionWarning } from './versions.ts';
-import type { EtcdWatch } from './watch.ts';
-import { WatchGroups } from './watch-groups.ts';
+import { findCompactRevision, hasFirstRevision } from './watch/compact-revision.ts';
+import type { EtcdWatch } from './watch/watch.ts';
+import { WatchGroups } from './watch/watch-groups.ts';
 
 const REQUEST_BYTES_MAX = 1.5 * 2 ** 20;
 const OPERATIONS_MAX = 128;
@@ -159,7 +159,7 @@ export class EtcdEngine implements Engine {
       leaseTtlMsStep: 1_000,
       keyBytesMax: config.keyBytesMax ?? config.requestBytesMax ?? REQUEST_BYTES_MAX,
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
-      // The comparison of the era may need one more level of nesting (`era-guard.ts`).
+      // The comparison of the era may need one more level of nesting (`era/era-guard.ts`).
       operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.serverSendsEra ? 0 : 1),
       scansDeletedKeys: !history.serverSendsEra,
     };

@@ -2,8 +2,8 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../test/servers/etcd.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { seededRandom } from '../../base/random.ts';
-import { systemRandom } from '../../base/system.ts';
 import { Client } from '../../client.ts';
 import { faultyEngine } from '../../testing/faults.ts';
 import {

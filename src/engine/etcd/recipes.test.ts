@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { startEtcd, startEtcdCluster } from '../../../test/servers/etcd.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { recipeCases } from '../../testing/recipes/cases.ts';
 import { advanceRealTime } from '../../testing/recipes/real-time.ts';
 import { runRecipeCase } from '../../testing/recipes/run.ts';

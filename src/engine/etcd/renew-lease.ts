@@ -1,8 +1,8 @@
 /** Renews a lease through a stream, because etcd has no unary method for renewals. */
 
 import type { Clock } from '../../base/clock.ts';
+import { IdMap } from '../../base/collections/id-map.ts';
 import { deferred } from '../../base/deferred.ts';
-import { IdMap } from '../../base/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { LeaseId } from '../../model/transaction.ts';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { ManualClock, sleep } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import type { Channel } from './channel.ts';
 import { watchSpace } from './space-warning.ts';
 

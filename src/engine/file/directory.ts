@@ -1,8 +1,8 @@
 /** Checks whether a directory can hold a store, and creates it if it is missing. */
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { foreignOwnerAdvice, isOwnerInGroup, makeDirectory } from '../../base/directories.ts';
-import { sharedFileSystem } from '../../base/file-system.ts';
+import { foreignOwnerAdvice, isOwnerInGroup, makeDirectory } from '../../base/node/directories.ts';
+import { sharedFileSystem } from '../../base/node/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_FILE, readEraFile } from './era-file.ts';
 import { checkpointsIn, HARMLESS, segmentsIn } from './files.ts';

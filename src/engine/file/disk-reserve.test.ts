@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import type { Checkpoints } from './checkpoints.ts';
+import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { DiskReserve } from './disk-reserve.ts';
-import type { Journal } from './journal.ts';
+import type { Journal } from './journal/journal.ts';
 
 it('the table does not take the last disk space before the next owner has its journal', async () => {
   const reserved: string[] = [];

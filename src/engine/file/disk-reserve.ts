@@ -4,9 +4,9 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import type { Checkpoints } from './checkpoints.ts';
+import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { isNoSpace, isOutOfResources } from './errors.ts';
-import type { Journal } from './journal.ts';
+import type { Journal } from './journal/journal.ts';
 
 /** A batch takes no more commits when it has reached this size. */
 export const BATCH_BYTES: number = 2 ** 20;

@@ -1,6 +1,6 @@
 /** The embedded engine on files: `mvcc` on a durable store that this process owns. */
 import { totalmem } from 'node:os';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { revisionByClock } from '../../model/new-history.ts';
 import { isEra } from '../../model/token.ts';

@@ -2,10 +2,10 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
-import * as directories from '../../base/directories.ts';
+import * as directories from '../../base/node/directories.ts';
 import { raiseEraFile, readEraFile } from './era-file.ts';
 
-vi.mock('../../base/directories.ts', async (original) => {
+vi.mock('../../base/node/directories.ts', async (original) => {
   const actual = await original<typeof directories>();
   return { ...actual, setPermissions: vi.fn(actual.setPermissions) };
 });

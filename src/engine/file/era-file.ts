@@ -19,8 +19,8 @@ import {
   syncDirectorySync,
   unlessMissing,
   withFile,
-} from '../../base/directories.ts';
-import { fileIdentity } from '../../base/file-system.ts';
+} from '../../base/node/directories.ts';
+import { fileIdentity } from '../../base/node/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ERA_MAX } from '../../model/token.ts';
 import { damagedFile } from './errors.ts';

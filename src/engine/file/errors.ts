@@ -1,5 +1,5 @@
 /** The errors of the store on files. Each message says what to do. */
-import { diskAdvice } from '../../base/disk-advice.ts';
+import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { HoldfastError, type Outcome } from '../../model/errors.ts';
 
 export function fencedOut(): HoldfastError {

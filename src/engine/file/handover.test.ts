@@ -7,10 +7,10 @@ import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import { type FileEngine, openFileEngine } from './engine.ts';
 import { checkpointsIn } from './files.ts';
+import * as segment from './journal/segment.ts';
 import { openStore } from './open-store.ts';
-import * as segment from './segment.ts';
 
-vi.mock('./segment.ts', async (original) => {
+vi.mock('./journal/segment.ts', async (original) => {
   const actual = await original<typeof segment>();
   return { ...actual, writeZeros: vi.fn(actual.writeZeros) };
 });
@@ -73,7 +73,7 @@ test('a successor answers before disk space for its checkpoints is reserved', as
   const first = await openFileEngine(directory, { ...SIZES, role: 'shared' });
   await put(first, 'k');
   const filling = deferred<void>();
-  const { writeZeros } = await vi.importActual<typeof segment>('./segment.ts');
+  const { writeZeros } = await vi.importActual<typeof segment>('./journal/segment.ts');
   vi.mocked(segment.writeZeros).mockImplementation(async (...args) => {
     await filling.promise;
     await writeZeros(...args);

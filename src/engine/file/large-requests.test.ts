@@ -6,11 +6,11 @@ import { owning } from '../../../test/support/owning.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
-import { loadCheckpoint } from './checkpoint-format.ts';
-import { Checkpoints } from './checkpoints.ts';
+import { Checkpoints } from './checkpoint/checkpoints.ts';
+import { loadCheckpoint } from './checkpoint/format.ts';
 import { openFileEngine } from './engine.ts';
 import { checkpointsIn } from './files.ts';
-import { startWithoutJournal } from './recovery.ts';
+import { startWithoutJournal } from './journal/recovery.ts';
 
 let path: string;
 beforeEach(() => {

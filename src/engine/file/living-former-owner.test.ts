@@ -19,7 +19,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { deferred } from '../../base/deferred.ts';
-import * as sockets from '../../base/local-socket.ts';
+import * as sockets from '../../base/node/local-socket.ts';
 import type { TxnRequest } from '../../model/transaction.ts';
 import { openFileEngine } from './engine.ts';
 import { damagedFile, missingFile } from './errors.ts';
@@ -31,7 +31,7 @@ import {
   segmentsIn,
   spareFile,
 } from './files.ts';
-import { Journal } from './journal.ts';
+import { Journal } from './journal/journal.ts';
 import * as load from './load.ts';
 import { FileStore } from './store.ts';
 
@@ -40,7 +40,7 @@ vi.mock('./load.ts', async (original) => {
   return { loadStore: vi.fn(actual.loadStore) };
 });
 
-vi.mock('../../base/local-socket.ts', async (original) => {
+vi.mock('../../base/node/local-socket.ts', async (original) => {
   const actual = await original<typeof sockets>();
   return { ...actual, probeSocket: vi.fn(actual.probeSocket) };
 });

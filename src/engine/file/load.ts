@@ -1,12 +1,12 @@
 /** Loads a store from its newest checkpoint and the journal. Changes no file. */
 import { logBytes } from '../../mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
-import { applyChanges } from './changes.ts';
-import { loadCheckpoint } from './checkpoint-format.ts';
+import { loadCheckpoint } from './checkpoint/format.ts';
 import { isOriginal, readDirectoryId, readEraFile } from './era-file.ts';
 import { missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn } from './files.ts';
-import { type Recovered, recover } from './recovery.ts';
+import { applyChanges } from './journal/changes.ts';
+import { type Recovered, recover } from './journal/recovery.ts';
 
 /** At opening, the data without history may exceed the quota by this much, so that a full store can be reopened. */
 const QUOTA_SLACK = 1.25;

@@ -1,11 +1,11 @@
 /** Opens a store: takes the directory over, loads the data, and starts a journal. */
 import { randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/clock.ts';
-import type { LocalSocket } from '../../base/local-socket.ts';
-import { systemClock } from '../../base/system.ts';
+import type { LocalSocket } from '../../base/node/local-socket.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { STATE_KEY } from '../../mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
-import { Checkpoints } from './checkpoints.ts';
+import { Checkpoints } from './checkpoint/checkpoints.ts';
 import { hasStore } from './directory.ts';
 import { firstSegmentBytes } from './disk-reserve.ts';
 import {
@@ -18,14 +18,14 @@ import {
 } from './era-file.ts';
 import { isNoSpace, openingFailed, ownedElsewhere } from './errors.ts';
 import { removeLeftovers, segmentsIn } from './files.ts';
-import { Journal } from './journal.ts';
-import { START } from './journal-format.ts';
+import { START } from './journal/format.ts';
+import { Journal } from './journal/journal.ts';
+import { rewriteLastBatch, startWithoutJournal } from './journal/recovery.ts';
+import type { SyncThread } from './journal/sync-policy.ts';
 import { type Loaded, loadStore } from './load.ts';
 import { beginNewHistory } from './new-history.ts';
 import { isOwned } from './owner.ts';
-import { rewriteLastBatch, startWithoutJournal } from './recovery.ts';
 import { FileStore } from './store.ts';
-import type { SyncThread } from './sync-policy.ts';
 import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
 
 /** Lets a test reach every state of the files with little data. The defaults suit every store. */

@@ -4,8 +4,8 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
-import { listenIn } from '../../base/local-socket.ts';
-import { systemClock } from '../../base/system.ts';
+import { listenIn } from '../../base/node/local-socket.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { segmentFile } from './files.ts';
 import { forgetEndedOwners, nextTerm, Ownership, ownerOf } from './owner.ts';
 

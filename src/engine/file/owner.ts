@@ -6,7 +6,7 @@
  * A process that takes over renames the link of the former owner, and reads the journal after that. An
  * owner checks its link after each sync, and acknowledges the batch only if the link is still there. So
  * every acknowledged batch is read by the successor, which never has to wait for a stopped owner. The lock
- * of `base/process-lock.ts` would make it wait.
+ * of `base/node/process-lock.ts` would make it wait.
  */
 
 import { randomInt } from 'node:crypto';
@@ -21,8 +21,8 @@ import {
 import { hostname } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
-import { syncDirectorySync, unlessMissing } from '../../base/directories.ts';
-import { probeSocket, removeSocket } from '../../base/local-socket.ts';
+import { syncDirectorySync, unlessMissing } from '../../base/node/directories.ts';
+import { probeSocket, removeSocket } from '../../base/node/local-socket.ts';
 import { recordedTerm } from './era-file.ts';
 import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
 import { checkpointsIn, formerOwnersIn, heldFile, ownerTermsIn, segmentsIn } from './files.ts';

@@ -28,7 +28,7 @@ import { pathOf } from '../directory-url.ts';
 import { type FileEngine, type InternalFileOptions, openFileEngine } from './engine.ts';
 import { isOriginal } from './era-file.ts';
 import { checkpointFile, checkpointsIn, segmentFile, segmentsIn } from './files.ts';
-import { BATCH_HEAD } from './journal-format.ts';
+import { BATCH_HEAD } from './journal/format.ts';
 import { loadStore } from './load.ts';
 import { restore } from './restore.ts';
 import { verifyStore } from './verify.ts';

@@ -7,11 +7,11 @@
  */
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { readBackup } from '../../mvcc/backup.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
-import { Checkpoints } from './checkpoints.ts';
+import { Checkpoints } from './checkpoint/checkpoints.ts';
 import {
   type EraRecord,
   eraFileWrittenAtMs,
@@ -22,8 +22,8 @@ import {
   removeEraFile,
 } from './era-file.ts';
 import { removeSegmentsBefore } from './files.ts';
+import { startWithoutJournal } from './journal/recovery.ts';
 import { beginNewHistory } from './new-history.ts';
-import { startWithoutJournal } from './recovery.ts';
 import { takeDirectory } from './take-directory.ts';
 
 export interface RestoreOptions {

@@ -9,7 +9,6 @@ import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
-import { commitFailed } from '../../mvcc/committer.ts';
 import { decodeState, STATE_KEY } from '../../mvcc/layout.ts';
 import {
   nextDataVersion,
@@ -18,18 +17,19 @@ import {
   type Table,
   type TableReader,
 } from '../../mvcc/table.ts';
+import { commitFailed } from '../../mvcc/write/committer.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import { Batch, type PendingCommit } from './batch.ts';
-import type { Pace } from './checkpoint-format.ts';
-import type { Checkpoints } from './checkpoints.ts';
+import type { Checkpoints } from './checkpoint/checkpoints.ts';
+import type { Pace } from './checkpoint/format.ts';
 import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';
 import { type EraRecord, raiseEraFile } from './era-file.ts';
 import { fencedOut, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
-import type { Journal } from './journal.ts';
-import type { Position } from './journal-format.ts';
+import { Batch, type PendingCommit } from './journal/batch.ts';
+import type { Position } from './journal/format.ts';
+import type { Journal } from './journal/journal.ts';
+import type { JournalStart } from './journal/recovery.ts';
+import { SyncPolicy, type SyncThread } from './journal/sync-policy.ts';
 import { isOwned } from './owner.ts';
-import type { JournalStart } from './recovery.ts';
-import { SyncPolicy, type SyncThread } from './sync-policy.ts';
 import type { OwnedDirectory } from './take-directory.ts';
 
 /** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */

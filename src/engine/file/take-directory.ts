@@ -6,15 +6,15 @@ import { randomBytes } from 'node:crypto';
 import { accessSync, closeSync, constants, openSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { sleep } from '../../base/clock.ts';
-import { type PinnedDirectory, pinDirectory, setPermissions } from '../../base/directories.ts';
-import { diskAdvice } from '../../base/disk-advice.ts';
+import { type PinnedDirectory, pinDirectory, setPermissions } from '../../base/node/directories.ts';
+import { diskAdvice } from '../../base/node/disk-advice.ts';
 import {
   type LocalSocket,
   listenIn,
   probeSocket,
   removeDeadSocket,
-} from '../../base/local-socket.ts';
-import { systemClock } from '../../base/system.ts';
+} from '../../base/node/local-socket.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type DirectoryOptions, prepareDirectory, refuseRoot } from './directory.ts';
 import { settleDirectoryId } from './era-file.ts';

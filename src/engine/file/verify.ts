@@ -1,5 +1,5 @@
 /** Reads a whole store and throws if something is wrong with it. Changes no file. */
-import { probeSocket } from '../../base/local-socket.ts';
+import { probeSocket } from '../../base/node/local-socket.ts';
 import { decodeState, STATE_KEY } from '../../mvcc/layout.ts';
 import { prepareDirectory } from './directory.ts';
 import { openingFailed } from './errors.ts';

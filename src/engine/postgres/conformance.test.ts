@@ -15,7 +15,8 @@ import {
 import { utf8 } from '../../base/bytes.ts';
 import { conformanceCases } from '../../testing/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../testing/conformance/run.ts';
-import type { Fixture, OpenEngineFixture } from '../../testing/conformance/suite.ts';
+import type { OpenEngineFixture } from '../../testing/conformance/suite.ts';
+import type { Fixture } from '../../testing/conformance/test-store.ts';
 import type { Engine } from '../contract.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';

@@ -30,7 +30,7 @@ import type {
   TxnRequest,
 } from '../../model/transaction.ts';
 import { mayPut } from '../../model/txn-contents.ts';
-import { BEYOND_KEYS, KEY_BYTES_MAX } from './schema.ts';
+import { BEYOND_KEYS, KEY_BYTES_MAX } from './sql/schema.ts';
 import { mayBeTooLarge } from './weigh.ts';
 
 export type Json = Readonly<Record<string, unknown>>;

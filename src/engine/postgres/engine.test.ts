@@ -12,7 +12,7 @@ import {
 import { startProxy } from '../../../test/servers/proxy.ts';
 import { type Bytes, text, utf8 } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';

@@ -2,7 +2,7 @@
  * The engine for PostgreSQL. Many processes can share one database, and no session state is needed.
  *
  * Requests are sent in batches (`request-batcher.ts`). Each batch is one message (`exchange.ts`), which
- * functions in the database evaluate (`procedures.ts`). Watches follow the log (`follower.ts`). Leases expire
+ * functions in the database evaluate (`sql/procedures.ts`). Watches follow the log (`follower.ts`). Leases expire
  * by the clock of the database; the clock of this process only decides when to check.
  */
 import { abortable } from '../../base/abort.ts';
@@ -30,8 +30,8 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { flattenTxn, mayWrite } from '../../model/txn-contents.ts';
-import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch.ts';
-import { refusedWatch } from '../../model/watch-queue.ts';
+import { refusedWatch } from '../../model/watch/queue.ts';
+import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch/watch.ts';
 import { checkRange, checkTxn } from '../../mvcc/check.ts';
 import { addToHash, HASH_OF_NOTHING } from '../../mvcc/layout.ts';
 import type { CallOptions, Capabilities, Engine, Operator, Status } from '../contract.ts';

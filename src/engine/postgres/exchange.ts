@@ -3,7 +3,7 @@
  *
  * Each request contains the newest revision and era that this client has seen. The database compares them
  * first. If the store was restored or replaced, it does nothing and answers `regressed`. After that, the
- * client requires a revision that only a new history can have (`procedures.ts`), or a higher era. So its
+ * client requires a revision that only a new history can have (`sql/procedures.ts`), or a higher era. So its
  * requests stay refused, even if the old history continues past the revision that the client had seen.
  */
 import { abortAfter, type Clock } from '../../base/clock.ts';
@@ -12,7 +12,7 @@ import type { Header } from '../../model/transaction.ts';
 import type { Driver } from './driver.ts';
 import { type Json, literal } from './encode.ts';
 import { concernsSchema, ExchangeError, faultOf, whileRestoring } from './faults.ts';
-import { PLANNER_SETTINGS } from './procedures.ts';
+import { PLANNER_SETTINGS } from './sql/procedures.ts';
 
 /** The head of every answer. */
 export interface Answer {

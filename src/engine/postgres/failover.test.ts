@@ -11,7 +11,7 @@ import {
 import { startProxy, type TcpProxy } from '../../../test/servers/proxy.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client.ts';
 import { prefixRange } from '../../model/range.ts';
 import { makeToken, type Token } from '../../model/token.ts';

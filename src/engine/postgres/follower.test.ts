@@ -5,7 +5,7 @@ import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { prefixRange } from '../../model/range.ts';
-import type { Watch } from '../../model/watch.ts';
+import type { Watch } from '../../model/watch/watch.ts';
 import { openPostgresEngine } from './open.ts';
 
 const WATCHES = 90;

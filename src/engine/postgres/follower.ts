@@ -15,13 +15,13 @@ import { type Clock, sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Interval } from '../../model/range.ts';
 import type { Header, KeyValue, Revision } from '../../model/transaction.ts';
-import type { Event, WatchRequest } from '../../model/watch.ts';
-import { QueueMemory } from '../../model/watch-queue.ts';
+import { QueueMemory } from '../../model/watch/queue.ts';
+import type { Event, WatchRequest } from '../../model/watch/watch.ts';
 import { boundToHex, decodeKv, type Json, type KvJson, unhex } from './encode.ts';
 import { EventIndex } from './event-index.ts';
 import type { Answer, Exchange } from './exchange.ts';
 import { ExchangeError } from './faults.ts';
-import { REVISION_BYTES_MAX } from './queries.ts';
+import { REVISION_BYTES_MAX } from './sql/queries.ts';
 import { Watcher, type WatchFeed } from './watcher.ts';
 
 /** `[revision, deleted, key, value, created, version, lease, previous?]` */

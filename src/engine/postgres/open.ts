@@ -2,9 +2,9 @@
 import { Socket } from 'node:net';
 import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
+import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { ownerAdvice } from '../../base/schema-owner.ts';
-import { systemClock, systemRandom } from '../../base/system.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
@@ -20,7 +20,7 @@ import {
   KEY_BYTES_MAX,
   ownerQuery,
   presenceQuery,
-} from './schema.ts';
+} from './sql/schema.ts';
 
 export interface PostgresOptions {
   /** The schema of the tables. It is created if it is missing. @default 'holdfast' */

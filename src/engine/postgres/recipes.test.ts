@@ -8,7 +8,7 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../test/servers/postgres.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { recipeCases } from '../../testing/recipes/cases.ts';
 import { advanceRealTime } from '../../testing/recipes/real-time.ts';
 import { runRecipeCase } from '../../testing/recipes/run.ts';

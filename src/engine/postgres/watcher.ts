@@ -6,8 +6,8 @@
  */
 import type { Interval } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
-import { type Event, type WatchRequest, watchedInterval } from '../../model/watch.ts';
-import { type QueueMemory, type WatchProducer, WatchQueue } from '../../model/watch-queue.ts';
+import { type QueueMemory, type WatchProducer, WatchQueue } from '../../model/watch/queue.ts';
+import { type Event, type WatchRequest, watchedInterval } from '../../model/watch/watch.ts';
 
 /** The part of the follower that a watcher uses. */
 export interface WatchFeed {

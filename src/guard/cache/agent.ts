@@ -20,7 +20,7 @@ import { request as httpRequest, type IncomingMessage, type ServerResponse } fro
 import { unescape as decode } from 'node:querystring';
 import { toHex } from '../../base/bytes.ts';
 import { waitAtMost } from '../../base/clock.ts';
-import { systemRandom } from '../../base/system.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { parseToken, type Token } from '../../model/token.ts';

@@ -1,6 +1,6 @@
 /** Stores purges until all caches have confirmed them, so that another process can repeat them if the sender fails. */
 import { toHex } from '../../base/bytes.ts';
-import { systemRandom } from '../../base/system.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { tokenInSeal } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';

@@ -1,6 +1,6 @@
 /** Sends a purge to the cache agents of several regions, and names the caches that have not confirmed it. */
 import type { Clock } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { parseToken, type Token } from '../../model/token.ts';

@@ -15,10 +15,10 @@
 import { accessSync, constants, existsSync, lstatSync, rmSync, type Stats } from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { syncDirectory } from '../../base/directories.ts';
-import { diskAdvice } from '../../base/disk-advice.ts';
+import { syncDirectory } from '../../base/node/directories.ts';
+import { diskAdvice } from '../../base/node/disk-advice.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { systemRandom } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';

@@ -20,8 +20,8 @@ import {
 import { link, open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { toHex } from '../../base/bytes.ts';
-import { makeDirectory, syncDirectory, toPath } from '../../base/directories.ts';
-import { type LocalSocket, listenIn, probeSocket } from '../../base/local-socket.ts';
+import { makeDirectory, syncDirectory, toPath } from '../../base/node/directories.ts';
+import { type LocalSocket, listenIn, probeSocket } from '../../base/node/local-socket.ts';
 import type { Random } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { PRIVATE, PROBE_PREFIX } from './changes.ts';

@@ -3,7 +3,7 @@
  * Also reports the guard's decisions to hooks and traces.
  */
 import type { Clock } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import type { Attributes, Span } from '../../base/tracer.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { orderOfHolder } from '../../model/grant.ts';

@@ -7,7 +7,7 @@
  */
 import type { IncomingHttpHeaders } from 'node:http';
 import type { Clock } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, type Outcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { parseToken } from '../../model/token.ts';

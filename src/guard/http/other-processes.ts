@@ -16,15 +16,15 @@ import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { toHex } from '../../base/bytes.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { makeDirectory, unlessMissing } from '../../base/directories.ts';
+import { makeDirectory, unlessMissing } from '../../base/node/directories.ts';
 import {
   type LocalSocket,
   listenIn,
   livenessAfter,
   removeDeadSocket,
   socketAddress,
-} from '../../base/local-socket.ts';
-import { backgroundClock, systemRandom } from '../../base/system.ts';
+} from '../../base/node/local-socket.ts';
+import { backgroundClock, systemRandom } from '../../base/node/system.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 import {

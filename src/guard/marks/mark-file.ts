@@ -24,8 +24,8 @@ import {
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { toHex } from '../../base/bytes.ts';
-import { syncDirectory } from '../../base/directories.ts';
-import { systemRandom } from '../../base/system.ts';
+import { syncDirectory } from '../../base/node/directories.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import {
   type Change,

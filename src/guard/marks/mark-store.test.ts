@@ -18,7 +18,7 @@ import fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { ProcessLock } from '../../base/process-lock.ts';
+import { ProcessLock } from '../../base/node/process-lock.ts';
 import { admit, type TokenRule } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { FileMarks, MemoryMarks } from './mark-store.ts';

@@ -1,15 +1,15 @@
 /**
  * A durable table of keys and values that the processes of one machine share. It is stored in a file
- * (`mark-file.ts`), which changes only under the lock of its directory (`base/process-lock.ts`).
+ * (`mark-file.ts`), which changes only under the lock of its directory (`base/node/process-lock.ts`).
  */
 import { realpathSync, statSync } from 'node:fs';
 import { linkAbort } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { foreignOwnerAdvice, makeDirectory, toPath } from '../../base/directories.ts';
-import { diskAdvice } from '../../base/disk-advice.ts';
-import { sharedFileSystem, temporaryFileSystem } from '../../base/file-system.ts';
-import { ProcessLock } from '../../base/process-lock.ts';
-import { systemClock } from '../../base/system.ts';
+import { foreignOwnerAdvice, makeDirectory, toPath } from '../../base/node/directories.ts';
+import { diskAdvice } from '../../base/node/disk-advice.ts';
+import { sharedFileSystem, temporaryFileSystem } from '../../base/node/file-system.ts';
+import { ProcessLock } from '../../base/node/process-lock.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, type Outcome } from '../../model/errors.ts';
 import { MarkFile, UnknownOutcome } from './mark-file.ts';
 import type { Change } from './mark-lines.ts';

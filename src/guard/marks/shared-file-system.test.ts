@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { FencedDirectory } from '../file/index.ts';
 
-vi.mock('../../base/file-system.ts', () => ({ sharedFileSystem: () => ({ shared: 'Ceph' }) }));
+vi.mock('../../base/node/file-system.ts', () => ({ sharedFileSystem: () => ({ shared: 'Ceph' }) }));
 
 test('a directory that other machines may write to is refused', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));

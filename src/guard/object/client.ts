@@ -5,8 +5,8 @@
 import { createHash, createHmac } from 'node:crypto';
 import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
-import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
 export interface ObjectStoreOptions {

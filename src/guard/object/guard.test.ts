@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
-import { systemRandom } from '../../base/system.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ObjectServer } from '../../testing/object-server.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';

@@ -8,8 +8,8 @@
  * A delete leaves the pointer as a tombstone, because the mark must not be lost.
  */
 import { toHex } from '../../base/bytes.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { systemRandom } from '../../base/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { formatToken, parseToken, type Token } from '../../model/token.ts';

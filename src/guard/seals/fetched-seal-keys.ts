@@ -7,8 +7,8 @@
  */
 import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
-import { systemClock } from '../../base/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { keyIdOf } from '../../model/seal.ts';

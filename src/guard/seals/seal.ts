@@ -3,7 +3,7 @@
  * keys, and no connection. Keys rotate: a set signs with the newest key, and verifies with all.
  */
 import { createPrivateKey, createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
-import { generateEd25519 } from '../../base/ed25519.ts';
+import { generateEd25519 } from '../../base/node/ed25519.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import {
   isKeyId,

@@ -2,7 +2,7 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { text } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { systemClock, systemRandom } from '../../base/system.ts';
+import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Client } from '../../client.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';

@@ -10,7 +10,7 @@ import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { KeyRange } from '../../model/range.ts';
 import type { Header, KeyValue, Revision } from '../../model/transaction.ts';
-import type { Event, Watch } from '../../model/watch.ts';
+import type { Event, Watch } from '../../model/watch/watch.ts';
 import {
   ANSWER_MS_MAX,
   type Authority,

@@ -6,7 +6,7 @@ import type { Bytes } from '../../base/bytes.ts';
 import type { Compare } from '../../model/transaction.ts';
 import type { Grant } from '../grant.ts';
 import { untilSessionLost } from '../line/lock-claim.ts';
-import { applyOnceOnSession } from './apply-once.ts';
+import { applyOnceOnSession } from '../session/apply.ts';
 import type { WaitOptions } from './interruption.ts';
 
 /** Returns false if the key no longer exists, or if one of the `conditions` is false. Rejects if the session ends. */

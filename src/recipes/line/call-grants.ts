@@ -3,7 +3,7 @@
  * that a lock can distinguish a nested call of its holder from another task of the process.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { refProcess, unrefProcess } from '../../base/system.ts';
+import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { ClientContext } from '../call/context.ts';
 import type { Grant } from '../grant.ts';

@@ -6,14 +6,20 @@
  * process can move the claim from that version. Guards see the version as the order of the operations, and refuse the
  * operations of earlier holders.
  */
+
 import { utf8 } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { formatGrant, ORDERS_PER_HOLDER, parseGrant, readGrant } from '../../model/grant.ts';
+import {
+  formatGrant,
+  type GrantRecord,
+  ORDERS_PER_HOLDER,
+  parseGrant,
+  readGrant,
+} from '../../model/grant.ts';
 import { tokenRevision } from '../../model/token.ts';
 import type { KeyValue, LeaseId } from '../../model/transaction.ts';
-import { applyOnceOnSession } from '../call/apply-once.ts';
 import type { Interruption } from '../call/interruption.ts';
-import type { GrantRecord } from '../grant.ts';
+import { applyOnceOnSession } from '../session/apply.ts';
 import type { Session } from '../session/session.ts';
 import { revokeUntilAnswered } from '../session/session-lease.ts';
 

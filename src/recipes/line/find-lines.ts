@@ -11,7 +11,7 @@
  * found, too.
  */
 import { type Bytes, text } from '../../base/bytes.ts';
-import { decodeComponent } from '../../base/decode-component.ts';
+import { decodeComponent } from '../../base/url.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { KeyValue, LeaseId } from '../../model/transaction.ts';
 import { isReservedName } from '../authority/keys.ts';

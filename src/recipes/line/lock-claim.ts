@@ -7,6 +7,7 @@
  */
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import type { GrantKind } from '../../model/grant.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { OptionNames } from '../../model/options.ts';
 import { makeToken } from '../../model/token.ts';
@@ -27,9 +28,10 @@ import {
   WAIT_OPTIONS,
   type WaitOptions,
 } from '../call/interruption.ts';
-import type { GrantInit, GrantKind } from '../grant.ts';
+import type { GrantInit } from '../grant.ts';
 import type { Attempt, ClaimName } from '../session/attempt.ts';
-import type { Holding, Session } from '../session/session.ts';
+import type { Holding } from '../session/claim-monitor.ts';
+import type { Session } from '../session/session.ts';
 import { grantsOfCall } from './call-grants.ts';
 import { candidateKey, readCandidate } from './candidate.ts';
 import { type ClaimRecord, describeClaim, encodeClaim, toClaim } from './claim.ts';

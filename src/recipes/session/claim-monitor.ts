@@ -5,16 +5,26 @@
  * `forceRelease` leaves a note under the lease, and one watch for each session receives these notes. Other
  * clients leave none, so each renewal also compares the held keys with those of the lease.
  */
+
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, binaryString, equalBytes, fromBinaryString } from '../../base/bytes.ts';
-import type { UnorderedSet } from '../../base/unordered-set.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import type { Indexed, UnorderedSet } from '../../base/collections/unordered-set.ts';
+import { HoldfastError, type LossReason } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { KeyValue, Revision } from '../../model/transaction.ts';
 import { parseRecord } from '../authority/authority.ts';
 import { forcedReleaseKey } from '../authority/keys.ts';
 import { follow } from '../call/follow.ts';
-import type { Holding, Session } from './session.ts';
+import type { Session } from './session.ts';
+
+/** A key held on the session. It is lost with the session, or when the key is deleted. */
+export interface Holding extends Indexed {
+  readonly key: Bytes;
+  readonly createRevision: Revision;
+  lose(reason: LossReason, message: string): void;
+  /** A last write when the session is closed, before its lease is revoked. */
+  readonly beforeRevoke?: (() => Promise<void>) | undefined;
+}
 
 type Send = <T>(request: () => Promise<T>) => Promise<T>;
 

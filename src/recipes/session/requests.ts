@@ -1,7 +1,7 @@
 /** The requests of a session that are in flight. Each can be failed before its response arrives. */
 import type { Clock } from '../../base/clock.ts';
-import { IN_ORDER, RoundRobin } from '../../base/round-robin.ts';
-import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
+import { IN_ORDER, RoundRobin } from '../../base/collections/round-robin.ts';
+import { type Indexed, UnorderedSet } from '../../base/collections/unordered-set.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Interruption } from '../call/interruption.ts';
 

@@ -5,12 +5,12 @@
  * plus the TTL, minus a margin for clock drift. The authority counts from the time at which it handled that renewal. `alive`
  * reads the clock, because a blocked event loop runs no timers. A late confirmation does not revive a lost session.
  */
+
 import { backOff } from '../../base/backoff.ts';
-import type { Bytes } from '../../base/bytes.ts';
-import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
+import { UnorderedSet } from '../../base/collections/unordered-set.ts';
 import { HoldfastError, type LossReason, withOutcome } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
-import type { Header, LeaseId, Operation, Revision, TxnResult } from '../../model/transaction.ts';
+import type { Header, LeaseId, Operation, TxnResult } from '../../model/transaction.ts';
 import {
   ANSWER_MS_MAX,
   type Authority,
@@ -23,7 +23,7 @@ import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interrup
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';
 import { type Attempt, Attempts } from './attempt.ts';
-import { ClaimMonitor, type ForcedRelease, isReleased } from './claim-monitor.ts';
+import { ClaimMonitor, type ForcedRelease, type Holding, isReleased } from './claim-monitor.ts';
 import { DelayLeases } from './delay-leases.ts';
 import { isHealthy } from './health.ts';
 import { type SessionOptions, TTL_MS_DEFAULT, validateDrift } from './options.ts';
@@ -37,15 +37,6 @@ export interface Renewal {
   readonly leftMs: number;
   /** Less than a third of the TTL was left, because renewals failed or the event loop was blocked. */
   readonly late: boolean;
-}
-
-/** A key held on the session. It is lost with the session, or when the key is deleted. */
-export interface Holding extends Indexed {
-  readonly key: Bytes;
-  readonly createRevision: Revision;
-  lose(reason: LossReason, message: string): void;
-  /** A last write when the session is closed, before its lease is revoked. */
-  readonly beforeRevoke?: (() => Promise<void>) | undefined;
 }
 
 /** The most renewals in flight. More would not help while the authority does not answer. */

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import type { Operation, TxnRequest } from '../../model/transaction.ts';

@@ -5,7 +5,7 @@
  */
 
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
-import { IdMap } from '../../base/id-map.ts';
+import { IdMap } from '../../base/collections/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { AUTHORITY_KEY } from '../../model/own-keys.ts';
 import {

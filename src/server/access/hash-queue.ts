@@ -6,9 +6,9 @@
  * connections of a site.
  */
 import { abortable } from '../../base/abort.ts';
+import { nextOfAll, RoundRobin } from '../../base/collections/round-robin.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { nextOfAll, RoundRobin } from '../../base/round-robin.ts';
-import { networkOf, siteOf } from '../../wire/net/network.ts';
+import { networkOf, siteOf } from '../../wire/net/limits/network.ts';
 
 /** The most hashes that are submitted to the thread at the same time. */
 const HASHES_AT_ONCE = 5;

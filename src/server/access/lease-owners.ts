@@ -10,7 +10,7 @@
  */
 
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
-import { IdMap } from '../../base/id-map.ts';
+import { IdMap } from '../../base/collections/id-map.ts';
 import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';

@@ -19,8 +19,8 @@ import { createHash } from 'node:crypto';
 import { abortable, endOf } from '../../base/abort.ts';
 import { type Clock, inBackground, sleep } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { networkOf } from '../../wire/net/network.ts';
-import { TimeSlicer } from '../../wire/net/time-slicer.ts';
+import { networkOf } from '../../wire/net/limits/network.ts';
+import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import { HashQueue, type Login } from './hash-queue.ts';
 
 /** Wrong passwords before the first pause, because people mistype. */

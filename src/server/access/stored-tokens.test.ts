@@ -3,13 +3,13 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
 import { AuthService, KVService } from '../../wire/messages/methods.ts';
-import { GrpcClient } from '../../wire/net/grpc-client.ts';
+import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { serve } from '../serve.ts';
 import { StoredTokens } from './stored-tokens.ts';
 

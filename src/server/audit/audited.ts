@@ -1,6 +1,7 @@
 /** Wraps the handlers of administrative methods so that their calls reach the audit log. */
 import { HoldfastError } from '../../model/errors.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import type { Handler, StreamHandler, UnaryHandler } from '../services/service.ts';
 import { type Act, describeAct, isAuditedMethod } from './audited-methods.ts';
 import type { EndAct } from './log.ts';

@@ -14,8 +14,9 @@
 import { createHash } from 'node:crypto';
 import { type Bytes, concatBytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { SerialQueue } from '../../base/serial-queue.ts';
+import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import type { Engine } from '../../engine/contract.ts';
+import { pruned } from '../../model/audit/chain.ts';
 import {
   type AuditAct,
   type AuditEntry,
@@ -27,8 +28,7 @@ import {
   type Sha256,
   UNKNOWN_ACTOR,
   writeEntry,
-} from '../../model/audit.ts';
-import { pruned } from '../../model/audit-chain.ts';
+} from '../../model/audit/entry.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { prefixEnd } from '../../model/range.ts';
 import type { Header } from '../../model/transaction.ts';

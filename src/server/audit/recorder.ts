@@ -4,11 +4,11 @@
  * the work.
  */
 import type { Clock } from '../../base/clock.ts';
-import { type AuditActor, short, UNKNOWN_ACTOR } from '../../model/audit.ts';
+import { type AuditActor, short, UNKNOWN_ACTOR } from '../../model/audit/entry.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { networkOf } from '../../wire/net/network.ts';
+import { networkOf } from '../../wire/net/limits/network.ts';
 import type { Authorizer } from '../access/authorizer.ts';
-import type { Call } from '../backend.ts';
+import type { Call } from '../call.ts';
 import type { Act } from './audited-methods.ts';
 import type { AuditActInit, AuditLog, EndAct } from './log.ts';
 import { AuditThrottle } from './throttle.ts';

@@ -1,5 +1,5 @@
 /** Comparisons and writes that are added to a transaction, so that both commit atomically. */
-import type { AuditAct } from '../../model/audit.ts';
+import type { AuditAct } from '../../model/audit/entry.ts';
 import type { Compare, Operation } from '../../model/transaction.ts';
 
 export interface TxnAddition {

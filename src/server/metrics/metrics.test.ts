@@ -8,7 +8,7 @@ import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { eventually } from '../../testing/waiting.ts';
 import { KVService, LockService, WatchService } from '../../wire/messages/methods.ts';
-import { GrpcClient } from '../../wire/net/grpc-client.ts';
+import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, type ServeOptions, serve } from '../serve.ts';
 
 let engine: Engine;

@@ -13,7 +13,8 @@ import { makeToken, type Token } from '../../model/token.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { isReservedName, leaseOfClaim } from '../../recipes/authority/keys.ts';
 import { readOneClaim } from '../../recipes/line/read-claims.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 
 export interface ClaimRequest {
   readonly key: Bytes;

@@ -8,7 +8,7 @@
 import { createPrivateKey, type KeyObject, sign } from 'node:crypto';
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { generateEd25519 } from '../../base/ed25519.ts';
+import { generateEd25519 } from '../../base/node/ed25519.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import { HoldfastError } from '../../model/errors.ts';
 import { writeSealKeys } from '../../model/seal-keys.ts';
-import type { Page } from '../exchange.ts';
+import type { Page } from '../http/exchange.ts';
 import type { SealKeys } from './keys.ts';
 
 /** Upper bound for how long a cached copy can list a key that was discarded. */

@@ -9,7 +9,8 @@ import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
 import { tokenEra } from '../../model/token.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { StoredTokens } from '../access/stored-tokens.ts';
-import { Backend, type Call } from '../backend.ts';
+import { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { type Sealing, seal } from './seal.ts';
 
 const call: Call = {

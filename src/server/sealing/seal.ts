@@ -11,7 +11,8 @@ import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { SEAL_LIFE_MS_MAX, type SealClaims, writeSeal } from '../../model/seal.ts';
 import type { Header, LeaseId } from '../../model/transaction.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { type ClaimRequest, heldClaim } from './claim.ts';
 
 export interface Sealing {

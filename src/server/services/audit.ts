@@ -1,10 +1,11 @@
 /** The Audit service, for operators: lists entries, signs the head of the log, and prunes it. */
 import { toHex } from '../../base/bytes.ts';
-import { encodeHeadForSigning } from '../../model/audit-export.ts';
+import { encodeHeadForSigning } from '../../model/audit/export.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { AuditService } from '../../wire/messages/methods.ts';
 import type { AuditLog } from '../audit/log.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { type Handler, unary } from './service.ts';
 
 /** Entries are short, so a response with this many stays far below the message limit. */

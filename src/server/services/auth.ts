@@ -11,7 +11,8 @@ import type { Permission, PermissionType } from '../access/permission.ts';
 import { refusal } from '../access/refusal.ts';
 import * as users from '../access/users.ts';
 import { type Act, describeAct } from '../audit/audited-methods.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { type Handler, type RequestOf, type UnaryHandler, unary } from './service.ts';
 
 /** etcd sends this message without its usual prefix, `etcdserver: `. */

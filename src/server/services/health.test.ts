@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { Call } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { Shutdown } from '../shutdown.ts';
 import { healthService, Readiness } from './health.ts';
 

@@ -9,7 +9,8 @@ import { decode, encode } from '../../wire/messages/codec.ts';
 import { ElectionService, KVService } from '../../wire/messages/methods.ts';
 import { StoredTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
-import { Backend, type Call } from '../backend.ts';
+import { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { kvService } from './kv.ts';
 import { electionService } from './lock-election.ts';
 

@@ -23,9 +23,10 @@ import type {
   RangeRequest as WireRange,
 } from '../../wire/messages/gen/rpc.ts';
 import { KVService } from '../../wire/messages/methods.ts';
-import { TimeSlicer } from '../../wire/net/time-slicer.ts';
+import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import { refusal } from '../access/refusal.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
 
 type RangeResponse = ReturnType<typeof rangeResultToWire>;

@@ -11,10 +11,11 @@ import type {
   LeaseTimeToLiveResponseInit,
 } from '../../wire/messages/gen/rpc.ts';
 import { LeaseService } from '../../wire/messages/methods.ts';
-import type { StreamCall } from '../../wire/net/grpc-server.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
+import { LEASE_WRITE_BYTES } from '../limits/write-memory.ts';
 import { type Handler, stream, unary } from './service.ts';
-import { LEASE_WRITE_BYTES } from './write-memory.ts';
 
 /** On the wire, a TTL of 0 means that the lease does not exist. */
 const TTL_SECONDS_MIN = 1;

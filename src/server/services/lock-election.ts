@@ -11,11 +11,12 @@ import { ElectionService, LockService } from '../../wire/messages/methods.ts';
 import { plainRpcError, statusOf, UNAVAILABLE, UNKNOWN } from '../../wire/messages/status.ts';
 import type { Requirement } from '../access/authorizer.ts';
 import { refusal } from '../access/refusal.ts';
-import type { Backend, Call } from '../backend.ts';
-import { ConnectionLeases } from './connection-leases.ts';
-import * as elections from './elections.ts';
-import { leaseOf, linePrefix } from './line.ts';
-import type { ScheduledEngine } from './reads.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
+import type { ScheduledEngine } from '../limits/reads.ts';
+import { ConnectionLeases } from '../locks/connection-leases.ts';
+import * as elections from '../locks/elections.ts';
+import { leaseOf, linePrefix } from '../locks/line.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
 
 export function lockService(backend: Backend): Handler[] {

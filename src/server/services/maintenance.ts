@@ -12,7 +12,8 @@ import {
 } from '../../wire/messages/gen/rpc.ts';
 import { MaintenanceService } from '../../wire/messages/methods.ts';
 import { rpcError } from '../../wire/messages/status.ts';
-import type { Backend, Call } from '../backend.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import { type Handler, stream, unary } from './service.ts';
 
 const ALARM_TYPES: Readonly<Record<AlarmName, keyof typeof AlarmType>> = {

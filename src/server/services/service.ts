@@ -5,8 +5,8 @@
 import { HoldfastError } from '../../model/errors.ts';
 import type { ReadVersion } from '../../wire/grpc/response-cache.ts';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
-import type { StreamCall } from '../../wire/net/grpc-server.ts';
-import type { Call } from '../backend.ts';
+import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
+import type { Call } from '../call.ts';
 
 export interface UnaryHandler {
   readonly kind: 'unary';

@@ -5,13 +5,14 @@ import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { relayWatch } from '../../model/watch-relay.ts';
+import { relayWatch } from '../../model/watch/relay.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import type { WatchResponseInit } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
 import { StoredTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
-import { Backend, type Call } from '../backend.ts';
+import { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
 import type { StreamHandler } from './service.ts';
 import { watchService } from './watch.ts';
 

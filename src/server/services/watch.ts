@@ -9,18 +9,18 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { abortable, endOf } from '../../base/abort.ts';
+import { IdMap } from '../../base/collections/id-map.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { IdMap } from '../../base/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { KeyRange } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
+import { supportListener } from '../../model/watch/relay.ts';
 import type {
   ListenableWatch,
   WatchBatch,
   WatchListener,
   WatchRequest as WatchRange,
-} from '../../model/watch.ts';
-import { supportListener } from '../../model/watch-relay.ts';
+} from '../../model/watch/watch.ts';
 import { watchToModel } from '../../wire/messages/convert.ts';
 import type {
   WatchCreateRequest,
@@ -29,11 +29,12 @@ import type {
 } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
 import { statusOf } from '../../wire/messages/status.ts';
-import type { StreamCall } from '../../wire/net/grpc-server.ts';
-import { TimeSlicer } from '../../wire/net/time-slicer.ts';
+import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
+import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
 import { refusal } from '../access/refusal.ts';
-import type { Backend, Call, ServiceEngine } from '../backend.ts';
-import { BatchEncoder, FramedOutlet, ObjectOutlet, type WatchOutlet } from '../watch-outlet.ts';
+import type { Backend, ServiceEngine } from '../backend.ts';
+import type { Call } from '../call.ts';
+import { BatchEncoder, FramedOutlet, ObjectOutlet, type WatchOutlet } from '../watch/outlet.ts';
 import { type Handler, stream } from './service.ts';
 
 const REFUSED_ID = -1;

@@ -4,7 +4,7 @@
  * processor and disk; only their ratios matter.
  */
 import type { OperationResult, RangeResult, TxnRequest } from '../../model/transaction.ts';
-import { type WatchBatch, weighEvents } from '../../model/watch.ts';
+import { type WatchBatch, weighEvents } from '../../model/watch/watch.ts';
 
 /** Base cost of every request. */
 export const REQUEST_MS = 0.02;

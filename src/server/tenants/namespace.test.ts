@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import type { WatchBatch } from '../../model/watch.ts';
+import type { WatchBatch } from '../../model/watch/watch.ts';
 import { namespaced, TenantNamespace } from './namespace.ts';
 
 test('the watches of a tenant share the events of a commit, so that they take memory once', async () => {

@@ -20,8 +20,8 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { someCompare, someOperation } from '../../model/txn-contents.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../model/watch.ts';
-import { relayWatch } from '../../model/watch-relay.ts';
+import { relayWatch } from '../../model/watch/relay.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
 import { joinDeletes, keepPermanentKeys } from './permanent-keys.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 

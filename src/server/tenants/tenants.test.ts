@@ -8,7 +8,7 @@ import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PutOperation, TxnRequest } from '../../model/transaction.ts';
-import type { Watch } from '../../model/watch.ts';
+import type { Watch } from '../../model/watch/watch.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { faultyEngine } from '../../testing/faults.ts';
 import { failWith, onMethod } from '../../testing/verdicts.ts';

@@ -9,7 +9,7 @@
 
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { IdMap } from '../../base/id-map.ts';
+import { IdMap } from '../../base/collections/id-map.ts';
 import type { CallOptions, Engine, TxnOptions } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';

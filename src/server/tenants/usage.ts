@@ -4,13 +4,13 @@
  * a time, because only then is it known which values they replace.
  */
 import { type Bytes, binaryString, concatBytes, fromBinaryString } from '../../base/bytes.ts';
+import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { SerialQueue } from '../../base/serial-queue.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Header, Revision, TxnRequest } from '../../model/transaction.ts';
-import type { Event, Watch } from '../../model/watch.ts';
+import type { Event, Watch } from '../../model/watch/watch.ts';
 
 /** What a write adds. Negative if it frees space. */
 export interface Growth {

@@ -7,7 +7,8 @@
  */
 import { conformanceCases } from './cases.ts';
 import { fail } from './expect.ts';
-import type { ConformanceCase, EngineFeature, Fixture, OpenEngineFixture, Skip } from './suite.ts';
+import type { ConformanceCase, EngineFeature, OpenEngineFixture, Skip } from './suite.ts';
+import type { Fixture } from './test-store.ts';
 import { TestStore } from './test-store.ts';
 
 /**

@@ -6,9 +6,8 @@
  * uses only keys with its own prefix, and only relative revisions. So the suite can also run on a
  * real server that already has data.
  */
-import type { ManualClock } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
-import type { TestStore } from './test-store.ts';
+
+import type { Fixture, TestStore } from './test-store.ts';
 
 /** Abilities that a case needs in addition to the engine contract. */
 export type EngineFeature =
@@ -28,21 +27,6 @@ export type EngineFeature =
 export interface OpenOptions {
   /** The space quota in bytes. Set for cases that need `quota`. */
   readonly quotaBytes?: number;
-}
-
-/** An engine opened for one case. */
-export interface Fixture {
-  readonly engine: Engine;
-  /** The engine's clock, if it is a manual one. */
-  readonly clock?: ManualClock | undefined;
-  /** The prefix of all keys of the case. */
-  readonly prefix: Uint8Array;
-  /** How long the case waits, in real time, for something that must happen. */
-  readonly patienceMs?: number;
-  /** Closes the engine and opens a new one with the same data. */
-  reopen?(): Promise<Engine>;
-  /** Closes the engine and removes its data. */
-  dispose(): Promise<void>;
 }
 
 export type OpenEngineFixture = (options: OpenOptions) => Promise<Fixture>;

@@ -5,7 +5,7 @@
  */
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
 import { type ManualClock, sleep } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import type { Engine } from '../../engine/contract.ts';
 import type { LeaseGrant } from '../../model/lease.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
@@ -24,11 +24,25 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import type { Event, WatchRequest } from '../../model/watch.ts';
+import type { Event, WatchRequest } from '../../model/watch/watch.ts';
 import { eventually, turn } from '../waiting.ts';
 import { WatchRecorder } from '../watch-recorder.ts';
 import { fail } from './expect.ts';
-import type { Fixture } from './suite.ts';
+
+/** An engine opened for one case. */
+export interface Fixture {
+  readonly engine: Engine;
+  /** The engine's clock, if it is a manual one. */
+  readonly clock?: ManualClock | undefined;
+  /** The prefix of all keys of the case. */
+  readonly prefix: Uint8Array;
+  /** How long the case waits, in real time, for something that must happen. */
+  readonly patienceMs?: number;
+  /** Closes the engine and opens a new one with the same data. */
+  reopen?(): Promise<Engine>;
+  /** Closes the engine and removes its data. */
+  dispose(): Promise<void>;
+}
 
 /** How long after its TTL a lease may expire. */
 export const EXPIRY_LATE_MS = 3_000;

@@ -3,7 +3,7 @@
  * busy server.
  */
 import { sleep } from '../../base/clock.ts';
-import { systemClock } from '../../base/system.ts';
+import { systemClock } from '../../base/node/system.ts';
 import type { Fixture } from './world.ts';
 
 /** Some requests are meant to wait, or are never answered, so the wait for answers is limited. */

@@ -15,7 +15,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import type { Watch, WatchRequest } from '../../model/watch.ts';
+import type { Watch, WatchRequest } from '../../model/watch/watch.ts';
 import { fail } from '../conformance/expect.ts';
 import { EngineWrapper } from '../engine-wrapper.ts';
 import { turn } from '../waiting.ts';

@@ -21,7 +21,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../model/watch.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
 import type { Leader } from '../../recipes/election.ts';
 import { EngineWrapper } from '../engine-wrapper.ts';
 import type { ProcessClock } from './process-clock.ts';

@@ -4,7 +4,7 @@
  * timeout or 8 ms, whichever is more.
  */
 
-import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';
+import { type Indexed, UnorderedSet } from '../../base/collections/unordered-set.ts';
 
 /** An object with a deadline. Only `Deadlines` uses `index` and `deadlineSlot`. */
 export interface Expiring extends Indexed {

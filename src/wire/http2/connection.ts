@@ -20,6 +20,7 @@
  * - `control.onOutput` is called once per event-loop turn when there is output that `receive` did not cause.
  * - The argument `now` of `receive` is in milliseconds. Only rate limits depend on it.
  */
+
 import { type Bytes, EMPTY, utf8 } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { EarlyFlush } from './early-flush.ts';
@@ -39,23 +40,10 @@ import { BufferPool } from './output.ts';
 import { Receiver } from './receiver.ts';
 import { Sender } from './sender.ts';
 import { encodeSettings, INITIAL_SETTINGS, type Settings, WINDOW_MAX } from './settings.ts';
-import { Stream } from './stream.ts';
+import { Stream, type StreamHandler } from './stream.ts';
 import { StreamTable } from './stream-table.ts';
 
 export type Role = 'client' | 'server';
-
-/** Receives the events of streams. `end`: the peer will send no more on this stream. */
-export interface StreamHandler {
-  onHeaders(stream: Stream, headers: HeaderList, end: boolean): void;
-  onData(stream: Stream, bytes: Bytes, end: boolean): void;
-  /** The peer will send no more on this stream. */
-  onTrailers(stream: Stream, headers: HeaderList): void;
-  onReset(stream: Stream, code: number): void;
-  /** The peer has reset a stream that had ended, so it may not have received everything. */
-  onLateReset?(streamId: number, code: number): void;
-  /** All queued data of the stream has been written. */
-  onDrain?(stream: Stream): void;
-}
 
 /** Receives the events of the connection, for the code that does the I/O. */
 export interface ControlHandler {

@@ -6,7 +6,7 @@
  */
 import { type Bytes, getUint32, text } from '../../base/bytes.ts';
 import { BlockAssembler } from './block-assembler.ts';
-import type { Connection, StreamHandler } from './connection.ts';
+import type { Connection } from './connection.ts';
 import {
   COMPRESSION_ERROR,
   ENHANCE_YOUR_CALM,
@@ -46,7 +46,7 @@ import { ReceiveWindow } from './receive-window.ts';
 import { RecentResets } from './recent-resets.ts';
 import type { Sender } from './sender.ts';
 import { ENTRY_BYTES, entryFault, INITIAL_SETTINGS, readEntries, WINDOW_MAX } from './settings.ts';
-import type { Stream } from './stream.ts';
+import type { Stream, StreamHandler } from './stream.ts';
 
 const DEBUG_BYTES_MAX = 256;
 

@@ -2,7 +2,7 @@
  * The open streams of a connection, by id.
  *
  * This is not a Map, because a Map under heavy churn rebuilds its table again and again and keeps
- * dead entries alive (see `base/unordered-set.ts`). Stream ids only increase, so an array is always
+ * dead entries alive (see `base/collections/unordered-set.ts`). Stream ids only increase, so an array is always
  * sorted and allows a binary search. A closed stream leaves a gap. The array is compacted when it
  * has more gaps than streams.
  */

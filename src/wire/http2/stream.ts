@@ -8,6 +8,19 @@ import type { Bytes } from '../../base/bytes.ts';
 import type { Connection } from './connection.ts';
 import type { HeaderList } from './headers.ts';
 
+/** Receives the events of streams. `end`: the peer will send no more on this stream. */
+export interface StreamHandler {
+  onHeaders(stream: Stream, headers: HeaderList, end: boolean): void;
+  onData(stream: Stream, bytes: Bytes, end: boolean): void;
+  /** The peer will send no more on this stream. */
+  onTrailers(stream: Stream, headers: HeaderList): void;
+  onReset(stream: Stream, code: number): void;
+  /** The peer has reset a stream that had ended, so it may not have received everything. */
+  onLateReset?(streamId: number, code: number): void;
+  /** All queued data of the stream has been written. */
+  onDrain?(stream: Stream): void;
+}
+
 export type StreamState = 'open' | 'half-closed-local' | 'half-closed-remote' | 'closed';
 
 export class Stream {

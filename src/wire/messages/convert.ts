@@ -29,7 +29,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import type { Event, WatchRequest } from '../../model/watch.ts';
+import type { Event, WatchRequest } from '../../model/watch/watch.ts';
 import type { Event as WireEvent, EventInit as WireEventInit } from './gen/kv.ts';
 import type {
   RequestOp,

@@ -13,11 +13,11 @@ import { eventually } from '../../testing/waiting.ts';
 import { encodeFramed } from '../messages/codec.ts';
 import { PutRequest, RangeRequest } from '../messages/gen/rpc.ts';
 import { KVService } from '../messages/methods.ts';
-import { ClientMemoryBudget } from './client-memory-budget.ts';
-import { GrpcClient } from './grpc-client.ts';
-import { GrpcServer } from './grpc-server.ts';
-import { type Http2Server, listen } from './server.ts';
-import type { ServerSession } from './server-session.ts';
+import { GrpcClient } from './client/grpc-client.ts';
+import { ClientMemoryBudget } from './limits/client-memory-budget.ts';
+import { GrpcServer } from './server/grpc-server.ts';
+import { type Http2Server, listen } from './server/server.ts';
+import type { ServerSession } from './server/server-session.ts';
 
 const MIB = 2 ** 20;
 const LARGE = { kvs: [{ key: utf8('k'), value: new Uint8Array(MIB) }] };

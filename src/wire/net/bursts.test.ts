@@ -10,8 +10,8 @@ import { END_HEADERS, END_STREAM, HEADERS, PREFACE } from '../http2/frame.ts';
 import { encodeFramed } from '../messages/codec.ts';
 import { WatchRequest } from '../messages/gen/rpc.ts';
 import { WatchService } from '../messages/methods.ts';
-import { GrpcServer } from './grpc-server.ts';
-import { type Http2Server, listen } from './server.ts';
+import { GrpcServer } from './server/grpc-server.ts';
+import { type Http2Server, listen } from './server/server.ts';
 
 const settings = encodeFrame({ type: 'settings', ack: false, entries: [] });
 const requests = Array.from({ length: 4_000 }, (_, i) =>

@@ -22,15 +22,15 @@ import { REQUEST } from '../../../test/http2/script.ts';
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { listenIn } from '../../base/local-socket.ts';
+import { listenIn } from '../../base/node/local-socket.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { turn } from '../../testing/waiting.ts';
 import { PREFACE } from '../http2/frame.ts';
 import type { Header } from '../http2/headers.ts';
-import { ConnectionLimit } from './connection-limit.ts';
-import { protocolOf } from './detect-protocol.ts';
-import type { Http2Server } from './server.ts';
-import { DEFAULT_TIMES, type ServerSession } from './server-session.ts';
+import { ConnectionLimit } from './limits/connection-limit.ts';
+import { protocolOf } from './server/detect-protocol.ts';
+import type { Http2Server } from './server/server.ts';
+import { DEFAULT_TIMES, type ServerSession } from './server/server-session.ts';
 
 const steps: (() => unknown)[] = [];
 /** Registers a step to run after the test. */

@@ -11,7 +11,7 @@ import type { Socket } from 'node:net';
 import type { Clock } from '../../base/clock.ts';
 import type { Connection } from '../http2/connection.ts';
 import { INTERNAL_ERROR } from '../http2/errors.ts';
-import type { InputScheduler, ProcessPart } from './input-scheduler.ts';
+import type { InputScheduler, ProcessPart } from './limits/input-scheduler.ts';
 import { FULL_READ_BYTES, readInto } from './read-into.ts';
 
 /** More unsent output than this stops reading while the socket is blocked. */

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { expect, test } from 'vitest';
-import { connect } from './client.ts';
+import { connect } from './client/client.ts';
 
 test('a server that closes a connection without TLS may require it', async () => {
   const server = createServer((socket) => socket.end());

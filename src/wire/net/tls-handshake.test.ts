@@ -11,8 +11,8 @@ import { locate } from '../../../scripts/packages.mjs';
 import { type Certificate, certificate } from '../../../test/http2/harness.ts';
 import { deferred } from '../../base/deferred.ts';
 import { eventually } from '../../testing/waiting.ts';
-import { type Http2Server, listen } from './server.ts';
-import { HANDSHAKE_BYTES_MAX } from './tls-transport.ts';
+import { type Http2Server, listen } from './server/server.ts';
+import { HANDSHAKE_BYTES_MAX } from './server/tls-transport.ts';
 
 /** The first message of a TLS client. */
 async function clientHello(): Promise<Buffer> {

@@ -13,9 +13,9 @@ import { CANCEL } from '../http2/errors.ts';
 import { DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST_STREAM } from '../http2/frame.ts';
 import { encodeFramed } from '../messages/codec.ts';
 import { KVService } from '../messages/methods.ts';
-import { ClientMemoryBudget } from './client-memory-budget.ts';
-import { GrpcServer } from './grpc-server.ts';
-import { listen, type ServerOptions } from './server.ts';
+import { ClientMemoryBudget } from './limits/client-memory-budget.ts';
+import { GrpcServer } from './server/grpc-server.ts';
+import { listen, type ServerOptions } from './server/server.ts';
 
 setFlagsFromString('--expose-gc');
 const collect = runInNewContext('gc') as () => void;

@@ -1,0 +1,82 @@
+/** `holdfast role`: roles, and the keys that they may read and write. */
+import { text, utf8 } from '../../base/bytes.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { prefixRange } from '../../model/range.ts';
+import { AuthService } from '../../wire/messages/methods.ts';
+import type { Command } from '../command.ts';
+import { ACCOUNT_USAGE, READ, runAccounts, type Verb, WRITE } from './accounts.ts';
+
+/** In the order of their numbers in the protocol. */
+const RIGHTS = ['read', 'write', 'readwrite'];
+
+const VERBS: Readonly<Record<string, Verb>> = {
+  ls: {
+    takes: [],
+    async run(call) {
+      const { roles } = await call(AuthService.RoleList, {}, READ);
+      return roles.map((name) => ({ name }));
+    },
+  },
+  show: {
+    takes: ['ROLE'],
+    async run(call, [role = '']) {
+      const { perm } = await call(AuthService.RoleGet, { role }, READ);
+      return perm.map(({ permType, key, rangeEnd }) => ({
+        right: RIGHTS[permType],
+        key: text(key),
+        ...(rangeEnd.length > 0 && { to: text(rangeEnd) }),
+      }));
+    },
+  },
+  add: {
+    takes: ['ROLE'],
+    run: (call, [name = '']) => call(AuthService.RoleAdd, { name }, WRITE),
+  },
+  rm: {
+    takes: ['ROLE'],
+    run: (call, [role = '']) => call(AuthService.RoleDelete, { role }, WRITE),
+  },
+  grant: {
+    takes: ['ROLE', RIGHTS.join('|'), 'KEY'],
+    async run(call, [name = '', right = '', key = ''], isPrefix) {
+      const permType = RIGHTS.indexOf(right);
+      if (permType < 0) {
+        const message = `the right is one of ${RIGHTS.join(', ')}, not ${JSON.stringify(right)}`;
+        throw new HoldfastError('invalid-argument', message);
+      }
+      const perm = { permType, ...keysOf(key, isPrefix) };
+      await call(AuthService.RoleGrantPermission, { name, perm }, WRITE);
+    },
+  },
+  revoke: {
+    takes: ['ROLE', 'KEY'],
+    async run(call, [role = '', key = ''], isPrefix) {
+      await call(AuthService.RoleRevokePermission, { role, ...keysOf(key, isPrefix) }, WRITE);
+    },
+  },
+};
+
+function keysOf(
+  name: string,
+  isPrefix: boolean,
+): { readonly key: Uint8Array; readonly rangeEnd?: Uint8Array | undefined } {
+  if (!isPrefix) return { key: utf8(name) };
+  const { key, end } = prefixRange(utf8(name));
+  return { key, rangeEnd: end };
+}
+
+export const command: Command = {
+  about: 'manage the roles of users',
+  usage: `holdfast role: manage roles, and the keys that they may read and write
+
+  holdfast role add orders
+  holdfast role grant orders readwrite orders/ --prefix    all locks whose names begin with "orders/"
+  holdfast role show orders
+  holdfast role revoke orders orders/ --prefix
+  holdfast role ls
+  holdfast role rm orders
+
+  --prefix          all keys that begin with KEY
+${ACCOUNT_USAGE}`,
+  run: (args) => runAccounts('role', VERBS, args),
+};

@@ -1,0 +1,65 @@
+/** `holdfast tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
+import { HoldfastError } from '../../model/errors.ts';
+import { AuthService } from '../../wire/messages/methods.ts';
+import type { Command } from '../command.ts';
+import {
+  ACCOUNT_USAGE,
+  READ,
+  readPassword,
+  readUsers,
+  runAccounts,
+  type Verb,
+  WRITE,
+} from './accounts.ts';
+
+/** A role that may use all keys. For a user of a tenant, these are only the keys of that tenant. */
+const ROLE = 'tenant-admin';
+const EVERYTHING = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
+
+const VERBS: Readonly<Record<string, Verb>> = {
+  ls: {
+    takes: [],
+    needsTenants: true,
+    async run(call) {
+      const { users } = await call(AuthService.UserList, {}, READ);
+      const names = users.filter((user) => user.includes('/')).map((user) => user.split('/')[0]);
+      return [...new Set(names)].sort().map((name) => ({ name }));
+    },
+  },
+  show: {
+    takes: ['TENANT'],
+    needsTenants: true,
+    run: (call, [name]) => readUsers(call, `${name}/`),
+  },
+  add: {
+    takes: ['TENANT'],
+    needsTenants: true,
+    async run(call, [tenant = '']) {
+      if (tenant.includes('/')) {
+        throw new HoldfastError('invalid-argument', 'the name of a tenant has no slash');
+      }
+      const name = `${tenant}/admin`;
+      const password = await readPassword(name);
+      const { roles } = await call(AuthService.RoleList, {}, READ);
+      if (!roles.includes(ROLE)) await call(AuthService.RoleAdd, { name: ROLE }, WRITE);
+      const perm = { permType: 2, ...EVERYTHING };
+      await call(AuthService.RoleGrantPermission, { name: ROLE, perm }, WRITE);
+      await call(AuthService.UserAdd, { name, password }, WRITE);
+      await call(AuthService.UserGrantRole, { user: name, role: ROLE }, WRITE);
+    },
+  },
+};
+
+export const command: Command = {
+  about: 'manage the tenants of a server',
+  usage: `holdfast tenant: manage tenants, whose users see only the keys of their tenant
+
+  holdfast tenant add acme < password-file   with a user "acme/admin", who may do everything in it
+  holdfast tenant ls
+  holdfast tenant show acme                  its users with their roles
+
+Further users have names such as "acme/ann": see \`holdfast user\`. docs/server.md shows how to copy and delete a tenant.
+
+${ACCOUNT_USAGE}`,
+  run: (args) => runAccounts('tenant', VERBS, args),
+};

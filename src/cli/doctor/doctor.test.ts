@@ -1,0 +1,100 @@
+/** Runs the checks of `holdfast doctor` on healthy and on broken installations. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { installed } from '../../../test/servers/daemon.ts';
+import { postgresCommands, startPgBouncer, startPostgres } from '../../../test/servers/postgres.ts';
+import { connect } from '../../client.ts';
+import { FencedDirectory } from '../../guard/file/index.ts';
+import { EXIT } from '../exit-codes.ts';
+import { checkClock } from './clock.ts';
+import { checkDisk, checkFileSystem } from './directory.ts';
+import { command } from './doctor.ts';
+import type { Finding } from './finding.ts';
+import { compareWithGuard } from './guards.ts';
+
+let home = '';
+beforeEach(() => {
+  home = mkdtempSync(join(tmpdir(), 'holdfast-doctor-'));
+});
+afterEach(() => {
+  vi.restoreAllMocks();
+  rmSync(home, { recursive: true, force: true });
+});
+
+async function doctor(...args: string[]): Promise<{ code: number; findings: Finding[] }> {
+  const log = vi.spyOn(console, 'log').mockImplementation(() => {});
+  const code = await command.run([...args, '--json']);
+  const findings = JSON.parse(log.mock.calls.at(-1)![0]) as Finding[];
+  log.mockRestore();
+  return { code, findings };
+}
+
+const find = (findings: readonly Finding[], check: string): Finding | undefined =>
+  findings.findLast((finding) => finding.check === check);
+
+test('a guard that refuses new locks is found, and why', async () => {
+  const orders = join(home, 'orders');
+  const guard = await FencedDirectory.open(orders, { lock: 'orders' });
+  const hf = await connect(join(home, 'locks'));
+  await hf.lock('orders').run((grant) => guard.write(grant, '42.json', '{}'));
+  await hf.close();
+  const args = ['--guard', orders, '--url'];
+  const healthy = await doctor(...args, join(home, 'locks'));
+  expect(find(healthy.findings, 'guard')).toMatchObject({ state: 'ok' });
+  expect(healthy.code).toBe(0);
+  await (await connect(join(home, 'other'))).close();
+  const other = await doctor(...args, join(home, 'other'));
+  expect(find(other.findings, 'guard')).toMatchObject({
+    state: 'warning',
+    advice: expect.stringContaining('holdfast adopt STORE'),
+  });
+});
+
+test('after a restore without a new era, the advice is to raise it', () => {
+  const [known, authorityName] = [[{ token: 9n, authority: 'a' }], 'a'];
+  expect(compareWithGuard('x', known, { token: 10n, authorityName }).state).toBe('ok');
+  expect(compareWithGuard('x', known, { token: 9n, authorityName })).toMatchObject({
+    state: 'fault',
+    advice: expect.stringContaining('holdfast era --raise'),
+  });
+});
+
+test('a missing store is a fault', async () => {
+  const { code, findings } = await doctor('--url', join(home, 'missing'));
+  expect(find(findings, 'locks')).toMatchObject({ state: 'fault' });
+  expect(code).toBe(EXIT.unavailable);
+});
+
+test('clocks, disks and file systems get advice when they are unsuitable', () => {
+  const clock = { beforeMs: 100_000, afterMs: 100_500 };
+  expect(checkClock({ ...clock, serverMs: 101_000 }).state).toBe('ok');
+  expect(checkClock({ ...clock, serverMs: 99_000, precisionMs: 1_000 }).state).toBe('ok');
+  expect(checkClock({ ...clock, serverMs: 130_500 }).text).toContain('30 s behind');
+  expect(checkClock({ ...clock, serverMs: 40_000 }).text).toContain('60 s ahead');
+  expect(checkDisk('/x', 2 ** 34).state).toBe('ok');
+  expect(checkDisk('/x', 2 ** 20).state).toBe('warning');
+  expect(checkFileSystem('/x', 0x6969)).toMatchObject({
+    state: 'fault',
+    text: '/x is on NFS, which several machines can use',
+  });
+  expect(checkFileSystem('/x', 0xef53).state).toBe('ok');
+});
+
+test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognized', async () => {
+  const server = await startPostgres();
+  const bouncer = await startPgBouncer(server);
+  try {
+    const states: unknown[] = [];
+    for (const { url } of [server, bouncer]) {
+      const { findings } = await doctor('--url', url);
+      expect(find(findings, 'clock')?.state).toBe('ok');
+      states.push(find(findings, 'pooler')?.state);
+    }
+    expect(states).toEqual(['ok', 'warning']);
+  } finally {
+    await bouncer.stop();
+    await server.stop();
+  }
+});

@@ -1,0 +1,123 @@
+/** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
+import { existsSync } from 'node:fs';
+import { parseArgs } from 'node:util';
+import { systemClock } from '../../base/node/system.ts';
+import type { Client } from '../../client.ts';
+import { pathOf } from '../../engine/directory-url.ts';
+import { VERSION } from '../../engine/embedded-options.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { openToRead, URL_OPTION, URL_USAGE, urlOf } from '../client-options.ts';
+import { type Command, isDirectory } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { table } from '../locks/list-locks.ts';
+import { checkClock, readServerClock } from './clock.ts';
+import { checkDirectory } from './directory.ts';
+import { type Finding, fault, ok, warning } from './finding.ts';
+import { checkGuard, type FreshGrant } from './guards.ts';
+import { checkPostgres } from './postgres.ts';
+
+const WAIT = '10s';
+const CYCLES = 10;
+/** With slower cycles, renewals come too late for the default TTL of 10 s. */
+const CYCLE_MS_MAX = 2_000;
+
+const DIRECTORY_ADVICE = 'no lock can be acquired there until this is solved';
+const SERVER_ADVICE =
+  'is the server running, and the address in --url or HOLDFAST_URL right? May this user acquire locks?';
+
+const OPTIONS = {
+  ...URL_OPTION,
+  guard: { type: 'string', multiple: true, default: [] as string[] },
+  json: { type: 'boolean' },
+} as const;
+
+export const command: Command = {
+  about: 'find out why locks or guards do not work, and what to do',
+  usage: `holdfast doctor: check the locks of this machine, and say what to do
+
+  holdfast doctor
+  holdfast doctor --url etcd://10.0.0.1:2379
+  holdfast doctor --guard ./orders                      also whether this guard accepts new locks
+
+  --guard DIR       a directory that a guard protects, or with its marks; can be repeated
+  --json            print an array: [{"check":"disk","state":"ok","text":"…"}]
+${URL_USAGE}
+
+Checks versions, clock, disk, file system, connection poolers, latency and guards. A state is "ok", "warning" or "fault". With a
+fault, the exit code is ${EXIT.unavailable}.`,
+  async run(args) {
+    const { values } = parseArgs({ args: [...args], options: OPTIONS });
+    const findings = await examine(urlOf(values), values.guard);
+    const rows = findings.map(({ state, check, text }) => [state, check, text]);
+    if (values.json) console.log(JSON.stringify(findings));
+    else console.log(table(rows));
+    for (const { check, advice } of findings) {
+      if (advice && !values.json) console.log(`\n${check}: ${advice}`);
+    }
+    return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
+  },
+};
+
+async function examine(url: string, guards: readonly string[]): Promise<Finding[]> {
+  const findings = [ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`)];
+  // Checks the disk and the file system first, because they may explain why the store cannot be opened.
+  if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
+  try {
+    await using hf = await openToRead({ url, wait: WAIT });
+    findings.push(...(await checkAuthority(hf)));
+    const { latency, grant } = await measure(hf);
+    findings.push(latency, ...(await checkServer(url, grant)));
+    for (const directory of guards) findings.push(await checkGuard(directory, grant));
+  } catch (error) {
+    const advice = isDirectory(url) ? DIRECTORY_ADVICE : SERVER_ADVICE;
+    findings.push(fault('locks', HoldfastError.from(error).message, advice));
+  }
+  return findings;
+}
+
+async function checkAuthority({ engine }: Client): Promise<Finding[]> {
+  const {
+    alarms,
+    version,
+    sizeInUseBytes,
+    quotaBytes = Number.POSITIVE_INFINITY,
+  } = await engine.status();
+  const { name } = engine.capabilities;
+  const findings = name === 'etcd' ? [ok('version', `the server speaks etcd ${version}`)] : [];
+  if (alarms.includes('corrupt')) {
+    const advice = 'stop the programs that use it, and restore a backup: holdfast restore';
+    findings.push(fault('store', 'records of the store are damaged', advice));
+  }
+  if (alarms.includes('no-space') || sizeInUseBytes > 0.9 * quotaBytes) {
+    const advice = 'delete keys that are no longer needed, or raise the quota';
+    findings.push(warning('store', 'the store is almost full', advice));
+  }
+  return findings;
+}
+
+/** Acquires and releases a lock of its own. */
+async function measure(hf: Client): Promise<{ latency: Finding; grant: FreshGrant }> {
+  const lock = hf.lock(`holdfast-doctor/${process.pid}`);
+  const times: number[] = [];
+  let grant: FreshGrant;
+  do {
+    const beganMs = performance.now();
+    const held = await lock.acquire();
+    grant = { token: held.token, authorityName: held.authorityName };
+    await held.release();
+    times.push(performance.now() - beganMs);
+  } while (times.length < CYCLES);
+  times.sort((a, b) => a - b);
+  const [median = 0, worst = 0] = [times[CYCLES / 2], times.at(-1)];
+  const text = `a lock is acquired and released in ${median.toFixed(1)} ms, at worst ${worst.toFixed(1)} ms`;
+  const advice =
+    'locks may be lost while their holder works: set a longer ttl, or find out what keeps the disk or the network busy';
+  const latency = worst > CYCLE_MS_MAX ? warning('latency', text, advice) : ok('latency', text);
+  return { latency, grant };
+}
+
+async function checkServer(url: string, grant: FreshGrant): Promise<Finding[]> {
+  if (/^postgres/i.test(url)) return await checkPostgres(url, grant);
+  const isServer = /^etcd/i.test(url);
+  return [checkClock(isServer ? await readServerClock(url, systemClock.wall) : undefined)];
+}

@@ -1,0 +1,109 @@
+/** `holdfast guard git`: lets git refuse stale holders at branches, with a hook that runs `holdfast git-hook`. */
+import { spawnSync } from 'node:child_process';
+import {
+  chmodSync,
+  existsSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  writeFileSync,
+} from 'node:fs';
+import { isAbsolute, join } from 'node:path';
+import { parseArgs } from 'node:util';
+import { makeDirectory } from '../../base/node/directories.ts';
+import { checkPlaceholders, lockOf } from '../../guard/grants/guard-options.ts';
+import { HoldfastError } from '../../model/errors.ts';
+
+const HOOK = 'reference-transaction';
+
+/** Runs git in the present directory. Returns its output, or `undefined` if it has found nothing. Errors: `unavailable`. */
+export function git(...args: readonly string[]): string | undefined {
+  const { status, stdout, stderr, error } = spawnSync('git', args, { encoding: 'utf8' });
+  if (status === 0) return stdout.trimEnd();
+  if (status === 1) return undefined;
+  throw new HoldfastError('unavailable', `git failed: ${error?.message ?? stderr.trim()}`);
+}
+
+/** Guards the named branches of the repository, for all its worktrees. */
+export async function guardBranches(args: readonly string[]): Promise<number> {
+  const options = { lock: { type: 'string' } } as const;
+  const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
+  checkPlaceholders(values);
+  if (positionals.length === 0) {
+    throw new HoldfastError('invalid-argument', 'name the branches: holdfast guard git main');
+  }
+  for (const branch of positionals) {
+    if (git('check-ref-format', `refs/heads/${branch}`) !== undefined) continue;
+    throw new HoldfastError('invalid-argument', `${branch} cannot be the name of a branch`);
+  }
+  installHook(findHooks());
+  for (const branch of positionals) {
+    const { lock } = lockOf(values, branch);
+    git('config', `holdfast.${branch}.lock`, lock);
+    console.log(
+      `${branch} accepts commits under the lock "${lock}": holdfast run ${lock} -- git …`,
+    );
+  }
+  return 0;
+}
+
+/** Returns the directory where git looks for the hooks of every worktree. */
+function findHooks(): string {
+  const [, major, minor] = /(\d+)\.(\d+)/.exec(git('version')!) ?? [];
+  if (Number(major) * 1_000 + Number(minor) < 2_028) {
+    throw new HoldfastError('unsupported', 'git 2.28 or newer is needed');
+  }
+  const directory = git('rev-parse', '--git-common-dir')!;
+  const own = git('config', '--type=path', 'core.hooksPath');
+  if (own === undefined) return join(directory, 'hooks');
+  if (isAbsolute(own)) return own;
+  const text = `core.hooksPath is ${own}, which is another directory in each worktree, so the others would have no guard: make it an absolute path`;
+  throw new HoldfastError('unsupported', text);
+}
+
+/** An existing hook is kept under another name, and the new hook calls it first. */
+function installHook(directory: string): void {
+  makeDirectory(directory);
+  const path = join(directory, HOOK);
+  const isOther = existsSync(path) && !readFileSync(path, 'utf8').includes(MARKER);
+  const first = `${path}.first`;
+  if (isOther && existsSync(first)) {
+    const text = `${path} and ${first} are both hooks of yours: join them in the second one, and remove the first one`;
+    throw new HoldfastError('unsupported', text);
+  }
+  if (isOther) renameSync(path, first);
+  // Replaces the hook atomically, because another process may commit at this moment.
+  const draft = `${path}.new`;
+  writeFileSync(draft, hookScript(process.execPath, realpathSync(process.argv[1]!)));
+  chmodSync(draft, 0o755);
+  renameSync(draft, path);
+}
+
+const MARKER = 'Made by `holdfast guard git`';
+
+/** Starts Node.js only if a guarded branch may change, because git also runs the hook for each fetch. */
+function hookScript(node: string, main: string): string {
+  return `#!/bin/sh
+# Refuses changes of guarded branches without the newest token. ${MARKER}.
+updates=$(cat)
+list() { [ -z "$updates" ] || printf '%s\\n' "$updates"; }
+if [ -x "$0.first" ]; then list | "$0.first" "$@" || exit; fi
+[ "$1" = prepared ] || exit 0
+guarded=$(git config --get-regexp '^holdfast\\..*\\.lock$')
+case $? in 0) ;; 1) exit 0 ;; *) exit 1 ;; esac
+list | while read -r _ _ ref; do
+  case "$guarded" in *"holdfast.\${ref#refs/heads/}.lock "*) exit 1 ;; esac
+done && exit 0
+node=${quoted(node)}
+main=${quoted(main)}
+if [ ! -x "$node" ] || [ ! -f "$main" ]; then
+  echo 'holdfast has moved, so it cannot check the lock of this branch: run "holdfast guard git" again' >&2
+  exit 1
+fi
+list | "$node" "$main" git-hook
+`;
+}
+
+function quoted(text: string): string {
+  return `'${text.replaceAll("'", `'\\''`)}'`;
+}

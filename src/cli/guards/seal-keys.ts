@@ -1,0 +1,89 @@
+/** `holdfast seal-keys`: shows, saves and rotates the keys that seal tokens. */
+import { parseArgs } from 'node:util';
+import { utf8 } from '../../base/bytes.ts';
+import { publicEd25519 } from '../../base/node/ed25519.ts';
+import { type FetchedSealKeys, fetchSealKeys } from '../../guard/seals/fetched-seal-keys.ts';
+import { type SealKeySet, sealKeySet } from '../../guard/seals/seal.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type PublicSealKey, readSealKeys, writeSealKeys } from '../../model/seal-keys.ts';
+import { witnessGroup } from '../../witness/group.ts';
+import { type Command, openPatiently, printResult, runVerb, serverUrl } from '../command.ts';
+import { readFile } from '../read-file.ts';
+import { saveFile } from '../save-file.ts';
+
+const USAGE = `holdfast seal-keys: manage the keys with which a server seals tokens
+
+  holdfast seal-keys --from http://127.0.0.1:2379 --save seal-keys.json     for guards without a connection
+  holdfast seal-keys rotate
+
+  holdfast seal-keys [show] [--from URL] [--save FILE]
+      shows the public keys, or saves them for guards that have no connection
+      --from URL       the address of the server      (http://127.0.0.1:2379)
+      --insecure       allow plain HTTP to another machine
+
+  holdfast seal-keys rotate [--server URL] [--discard]
+      signs with the next key from now on, which guards already know
+      --server URL     etcd://root@host:2379, with the password in HOLDFAST_PASSWORD
+                                              (HOLDFAST_URL, or etcd://127.0.0.1:2379)
+      --json           print {"keyId":"…","published":[…]}
+      --discard        for stolen keys: replaces all keys; guards refuse tokens of the old ones
+                       after five minutes at the latest`;
+
+const SHOW_OPTIONS = {
+  from: { type: 'string', default: 'http://127.0.0.1:2379' },
+  save: { type: 'string' },
+  insecure: { type: 'boolean', default: false },
+} as const;
+
+const ROTATE_OPTIONS = {
+  server: { type: 'string' },
+  json: { type: 'boolean' },
+  discard: { type: 'boolean', default: false },
+} as const;
+
+export const command: Command = {
+  about: 'show, save or rotate the keys of sealed tokens',
+  usage: USAGE,
+  run: (args) => runVerb({ show, rotate }, args, 'show'),
+};
+
+async function rotate(args: readonly string[]): Promise<number> {
+  const { values } = parseArgs({ args: [...args], options: ROTATE_OPTIONS });
+  const { discard, json } = values;
+  const server = serverUrl(values.server);
+  await using engine = await openPatiently(server);
+  if (!engine.sealer) {
+    throw new HoldfastError('unsupported', `${server} has no such keys: name a Holdfast server`);
+  }
+  const { keyId, published } = await engine.sealer.rotate({ discard });
+  const text = `${keyId} signs from now on; published: ${published.join(', ')}`;
+  printResult(json, text, { keyId, published });
+  return 0;
+}
+
+async function show(args: readonly string[]): Promise<number> {
+  const { from, save, insecure } = parseArgs({ args: [...args], options: SHOW_OPTIONS }).values;
+  const document = writeSealKeys(publicKeys(await fetchSealKeys(from, { insecure })));
+  if (save === undefined) {
+    console.log(document);
+    return 0;
+  }
+  await saveFile(save, [utf8(`${document}\n`)], { mode: 0o644 });
+  console.log(`${save}: ${readSealKeys(document).length} keys`);
+  return 0;
+}
+
+function publicKeys({ verifiers }: SealKeySet): PublicSealKey[] {
+  return [...verifiers].flatMap(([id, key]) =>
+    typeof key === 'function' ? [] : [{ id, public: publicEd25519(key) }],
+  );
+}
+
+/** Reads keys from a server, from a saved file, or from a policy file of witnesses. */
+export async function sealKeysFrom(place: string): Promise<SealKeySet | FetchedSealKeys> {
+  if (/^https?:/.test(place)) return await fetchSealKeys(place);
+  const document = `${readFile(place)}`;
+  return document.trimStart().startsWith('{')
+    ? sealKeySet(readSealKeys(document))
+    : witnessGroup(document);
+}

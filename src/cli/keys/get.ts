@@ -1,0 +1,53 @@
+/** `holdfast get`: prints the value of a key. */
+import { parseArgs } from 'node:util';
+import { text } from '../../base/bytes.ts';
+import type { Engine } from '../../engine/contract.ts';
+import { type KeyRange, keyAfter } from '../../model/range.ts';
+import type { KeyValue } from '../../model/transaction.ts';
+import { openToRead } from '../client-options.ts';
+import type { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { KEY_OPTIONS, KEY_USAGE, rangeOf, toJson } from './key-options.ts';
+
+const PAGE = 1_000;
+
+export const command: Command = {
+  about: 'print the value of a key',
+  usage: `holdfast get: print the value of a key
+
+  holdfast get config/theme
+  holdfast get config/ --prefix
+
+${KEY_USAGE}
+
+With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.free} if there is no such key.`,
+  async run(args) {
+    const parsed = parseArgs({ args: [...args], options: KEY_OPTIONS, allowPositionals: true });
+    const { json, prefix } = parsed.values;
+    const range = rangeOf(parsed.positionals, prefix);
+    await using hf = await openToRead(parsed.values);
+    let count = 0;
+    for await (const kv of read(hf.engine, range)) {
+      count++;
+      if (json) console.log(JSON.stringify(toJson(kv)));
+      else if (prefix) console.log(`${text(kv.key)}\t${text(kv.value)}`);
+      // Except on a terminal, the value is written unchanged, because it may be binary.
+      else process.stdout.write(process.stdout.isTTY ? `${text(kv.value)}\n` : kv.value);
+    }
+    if (count > 0) return 0;
+    console.error(`holdfast: there is no key ${JSON.stringify(parsed.positionals[0])}`);
+    return EXIT.free;
+  },
+};
+
+/** Reads in pages, so that a large range needs little memory. All pages are of one revision. */
+async function* read(engine: Engine, { key, end }: KeyRange): AsyncGenerator<KeyValue> {
+  let revision = 0;
+  for (let next: Uint8Array | undefined = key; next; ) {
+    const { kvs, more, header } = await engine.range({ key: next, end, limit: PAGE, revision });
+    yield* kvs;
+    revision ||= header.revision;
+    const last = kvs.at(-1);
+    next = more && last ? keyAfter(last.key) : undefined;
+  }
+}

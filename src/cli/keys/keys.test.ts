@@ -1,0 +1,118 @@
+/** Runs the commands for keys as processes. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { closeSync, existsSync, mkdtempSync, openSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { buffer, text } from 'node:stream/consumers';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { MAIN } from '../../../test/servers/holdfast.ts';
+import { type Client, connect } from '../../client.ts';
+import { eventually } from '../../testing/waiting.ts';
+import { EXIT } from '../exit-codes.ts';
+
+interface Ran {
+  readonly code: number | null;
+  readonly out: Buffer;
+  readonly said: string;
+}
+
+let directory = '';
+/** Owns the store, so that each command is quick. */
+let owner: Client;
+
+beforeAll(async () => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-keys-'));
+  owner = await connect(directory);
+});
+
+afterAll(async () => {
+  await owner.close();
+  rmSync(directory, { recursive: true, force: true });
+});
+
+async function holdfast(args: readonly string[], input = ''): Promise<Ran> {
+  const env = { ...process.env, HOLDFAST_URL: directory };
+  const child = spawn(process.execPath, [MAIN, ...args], { env });
+  child.stdin.end(input);
+  const exit = new Promise<number | null>((resolve) => child.once('close', resolve));
+  const [out, said] = await Promise.all([buffer(child.stdout), text(child.stderr)]);
+  return { code: await exit, out, said };
+}
+
+const said = async (...args: string[]): Promise<string> => String((await holdfast(args)).out);
+
+test.skipIf(!existsSync('/dev/full')).each([
+  ['era', []],
+  ['take', ['full']],
+])('%s fails, and keeps no lock, if its output cannot be written', async (command, args) => {
+  const full = openSync('/dev/full', 'w');
+  const child = spawn(process.execPath, [MAIN, command, ...args, '--url', directory], {
+    stdio: ['ignore', full, 'pipe'],
+  });
+  closeSync(full);
+  const [[code], message] = await Promise.all([once(child, 'close'), text(child.stderr!)]);
+  expect([code, message]).toEqual([69, expect.stringContaining('cannot write the output')]);
+  expect((await owner.lock('full').inspect()).holder).toBeUndefined();
+});
+
+test('a store in memory is refused, because no other process could use it', async () => {
+  expect(await holdfast(['put', 'a', 'b', '--url', 'memory:'])).toMatchObject({ code: 64 });
+});
+
+test('a value is printed as it was written, also from standard input', async () => {
+  expect(await holdfast(['put', 'config/theme', 'dark'])).toMatchObject({ code: 0, said: '' });
+  expect(await said('get', 'config/theme')).toBe('dark');
+  await holdfast(['put', 'config/key'], 'two\nlines\n');
+  expect(await said('get', 'config/key')).toBe('two\nlines\n');
+  await holdfast(['put', 'config/empty', '']);
+  const lines = (await said('get', 'config/', '--prefix', '--json')).trimEnd().split('\n');
+  expect(lines.map((line) => JSON.parse(line))).toEqual([
+    { key: 'config/empty', value: '', revision: expect.any(Number) },
+    { key: 'config/key', value: 'two\nlines\n', revision: expect.any(Number) },
+    { key: 'config/theme', value: 'dark', revision: expect.any(Number) },
+  ]);
+});
+
+test('a missing key has its own exit code', async () => {
+  const missing = { code: 1, said: expect.stringContaining('there is no key "nothing"') };
+  expect(await holdfast(['get', 'nothing'])).toMatchObject(missing);
+  expect(await holdfast(['del', 'nothing'])).toMatchObject({ code: 1 });
+  expect(await holdfast(['get', ''])).toMatchObject({ code: 64 });
+});
+
+test('a prefix is deleted in one revision, and a watch prints each change', async () => {
+  const env = { ...process.env, HOLDFAST_URL: directory };
+  const { header } = await owner.engine.status();
+  const from = String(header.revision + 1);
+  const watch = spawn(process.execPath, [MAIN, 'watch', 'w/', '--prefix', '--from', from], { env });
+  let changes = '';
+  watch.stdout.on('data', (part) => (changes += part));
+  try {
+    for (const name of ['w/a', 'w/b']) await holdfast(['put', name, '1']);
+    const { out } = await holdfast(['del', 'w/', '--prefix', '--json']);
+    expect(JSON.parse(String(out))).toEqual({ deleted: 2, revision: header.revision + 3 });
+    const expected = 'put\tw/a\t1\nput\tw/b\t1\ndelete\tw/a\ndelete\tw/b\n';
+    await eventually(() => changes === expected, 'all changes', 50_000);
+  } finally {
+    watch.kill('SIGINT');
+  }
+  expect(await new Promise((resolve) => watch.once('close', resolve))).toBe(0);
+});
+
+test('the era is shown, and raised only on request', async () => {
+  expect(await said('era')).toBe('0\n');
+  expect(await said('era', '--raise', '--json')).toBe('{"era":1}\n');
+  expect(await holdfast(['era', 'raise'])).toMatchObject({ code: 64 });
+});
+
+test('a cooldown begins once, until it is broken', async () => {
+  const cooldown = ['cooldown', 'reminders/42', '1h'];
+  expect(await holdfast(cooldown)).toMatchObject({ code: 0, said: '' });
+  const refused = { code: EXIT.notAcquired, said: expect.stringContaining('may not happen again') };
+  expect(await holdfast(cooldown)).toMatchObject(refused);
+  expect(await said(...cooldown, '--json')).toBe('{"first":false}\n');
+  await holdfast(['break', 'reminders/42', '--reason', 'send it again']);
+  expect(await said(...cooldown, '--json')).toBe('{"first":true}\n');
+  expect(await holdfast(['cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
+});

@@ -1,0 +1,48 @@
+/** `holdfast watch`: prints the changes of keys until it is stopped. */
+import { parseArgs } from 'node:util';
+import { text } from '../../base/bytes.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { Event } from '../../model/watch/watch.ts';
+import { openToRead } from '../client-options.ts';
+import type { Command } from '../command.ts';
+import { terminated } from '../signals.ts';
+import { KEY_OPTIONS, KEY_USAGE, rangeOf, toJson } from './key-options.ts';
+
+export const command: Command = {
+  about: 'print the changes of a key',
+  usage: `holdfast watch: print the changes of a key until Ctrl-C
+
+  holdfast watch config/theme
+  holdfast watch orders/ --prefix --json
+
+  --from REVISION        begin with the changes since this revision, if they are not compacted
+${KEY_USAGE}
+
+Each line has "put", a key and its value, or "delete" and a key, with tabs between them.`,
+  async run(args) {
+    const options = { ...KEY_OPTIONS, from: { type: 'string', default: '0' } } as const;
+    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
+    if (!/^\d{1,15}$/.test(values.from)) {
+      const problem = `--from takes the number of a revision, not ${JSON.stringify(values.from)}`;
+      throw new HoldfastError('invalid-argument', problem);
+    }
+    const range = rangeOf(positionals, values.prefix);
+    await using hf = await openToRead(values);
+    await using watch = hf.engine.watch({ ...range, startRevision: Number(values.from) });
+    await watch.created;
+    const format = values.json ? jsonLine : plainLine;
+    void terminated().then(() => watch.close());
+    for await (const { events } of watch) for (const event of events) console.log(format(event));
+    return 0;
+  },
+};
+
+function jsonLine({ type, kv }: Event): string {
+  if (type === 'put') return JSON.stringify({ type, ...toJson(kv) });
+  const { value: _, ...rest } = toJson(kv) as { value?: unknown };
+  return JSON.stringify({ type, ...rest });
+}
+
+function plainLine({ type, kv }: Event): string {
+  return [type, text(kv.key), ...(type === 'put' ? [text(kv.value)] : [])].join('\t');
+}

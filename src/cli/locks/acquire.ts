@@ -1,0 +1,121 @@
+/** Acquires a lock of the kind that the options of `holdfast run` and `holdfast take` choose. */
+import { utf8 } from '../../base/bytes.ts';
+import type { Client } from '../../client.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { parseGrant } from '../../model/grant.ts';
+import { prefixRange } from '../../model/range.ts';
+import type { Grant } from '../../recipes/grant.ts';
+import type { AcquireOptions } from '../../recipes/line/lock-claim.ts';
+import { enclosingGrants } from '../run/environment.ts';
+import { readLine } from './list-locks.ts';
+
+export const LOCK_OPTIONS = {
+  try: { type: 'boolean' },
+  wait: { type: 'string' },
+  shared: { type: 'boolean' },
+  exclusive: { type: 'boolean' },
+  permits: { type: 'string' },
+} as const;
+
+export const LOCK_USAGE = `  --try             give up at once if the lock is taken
+  --wait DURATION   give up if it is not free in this time, such as 30s or 5m (no limit)
+  --shared          beside other shared holders; holders that must be alone need --exclusive
+  --permits N       up to N holders at once; use the same N everywhere`;
+
+interface LockValues {
+  readonly try?: boolean | undefined;
+  readonly wait?: string | undefined;
+  readonly shared?: boolean | undefined;
+  readonly exclusive?: boolean | undefined;
+  readonly permits?: string | undefined;
+}
+
+/** If the lock is taken and `--try` was given, prints the holder and returns `undefined`. */
+export async function acquire(
+  hf: Client,
+  name: string,
+  values: LockValues,
+  signal?: AbortSignal,
+): Promise<Grant | undefined> {
+  const acquireKind = chooseKind(hf, name, values);
+  await refuseOwnLock(hf, name, values);
+  try {
+    const grant = await acquireKind({ wait: values.try ? 0 : values.wait, signal });
+    await refuseOtherKinds(hf, name, grant, signal);
+    return grant;
+  } catch (error) {
+    if (!values.try || !HoldfastError.is(error, 'not-acquired')) throw error;
+    console.error(`holdfast: ${error.message}`);
+    return undefined;
+  }
+}
+
+/**
+ * `holdfast run` keeps its lock until its command ends. So a command that waits for the same lock would never end. Errors:
+ * `deadlock`.
+ */
+export async function refuseOwnLock(
+  { engine }: Client,
+  name: string,
+  { try: isTry, shared, permits }: LockValues = {},
+): Promise<void> {
+  if (isTry || Number(permits) > 1) return;
+  const own = enclosingGrants()
+    .map((text) => parseGrant(text))
+    .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'));
+  if (own.length === 0) return;
+  // The environment variables may have outlived the lock, or belong to another authority.
+  const holders = (await readLine(engine, name)).flatMap((line) => line.holders);
+  if (!holders.some(({ record }) => own.some(({ holder }) => holder === record.holder))) return;
+  const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
+  throw new HoldfastError('deadlock', text, { cycle: [name] });
+}
+
+function chooseKind(
+  hf: Client,
+  name: string,
+  { shared, exclusive, permits, try: isTry, wait }: LockValues,
+): (options: AcquireOptions) => Promise<Grant> {
+  if ([shared, exclusive, permits].filter(Boolean).length > 1 || (isTry && wait !== undefined)) {
+    const text = 'use only one of --shared, --exclusive and --permits, and one of --try and --wait';
+    throw new HoldfastError('invalid-argument', text);
+  }
+  if (permits !== undefined) {
+    const semaphore = hf.semaphore(name, Number(permits));
+    return (options) => semaphore.acquire(options);
+  }
+  if (!shared && !exclusive) return (options) => hf.lock(name).acquire(options);
+  const lock = hf.readWriteLock(name);
+  return (options) => lock.acquire(shared ? 'read' : 'write', options);
+}
+
+/**
+ * Locks with the same name but of different kinds do not exclude each other. Each process checks for other kinds after
+ * it has acquired its own lock. So if two processes start at the same time, at least one is refused.
+ */
+async function refuseOtherKinds(
+  hf: Client,
+  name: string,
+  grant: Grant,
+  signal?: AbortSignal,
+): Promise<void> {
+  const limits = { signal, wait: grant.session.ttlMs };
+  const isUsed = async (kind: string): Promise<boolean> => {
+    const range = prefixRange(utf8(`${name}.holdfast/${kind}/`));
+    return (await hf.engine.range({ ...range, limit: 1, countOnly: true }, { signal })).count > 0;
+  };
+  const others = [
+    grant.kind !== 'lock' &&
+      (await hf.lock(name).inspect(limits)).holder &&
+      'without such an option',
+    grant.kind !== 'read-write-lock' &&
+      (await isUsed('read-write')) &&
+      'with --shared or --exclusive',
+    grant.kind !== 'semaphore' && (await isUsed('semaphore')) && 'with --permits',
+  ];
+  const other = others.find(Boolean);
+  if (!other) return;
+  await grant.release();
+  const text = `"${name}" is in use ${other}: use the same kind of lock everywhere`;
+  throw new HoldfastError('invalid-argument', text);
+}

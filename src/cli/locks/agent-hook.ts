@@ -1,0 +1,220 @@
+/**
+ * `holdfast agent-hook`: keeps coding agents that share files from editing the same one.
+ *
+ * Agents run it before each edit. It takes the lock of the file, or renews it, and detaches it, because the lock must
+ * outlive this process. The locks are its only record of earlier edits.
+ */
+import { realpathSync } from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { systemClock as clock } from '../../base/node/system.ts';
+import type { Client } from '../../client.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { LeaseId } from '../../model/transaction.ts';
+import type { Grant } from '../../recipes/grant.ts';
+import type { ClaimStatus } from '../../recipes/line/inspect.ts';
+import type { Lock } from '../../recipes/lock.ts';
+import { CLIENT_OPTIONS, type ClientValues, openClient, URL_USAGE } from '../client-options.ts';
+import type { Command } from '../command.ts';
+import { readLines } from './list-locks.ts';
+
+const TTL = '10m';
+/** Agents wait a minute for a hook, and then edit all the same. */
+const LIMIT_MS = 40_000;
+/** The time limit of each step. It is below `LIMIT_MS`, because the error of a step is more informative. */
+const WAIT = '30s';
+/** The only exit code with which agents refuse a tool call. They show the model what is on standard error. */
+const REFUSED = 2;
+const PREFIX = 'files/';
+
+export const command: Command = {
+  about: 'keep coding agents from editing the same file',
+  usage: `holdfast agent-hook: keep coding agents from editing the same file
+
+  holdfast agent-hook                                   run by agents; docs/agents.md shows how to configure them
+
+  --ttl DURATION    how long a file stays locked after an edit, unless the session ends before      (${TTL})
+${URL_USAGE}
+
+Reads the event of a hook from standard input, as JSON. Before a tool call, it locks the files that the call names, or refuses the
+call with exit code ${REFUSED} and the reason on standard error. At the end of a session, it releases them.`,
+  async run(args) {
+    let event: HookEvent | undefined;
+    const fail = (reason: string): number => {
+      console.error(`holdfast: ${reason}`);
+      // At the end of a session, `REFUSED` would make the agent continue.
+      return event && toolInputOf(event) === undefined ? 1 : REFUSED;
+    };
+    const cancelLimit = clock.wakeAt(clock.now() + LIMIT_MS, () =>
+      process.exit(fail(`no answer in ${LIMIT_MS / 1_000} s.${NOT_LOCKED}`)),
+    );
+    try {
+      const { values } = parseArgs({ args: [...args], options: CLIENT_OPTIONS });
+      event = await readEvent();
+      await handle(event, values);
+      return 0;
+    } catch (error) {
+      const { message } = HoldfastError.from(error);
+      const isTaken = HoldfastError.is(error, 'not-acquired');
+      return fail(`${message}${isTaken ? '' : NOT_LOCKED}`);
+    } finally {
+      cancelLimit();
+    }
+  },
+};
+
+const NOT_LOCKED = ' The locks of files cannot be used, so nothing was edited. Tell the user.';
+
+async function handle(event: HookEvent, { url, ttl = TTL }: ClientValues): Promise<void> {
+  const holder = holderOf(event);
+  await using hf = await openClient({ url, wait: WAIT }, { holder });
+  const input = toolInputOf(event);
+  if (input === undefined) await releaseAll(hf, holder);
+  const paths = pathsIn(input).map((path) => resolveLinks(resolve(event.cwd ?? '', path)));
+  // Checks all files first, and locks them in sorted order. Otherwise two agents could each hold a file that the other
+  // needs.
+  const files = [...new Set(paths)].sort();
+  for (const path of files) await findOwnClaim(hf, path);
+  for (const path of files) await lockFile(hf, path, ttl);
+}
+
+/** The fields that we read. Agents use one of two spellings. */
+interface HookEvent {
+  readonly session_id?: string;
+  readonly sessionId?: string;
+  readonly conversation_id?: string;
+  /** Only within a subagent, and at its end. */
+  readonly agent_id?: string;
+  readonly cwd?: string;
+  /** Absent at the end of a session. */
+  readonly tool_input?: unknown;
+  readonly toolArgs?: unknown;
+}
+
+function toolInputOf({ tool_input, toolArgs }: HookEvent): unknown {
+  return tool_input ?? toolArgs;
+}
+
+/** Some agents leave the pipe open, so this does not wait for its end. */
+async function readEvent(): Promise<HookEvent> {
+  let input = '';
+  for await (const part of process.stdin.setEncoding('utf8')) {
+    input += part;
+    if (!input.trimEnd().endsWith('}')) continue;
+    try {
+      return JSON.parse(input) as HookEvent;
+    } catch {
+      // The rest has not arrived yet.
+    }
+  }
+  throw new HoldfastError('invalid-argument', 'there is no JSON on standard input.');
+}
+
+/** The holder name is the id of the session, or `session/agent` for a subagent. */
+function holderOf({ session_id, sessionId, conversation_id, agent_id }: HookEvent): string {
+  const session = session_id ?? sessionId ?? conversation_id;
+  if (!session) throw new HoldfastError('invalid-argument', 'the event has no session_id.');
+  return agent_id ? `${session}/${agent_id}` : session;
+}
+
+const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
+const PATCH_LINE = /^\*\*\* (?:(?:Add|Update|Delete) File|Move to): (.+)$/gm;
+
+/** The files of a tool call: the fields that name them, and those in a patch. */
+export function pathsIn(input: unknown, field = ''): string[] {
+  if (typeof input === 'string') {
+    if (PATH_FIELD.test(field)) return [input];
+    // Some agents send the arguments as text.
+    if (field === '' && input.startsWith('{')) return pathsIn(JSON.parse(input));
+    return [...input.matchAll(PATCH_LINE)].map(([, path = '']) => path.trim());
+  }
+  if (typeof input !== 'object' || input === null) return [];
+  const isList = Array.isArray(input);
+  return Object.entries(input).flatMap(([name, value]) => pathsIn(value, isList ? field : name));
+}
+
+/** Resolves symbolic links, so that each file has exactly one name. The file need not exist yet. */
+function resolveLinks(path: string): string {
+  try {
+    return realpathSync(path);
+  } catch {
+    const parent = dirname(path);
+    return parent === path ? path : join(resolveLinks(parent), basename(path));
+  }
+}
+
+function lockOf(hf: Client, path: string): Lock {
+  return hf.lock(PREFIX + path.replaceAll('\\', '/').replace(/^\//, ''));
+}
+
+/**
+ * Returns the claim of this agent, or of the session to which it belongs. Errors: `not-acquired` if another agent has
+ * the file.
+ */
+async function findOwnClaim(hf: Client, path: string): Promise<ClaimStatus | undefined> {
+  const { holder: claim } = await lockOf(hf, path).inspect({ wait: WAIT });
+  if (!claim || `${hf.identity.holder}/`.startsWith(`${claim.holder}/`)) return claim;
+  throw new HoldfastError('not-acquired', refusal(path, claim));
+}
+
+/** Errors: `not-acquired` if another agent has the file. */
+async function lockFile(hf: Client, path: string, ttl: string): Promise<void> {
+  for (;;) {
+    const claim = await findOwnClaim(hf, path);
+    if (claim?.holder === hf.identity.holder) {
+      if (await renew(hf, claim.lease)) return;
+      continue;
+    }
+    // A session passes its files on to its subagents.
+    if (claim) await release(hf, claim.lease);
+    const grant = await tryAcquire(lockOf(hf, path));
+    if (!grant) continue;
+    await grant.detach({ ttl, wait: WAIT });
+    return;
+  }
+}
+
+/** Also returns `undefined` if the authority is too busy to answer at once. */
+async function tryAcquire(lock: Lock): Promise<Grant | undefined> {
+  try {
+    return await lock.tryAcquire();
+  } catch (error) {
+    if (HoldfastError.is(error, 'unavailable')) return undefined;
+    throw error;
+  }
+}
+
+/** Returns false if the lease has ended. */
+async function renew({ engine }: Client, lease: LeaseId): Promise<boolean> {
+  try {
+    await engine.keepAlive(lease);
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'lease-not-found')) return false;
+    throw error;
+  }
+}
+
+/** A detached lock has a lease of its own. */
+async function release({ engine }: Client, lease: LeaseId): Promise<void> {
+  try {
+    await engine.revokeLease(lease);
+  } catch (error) {
+    if (!HoldfastError.is(error, 'lease-not-found')) throw error;
+  }
+}
+
+/** Releases the locks of `holder` and of its subagents. */
+async function releaseAll(hf: Client, holder: string): Promise<void> {
+  for (const { holders } of await readLines(hf.engine, PREFIX)) {
+    for (const { record, lease } of holders) {
+      if (`${record.holder}/`.startsWith(`${holder}/`)) await release(hf, lease);
+    }
+  }
+}
+
+/** Written for a language model, which knows nothing of locks, and may look for a way around a refusal. */
+function refusal(path: string, { holder = 'unknown', ttlLeftMs = 0 }: ClaimStatus): string {
+  const until = new Date(clock.wall() + ttlLeftMs).toISOString().slice(11, 16);
+  return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit of that agent extends the time. Do not change the file in another way. Go on with other work and repeat this edit later, but read the file again before, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
+}

@@ -1,0 +1,69 @@
+/** `holdfast break`: takes a lock from its holders. */
+import { parseArgs } from 'node:util';
+import { utf8 } from '../../base/bytes.ts';
+import type { Client } from '../../client.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { prefixRange } from '../../model/range.ts';
+import type { Claim } from '../../recipes/line/find-lines.ts';
+import { releaseRequest } from '../../recipes/line/inspect.ts';
+import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
+import type { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { claimJson, readLine, tokenOf } from './list-locks.ts';
+
+export const command: Command = {
+  about: 'take a lock or a leadership from its holder',
+  usage: `holdfast break: take a lock or a leadership from its holder
+
+  holdfast break nightly --reason 'the job hangs'
+  holdfast break build --token 33 --reason 'host lost'  only this one of several holders
+
+  --reason TEXT     the former holder gets it with its error                        (required)
+  --token N         only if the holder has this token; see holdfast who
+  --json            print the former holders
+${URL_USAGE}
+
+The former holder may work for a moment longer. Only a guard at the resource stops it for certain. If the lock is free, the exit
+code is ${EXIT.free}.`,
+  async run(args) {
+    const options = {
+      ...URL_OPTION,
+      reason: { type: 'string' },
+      token: { type: 'string' },
+      json: { type: 'boolean' },
+    } as const;
+    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
+    const name = singleArgument(positionals, 'holdfast break LOCK --reason TEXT');
+    const { reason, token } = values;
+    if (!reason) throw new HoldfastError('invalid-argument', 'give the reason with --reason TEXT');
+    await using hf = await openToRead(values);
+    const broken: Claim[] = [];
+    for (const { prefix, holders } of await readLine(hf.engine, name)) {
+      for (const claim of holders) {
+        if (token !== undefined && tokenOf(claim) !== token) continue;
+        if (await breakClaim(hf, prefix, claim, reason)) broken.push(claim);
+      }
+    }
+    if (values.json) console.log(JSON.stringify(broken.map(claimJson)));
+    if (broken.length > 0) return 0;
+    const holder = token === undefined ? 'no holder' : `no holder with the token ${token}`;
+    console.error(`holdfast: "${name}" has ${holder}`);
+    return EXIT.free;
+  },
+};
+
+/** Returns false if the claim has ended meanwhile. */
+async function breakClaim(
+  { engine, identity }: Client,
+  linePrefix: string,
+  { createRevision }: Claim,
+  reason: string,
+): Promise<boolean> {
+  const prefix = utf8(linePrefix);
+  // A claim with a lock-delay has two keys.
+  const revision = { minCreateRevision: createRevision, maxCreateRevision: createRevision };
+  const { kvs } = await engine.range({ ...prefixRange(prefix), ...revision });
+  const why = { reason, by: identity.holder };
+  const { succeeded } = await engine.txn(releaseRequest({ namespace: '' }, prefix, kvs, why));
+  return succeeded && kvs.length > 0;
+}

@@ -1,0 +1,86 @@
+/** Runs a command under a grant, passes the signals of this process on to it, and provides its exit code. */
+import { constants } from 'node:os';
+import { onAbort } from '../../base/abort.ts';
+import type { Grant } from '../../recipes/grant.ts';
+import { EXIT } from '../exit-codes.ts';
+import { describeStartError } from '../run/start-problem.ts';
+import { type SupervisedCommand, superviseCommand } from '../run/supervised-command.ts';
+import { FORWARDED, NON_TERMINATING_SIGNALS, type Result } from '../run/supervisor.ts';
+import { exitBySignal } from '../signals.ts';
+
+export class CommandRunner implements Disposable {
+  readonly #command: readonly string[];
+  readonly #stopping = new AbortController();
+  #signal: NodeJS.Signals | undefined;
+  #result: Result | undefined;
+  #running: SupervisedCommand | undefined;
+
+  readonly #forward = (signal: NodeJS.Signals): void => {
+    this.#running?.signal(signal);
+    if (this.#running && NON_TERMINATING_SIGNALS.includes(signal)) return;
+    this.#signal ??= signal;
+    this.#stopping.abort();
+  };
+
+  constructor(command: readonly string[]) {
+    this.#command = command;
+    for (const signal of FORWARDED) process.on(signal, this.#forward);
+  }
+
+  [Symbol.dispose](): void {
+    for (const signal of FORWARDED) process.off(signal, this.#forward);
+    if (this.#signal === 'SIGINT' && this.exitCode === 128 + constants.signals.SIGINT) {
+      exitBySignal('SIGINT');
+    }
+  }
+
+  /** Aborts when a signal asks this process to end. The command gets the same signal. */
+  get stopping(): AbortSignal {
+    return this.#stopping.signal;
+  }
+
+  /** The exit code for this process; `undefined` if the command was never started and no signal has come. */
+  get exitCode(): number | undefined {
+    if (this.#result) return exitCodeOf(this.#result);
+    return this.#signal && 128 + constants.signals[this.#signal];
+  }
+
+  /** Call this when the command will run again. */
+  clear(): void {
+    this.#result = undefined;
+  }
+
+  /** Resolves to false when the grant ends, or to true if a signal asks this process to end first. */
+  wait(grant: Grant): Promise<boolean> {
+    return new Promise((resolve) => {
+      if (this.stopping.aborted) resolve(true);
+      onAbort(this.stopping, () => resolve(true));
+      grant.onEnd(() => resolve(false));
+    });
+  }
+
+  /**
+   * Runs the command, and resolves when it and all that it started have ended. Returns false if it was ended because
+   * the grant was lost. If the grant was lost before the command could start, `exitCode` is not set.
+   */
+  async run(grant: Grant): Promise<boolean> {
+    // A signal came just after the lock was acquired.
+    if (this.stopping.aborted) return false;
+    this.#running = superviseCommand(grant, this.#command, { program: process.argv[1]! });
+    const result = await this.#running.ended;
+    this.#running = undefined;
+    if (result.isTooLate) return false;
+    this.#result = result;
+    if (result.error) {
+      const [program = ''] = this.#command;
+      console.error(`holdfast: ${program} ${describeStartError(program, result.error)}`);
+    }
+    return !result.isLost;
+  }
+}
+
+function exitCodeOf({ code, signal, error, isLost }: Result): number {
+  if (error) return error === 'ENOENT' ? EXIT.notFound : EXIT.cannotStart;
+  if (isLost) return EXIT.lost;
+  return signal ? 128 + constants.signals[signal] : (code ?? 1);
+}

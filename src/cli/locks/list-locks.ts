@@ -1,0 +1,81 @@
+/** Reads and prints the locks of an authority, for `holdfast ls` and `holdfast who`. */
+import { utf8 } from '../../base/bytes.ts';
+import type { Engine } from '../../engine/contract.ts';
+import { keyAfter, prefixRange } from '../../model/range.ts';
+import { formatToken, makeToken } from '../../model/token.ts';
+import { type Claim, Claims, claimantName, type Line } from '../../recipes/line/find-lines.ts';
+
+const PAGE = 1_000;
+/** Keys that begin with a zero byte belong to the store itself. */
+const USER_KEYS = { key: Uint8Array.of(1), end: Uint8Array.of(0) };
+
+/** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
+export async function readLines(engine: Engine, prefix: string): Promise<Line[]> {
+  const lines = await readRanges(engine, [prefix, ...reservedPrefixes(prefix)]);
+  return lines.filter(({ name }) => name.startsWith(prefix));
+}
+
+/** Like `readLines`, but for exactly this name. Several kinds of lock may share one name. */
+export async function readLine(engine: Engine, name: string): Promise<Line[]> {
+  const prefixes = [`${name}/`, `${name}.holdfast/`, ...reservedPrefixes(name)];
+  return (await readRanges(engine, prefixes)).filter((line) => line.name === name);
+}
+
+/**
+ * The key prefixes that may hold groups and election candidates. `shop/a` may be the name `a` in the namespace `shop/`.
+ */
+function reservedPrefixes(name: string): string[] {
+  if (name === '') return [];
+  const namespaces = [...name.matchAll(/^|\//g)].map(({ index, 0: end }) =>
+    name.slice(0, index + end.length),
+  );
+  return namespaces.flatMap((ns) => [`${ns}.holdfast/candidate/`, `${ns}.holdfast/group/`]);
+}
+
+async function readRanges(engine: Engine, prefixes: readonly string[]): Promise<Line[]> {
+  const claims = new Claims();
+  for (const prefix of prefixes) {
+    const { key: first, end } = prefix === '' ? USER_KEYS : prefixRange(utf8(prefix));
+    for (let key: Uint8Array | undefined = first; key; ) {
+      const { kvs, more } = await engine.range({ key, end, limit: PAGE });
+      for (const kv of kvs) if (Claims.isRelevant(kv)) claims.put(kv);
+      const last = kvs.at(-1);
+      key = more && last ? keyAfter(last.key) : undefined;
+    }
+  }
+  return claims.lines().sort((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+export interface ClaimJson {
+  readonly holder: string;
+  readonly token: string;
+  readonly sinceMs: number | undefined;
+}
+
+/** The form for `--json`. */
+export function toJson({ name, kind, holders, waiters }: Line): object {
+  const format = (claim: Claim): object =>
+    kind === 'election' ? { ...claimJson(claim), value: claim.value } : claimJson(claim);
+  return { name, kind, holders: holders.map(format), waiters: waiters.map(format) };
+}
+
+export function claimJson(claim: Claim): ClaimJson {
+  const { heldSinceMs, sinceMs } = claim.record;
+  return { holder: claimantName(claim), token: tokenOf(claim), sinceMs: heldSinceMs ?? sinceMs };
+}
+
+export function tokenOf({ record, createRevision }: Claim): string {
+  return formatToken(makeToken(record.era ?? 0, createRevision));
+}
+
+/** Aligns columns, with two spaces between them. */
+export function table(rows: readonly (readonly string[])[]): string {
+  const widths =
+    rows[0]?.map((_, column) => Math.max(...rows.map((row) => row[column]!.length))) ?? [];
+  const line = (row: readonly string[]): string =>
+    row
+      .map((cell, column) => cell.padEnd(widths[column]!))
+      .join('  ')
+      .trimEnd();
+  return rows.map(line).join('\n');
+}

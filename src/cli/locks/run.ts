@@ -1,0 +1,63 @@
+/** `holdfast run`: runs a command while holding a lock. */
+import { parseArgs } from 'node:util';
+import type { Grant } from '../../recipes/grant.ts';
+import {
+  CLIENT_OPTIONS,
+  CLIENT_USAGE,
+  openClient,
+  passUrlOn,
+  singleArgument,
+  splitCommand,
+} from '../client-options.ts';
+import type { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
+import { CommandRunner } from './command-runner.ts';
+
+const SHORT_USAGE = 'holdfast run LOCK -- COMMAND';
+
+export const command: Command = {
+  about: 'run a command while holding a lock',
+  usage: `holdfast run: run a command while holding a lock
+
+  holdfast run nightly -- ./job.sh
+  holdfast run --try migrate -- npm run migrate         do nothing if it is running already
+  holdfast run --permits 2 build -- make                at most two at once
+
+${LOCK_USAGE}
+${CLIENT_USAGE}
+
+The command finds the lock in HOLDFAST_LOCK, its token in HOLDFAST_TOKEN, the text for guards in HOLDFAST_GRANT, and in
+HOLDFAST_DEADLINE the time, in seconds since 1970, until which it may work if the lock is not renewed. If the lock is lost,
+the command gets SIGTERM, and SIGKILL before another process can get the lock. Processes that it leaves in the background are
+killed when it ends. The exit code is that of the command; docs/command-line.md lists the others.`,
+  async run(args) {
+    const [own, program] = splitCommand(args, SHORT_USAGE);
+    const options = { ...CLIENT_OPTIONS, ...LOCK_OPTIONS };
+    const { values, positionals } = parseArgs({ args: own, options, allowPositionals: true });
+    const name = singleArgument(positionals, SHORT_USAGE);
+    using runner = new CommandRunner(program);
+    try {
+      await using hf = await openClient(values, { engine: { signal: runner.stopping } });
+      passUrlOn(values);
+      // On a very busy machine, the lock may be lost before the command has started.
+      while (runner.exitCode === undefined) {
+        const grant = await acquire(hf, name, values, runner.stopping);
+        if (!grant) return EXIT.notAcquired;
+        const hasEnded = await runner.run(grant);
+        if (!hasEnded && runner.exitCode === EXIT.lost) reportLoss(grant);
+        await grant.release();
+      }
+    } catch (error) {
+      // If the command has run, its exit code counts. A release that fails is repeated by the session.
+      if (runner.exitCode === undefined) throw error;
+    }
+    return runner.exitCode!;
+  },
+};
+
+/** The command is ended before the deadline, so the grant may still be held. */
+function reportLoss({ name, held, signal }: Grant): void {
+  const why = held ? `"${name}" was not renewed in time` : (signal.reason as Error).message;
+  console.error(`holdfast: the command was ended, because its lock was lost: ${why}`);
+}

@@ -1,0 +1,45 @@
+/** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
+import { parseArgs } from 'node:util';
+import { type Claim, claimantName, type Kind } from '../../recipes/line/find-lines.ts';
+import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
+import type { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { readLine, table, toJson, tokenOf } from './list-locks.ts';
+
+export const command: Command = {
+  about: 'show the holder of a lock, and those that wait for it',
+  usage: `holdfast who: show the holder of a lock, and those that wait for it
+
+  holdfast who backup
+
+  --json            print an array of the locks of this name, with "holders" and "waiters"
+${URL_USAGE}
+
+The exit code is ${EXIT.free} if the lock is free.`,
+  async run(args) {
+    const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
+    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
+    const name = singleArgument(positionals, 'holdfast who LOCK');
+    await using hf = await openToRead(values);
+    const lines = await readLine(hf.engine, name);
+    if (values.json) console.log(JSON.stringify(lines.map(toJson)));
+    else if (lines.length === 0) console.error(`holdfast: "${name}" is free`);
+    else {
+      const rows = lines.flatMap(({ kind, holders, waiters }) => [
+        ...holders.map((claim) => row('holds', kind, claim)),
+        ...waiters.map((claim) => row('waits', kind, claim)),
+      ]);
+      const value = lines.some(({ kind }) => kind === 'election') ? 'VALUE' : '';
+      console.log(table([['', 'TOKEN', 'SINCE', 'HOLDER', value], ...rows]));
+    }
+    return lines.length === 0 ? EXIT.free : 0;
+  },
+};
+
+function row(state: string, kind: Kind, claim: Claim): string[] {
+  const { heldSinceMs, sinceMs = heldSinceMs } = claim.record;
+  const atMs = heldSinceMs ?? sinceMs;
+  const since = atMs === undefined ? '' : new Date(atMs).toISOString();
+  const value = kind === 'election' ? claim.value : '';
+  return [state, tokenOf(claim), since, claimantName(claim), value];
+}

@@ -1,0 +1,190 @@
+/** Runs commands at the moments of cron expressions, once for all machines that run the same line or file. */
+import { readFileSync } from 'node:fs';
+import { parseArgs } from 'node:util';
+import { systemClock } from '../../base/node/system.ts';
+import { holdfastMetrics } from '../../metrics.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { checkExpression } from '../../schedule/expression.ts';
+import { readSettings, type ScheduleOptions } from '../../schedule/scheduler.ts';
+import type { Job } from '../../schedule/tick.ts';
+import {
+  CLIENT_OPTIONS,
+  openClient,
+  passUrlOn,
+  SERVICE_WAIT,
+  warnIfLocal,
+} from '../client-options.ts';
+import { listening, metricsServer } from '../metrics-server.ts';
+import { checkCommand } from '../run/start-problem.ts';
+import { runTickCommand } from '../run/tick-command.ts';
+import { terminated } from '../signals.ts';
+
+const OPTIONS = {
+  ...CLIENT_OPTIONS,
+  namespace: { type: 'string' },
+  file: { type: 'string' },
+  name: { type: 'string' },
+  'time-zone': { type: 'string' },
+  missed: { type: 'string' },
+  overlap: { type: 'string' },
+  retries: { type: 'string' },
+  'time-limit': { type: 'string' },
+  metrics: { type: 'string' },
+} as const;
+
+/** Commands are killed after 7 s, then their ticks are recorded, and Docker kills this process after 10 s. */
+const STOP_WAIT = '8.5s';
+
+/** The options of a schedule that is given on the command line. */
+const ENTRY_OPTIONS = ['name', 'time-zone', 'missed', 'overlap', 'retries', 'time-limit'] as const;
+
+/** An entry of the file: the options of `hf.schedule`, the expression and the command. */
+interface Entry extends ScheduleOptions {
+  readonly cron: string;
+  readonly command: readonly string[];
+}
+
+/** Runs until SIGINT or SIGTERM. `args` are those before the `--`. */
+export async function runSchedules(
+  args: readonly string[],
+  command: readonly string[],
+): Promise<number> {
+  const { values, positionals } = parseArgs({
+    args: [...args],
+    options: OPTIONS,
+    allowPositionals: true,
+  });
+  const { file, namespace } = values;
+  const unused = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
+  if (file !== undefined && unused) {
+    const text = `--${unused} does not apply to --file: write the options of each schedule in ${file}`;
+    throw new HoldfastError('invalid-argument', text);
+  }
+  const entries =
+    file === undefined
+      ? entryOf(values, positionals, command)
+      : readEntries(file, positionals.length + command.length);
+  const nextMs = Math.min(
+    ...Object.entries(entries).map(([name, entry]) => checkEntry(name, entry)),
+  );
+  const stopping = new AbortController();
+  const ending = terminated().then(() => stopping.abort());
+  // Ignores SIGHUP again, because Node.js resets the disposition that `nohup` has set.
+  if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
+  const metrics = holdfastMetrics();
+  if (values.metrics !== undefined) {
+    const page = metricsServer(metrics).unref();
+    console.error(`holdfast: metrics on ${await listening(page, values.metrics, 'metrics')}`);
+  }
+  const { observer } = metrics;
+  const engine = { signal: stopping.signal };
+  const opening = openClient(values, { namespace, observer, engine, wait: SERVICE_WAIT });
+  await using hf = await opening.catch((error) =>
+    stopping.signal.aborted ? undefined : Promise.reject(error),
+  );
+  if (!hf) return 0;
+  passUrlOn(values);
+  warnIfLocal(values);
+  const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
+  const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
+  const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
+    hf.schedule(name, cron, options, jobOf(command, stopping.signal)),
+  );
+  const next = new Date(nextMs).toISOString();
+  console.error(
+    `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
+  );
+  for (const { name } of paused) {
+    console.error(`holdfast: ${name} is paused; holdfast cron resume continues it`);
+  }
+  await ending;
+  await Promise.all(schedules.map((schedule) => schedule.stop({ wait: STOP_WAIT }))).catch(() =>
+    console.error(
+      `holdfast: not all ticks were recorded within ${STOP_WAIT}, so they may run again`,
+    ),
+  );
+  return 0;
+}
+
+/** If this process shuts down before the command has finished, the tick is left to another process. */
+function jobOf(command: readonly string[], stopping: AbortSignal): Job {
+  return async (tick) => {
+    const unlink = tick.grant.abortWith(stopping);
+    try {
+      await runTickCommand(tick, command, process.argv[1]!);
+    } catch (error) {
+      if (stopping.aborted) await tick.grant.release();
+      throw error;
+    } finally {
+      unlink();
+    }
+  };
+}
+
+type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'];
+
+function entryOf(
+  values: Values,
+  [cron = '', ...more]: readonly string[],
+  command: readonly string[],
+): Readonly<Record<string, Entry>> {
+  if (more.length > 0 || cron === '' || command.length === 0) {
+    const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh`;
+    throw new HoldfastError('invalid-argument', text);
+  }
+  const timeZone = values['time-zone'];
+  const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
+  // A name cannot end with a slash.
+  const line = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
+  const { name = line, retries, missed, overlap } = values;
+  const options = {
+    timeZone,
+    timeLimit: values['time-limit'],
+    retries: retries === undefined ? undefined : Number(retries),
+    missed: missed as ScheduleOptions['missed'],
+    overlap: overlap as ScheduleOptions['overlap'],
+  };
+  return { [name]: { cron, command, ...options } };
+}
+
+function readEntries(file: string, unused: number): Readonly<Record<string, Entry>> {
+  const refuse = (why: string): never => {
+    const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
+    throw new HoldfastError(
+      'invalid-argument',
+      `${file}: ${why}. Expected, for example, ${example}`,
+    );
+  };
+  if (unused > 0) refuse('with --file, the expressions and commands are in the file');
+  let entries: Readonly<Record<string, Entry>>;
+  try {
+    entries = JSON.parse(readFileSync(file, 'utf8'));
+  } catch (error) {
+    return refuse((error as Error).message);
+  }
+  const isObject = typeof entries === 'object' && entries !== null && !Array.isArray(entries);
+  if (!isObject || Object.keys(entries).length === 0) {
+    return refuse('this is no object with schedules by name');
+  }
+  for (const [name, entry] of Object.entries(entries)) {
+    const { cron, command } = entry ?? {};
+    const isCommand =
+      Array.isArray(command) &&
+      command.length > 0 &&
+      command.every((one) => typeof one === 'string');
+    if (typeof cron === 'string' && isCommand) continue;
+    refuse(`"${name}" needs "cron", an expression, and "command", a list of texts`);
+  }
+  return entries;
+}
+
+/** Returns the next moment of the entry. Runs before a connection is opened, so that a mistake is reported early. */
+function checkEntry(name: string, { cron, command, ...options }: Entry): number {
+  try {
+    checkCommand(command[0]!);
+    return checkExpression(readSettings(name, cron, options), systemClock.wall());
+  } catch (error) {
+    if (!HoldfastError.is(error, 'invalid-argument')) throw error;
+    throw new HoldfastError('invalid-argument', `${name}: ${error.message}`);
+  }
+}

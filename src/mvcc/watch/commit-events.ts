@@ -1,0 +1,50 @@
+/**
+ * The events of one durable commit for the watches of one range. Each batch is built once for all watches
+ * with the same options (`noPut`, `noDelete`, `prevKv`).
+ */
+import type { Header, Revision } from '../../model/transaction.ts';
+import type { Event, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
+import type { ChangeEvent } from './change-event.ts';
+
+/** Delivering this many events to a watch costs about as much as serving one more watch. */
+const EVENTS_PER_WEIGHT = 1_024;
+
+export class CommitEvents {
+  readonly header: Header;
+  /** In order; every change is in the range. */
+  readonly #changes: readonly ChangeEvent[];
+  /** Batches by options; `undefined` if the options leave no event. */
+  readonly #batches = new Map<number, WatchBatch | undefined>();
+
+  constructor(header: Header, changes: readonly ChangeEvent[]) {
+    this.header = header;
+    this.#changes = changes;
+  }
+
+  get firstRevision(): Revision {
+    return this.#changes[0]!.revision;
+  }
+
+  /** The work of giving these events to one watch. A short commit has the weight 1. */
+  get weight(): number {
+    return Math.ceil(this.#changes.length / EVENTS_PER_WEIGHT);
+  }
+
+  /** The batch for a watch with these options. Excludes revisions before `start`. */
+  batch(request: WatchRequest, start: Revision): WatchBatch | undefined {
+    if (start > this.firstRevision) return this.#build(request, start);
+    const { prevKv, noPut, noDelete } = request;
+    const options = (prevKv ? 1 : 0) + (noPut ? 2 : 0) + (noDelete ? 4 : 0);
+    if (!this.#batches.has(options)) this.#batches.set(options, this.#build(request, start));
+    return this.#batches.get(options);
+  }
+
+  #build({ prevKv, noPut, noDelete }: WatchRequest, start: Revision): WatchBatch | undefined {
+    const events: Event[] = [];
+    for (const change of this.#changes) {
+      if (change.revision < start || (change.isPut ? noPut : noDelete)) continue;
+      events.push(change.event(prevKv === true));
+    }
+    return events.length === 0 ? undefined : { header: this.header, events };
+  }
+}

@@ -1,0 +1,152 @@
+/**
+ * Reads ranges in transactions that also write. Short ranges are read during the evaluation of the commit,
+ * while all other requests wait. Long ranges are read after it, from a snapshot.
+ *
+ * A large read must be scheduled through `CallOptions.inTurn`, which accounts for its time and memory. Whether a read is
+ * large follows from what it does read, because an estimate can be evaded with orders and filters.
+ */
+import type { Bytes } from '../../base/bytes.ts';
+import { interval, isSingle } from '../../model/range.ts';
+import {
+  keysVisited,
+  type RangeOperation,
+  type RangeOperationResult,
+  type RangeRequest,
+} from '../../model/transaction.ts';
+import { dataBytes, liveEnd, liveKey, type State } from '../layout.ts';
+import { PastTable } from '../read/past.ts';
+import { readRange, readRevisionInTxn } from '../read/read.ts';
+import { bytesOfPair, PAIR_BYTES, ReadLimit, VISIT_BYTES } from '../read/read-limit.ts';
+import { finishSync, STEP_BYTES, type Steps } from '../steps.ts';
+import type { Snapshot, Table, TableReader } from '../table.ts';
+
+/** Thrown for a transaction that reads so much that it must be scheduled through `inTurn` first. */
+export const LARGE_READ: Error = new Error('the transaction reads much');
+
+/** A fixed charge for each range, because many short ranges take as long as a long one. */
+export const RANGE_BYTES = 512;
+/** Charged to the read limit for each key read while other requests wait. Allows 64 Ki keys, or about 80 ms. */
+const WAITED_PAIR_BYTES = 768;
+/**
+ * The minimum charge for a read of an earlier revision that takes more than one step. Each such read rolls back its own
+ * table, so this allows only five of them.
+ */
+const ROLLBACK_BYTES = 16 * 1024 * 1024;
+
+export class CommitReads {
+  readonly #table: Table;
+  readonly #limit = new ReadLimit();
+  /** Bytes left before the current request counts as a large read. */
+  #room = 0;
+  /** Measures the last long read, which has not been charged to the limit yet. */
+  #uncounted: (() => number) | undefined;
+  /** Reads of earlier revisions. They begin before the request changes anything. */
+  readonly #past = new Map<RangeOperation, RangeOperationResult>();
+  /** The long reads of the current request. The results of `range` are complete when they have run. */
+  unfinished: Steps<void>[] = [];
+
+  constructor(table: Table) {
+    this.#table = table;
+  }
+
+  /** Starts the next request. */
+  begin(allowsLargeRead: boolean): void {
+    this.#room = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
+    this.#limit.reset();
+    this.#uncounted = undefined;
+    if (this.#past.size > 0) this.#past.clear();
+    if (this.unfinished.length > 0) this.unfinished = [];
+  }
+
+  /** Counts bytes that the current request has read. Throws `LARGE_READ` if they are too many. */
+  charge(bytes: number): void {
+    this.#room -= bytes;
+    if (this.#room < 0) throw LARGE_READ;
+  }
+
+  /** Cancels the long reads of a refused request. */
+  abandon(): void {
+    for (const steps of this.unfinished) steps.return();
+  }
+
+  /** Starts a read with an explicit revision early; `range` returns it. Errors: those of `readRevisionInTxn`. */
+  prepare(request: RangeOperation, state: State): void {
+    readRevisionInTxn(request, state);
+    if ((request.revision ?? 0) <= 0) return;
+    this.#countLong();
+    const past = this.#readLater(request, true);
+    this.#limit.add(STEP_BYTES + resultBytes(request, past) + WAITED_PAIR_BYTES * past.kvs.length);
+    this.#past.set(request, past);
+  }
+
+  range(request: RangeOperation): RangeOperationResult {
+    const past = this.#past.get(request);
+    if (past) return past;
+    this.#countLong();
+    const short = finishSync(readRange(this.#table, request));
+    if (!short) return this.#readLater(request, false);
+    const bytes = resultBytes(request, short.value);
+    this.charge(RANGE_BYTES + bytes);
+    this.#limit.add(bytes + WAITED_PAIR_BYTES * short.value.kvs.length);
+    return short.value;
+  }
+
+  #readLater(request: RangeOperation, isPast: boolean): RangeOperationResult {
+    if (Number.isFinite(this.#room)) throw LARGE_READ;
+    const result: RangeOperationResult = { type: 'range', kvs: [], more: false, count: 0 };
+    const steps = readLater(this.#table.snapshot(), request, isPast, result);
+    if (steps.next().done) return result;
+    this.unfinished.push(steps);
+    this.#uncounted = () =>
+      isPast ? this.#bytesOfPast(request) : estimateRangeBytes(this.#table, request);
+    return result;
+  }
+
+  /** Charges a long read only when another read follows, because a single range may return any amount. */
+  #countLong(): void {
+    const bytes = this.#uncounted?.() ?? 0;
+    this.#uncounted = undefined;
+    this.#limit.add(bytes);
+  }
+
+  /** For an earlier revision, the log may have to be read completely. */
+  #bytesOfPast(request: RangeOperation): number {
+    return isSingle(request) ? ROLLBACK_BYTES : Math.max(ROLLBACK_BYTES, dataBytes(this.#table));
+  }
+}
+
+function* readLater(
+  snapshot: Snapshot,
+  request: RangeOperation,
+  isPast: boolean,
+  result: RangeOperationResult,
+): Steps<void> {
+  try {
+    // For the present revision, `range` has already tried a first step, which was not enough.
+    if (!isPast) yield;
+    const table = isPast ? yield* new PastTable(snapshot, request.revision!).open() : snapshot;
+    Object.assign(result, yield* readRange(table, request));
+  } finally {
+    snapshot.release();
+  }
+}
+
+function resultBytes(request: RangeRequest, { kvs, count }: RangeOperationResult): number {
+  let bytes = VISIT_BYTES * keysVisited(request, count);
+  for (const pair of kvs) bytes += bytesOfPair(pair);
+  return bytes;
+}
+
+/** Measures a range without reading it into memory. */
+function estimateRangeBytes(table: TableReader, request: RangeRequest): number {
+  const { start, end } = interval(request);
+  let left = keysVisited(request, Number.POSITIVE_INFINITY);
+  let bytes = 0;
+  const add = (stored: Bytes, record: Bytes): boolean => {
+    bytes += PAIR_BYTES + stored.length + record.length;
+    return --left > 0;
+  };
+  const reverse = request.sortOrder === 'descend';
+  table.scan(liveKey(start), liveEnd(end), add, { borrow: true, reverse });
+  return bytes;
+}

@@ -1,0 +1,351 @@
+/**
+ * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one round
+ * durable, the next one is evaluated on the resulting state. If a round cannot take all requests, clients are served
+ * round-robin, so that one client with many requests does not delay the others. A group of clients that repeats slow
+ * requests is paused after each for as long as it took (up to a limit), so that it does not occupy the event loop.
+ *
+ * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered after the
+ * commit, too, because the state that caused them may not be durable earlier. If a round fails, the outcome of its
+ * requests is unknown. The committer then stops and refuses all other requests.
+ */
+import { onAbort } from '../../base/abort.ts';
+import type { Clock } from '../../base/clock.ts';
+import { type Entry, type QueueKey, RoundRobin } from '../../base/collections/round-robin.ts';
+import type { CallOptions } from '../../engine/contract.ts';
+import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
+import type { Revision } from '../../model/transaction.ts';
+import { encodeState, type RevisionChanges, STATE_KEY, type State } from '../layout.ts';
+import type { Store, Table } from '../table.ts';
+import { ChangeLimit } from './change-limit.ts';
+import { type LeaseRegister, Writer } from './writer.ts';
+
+/**
+ * How long rounds may evaluate requests before the event loop runs. Three similar limits exist: in the file store for
+ * batches and syncs, in `StepRunner` for long reads, and in `EventLoopYielder` for callers that loop.
+ */
+const TURN_MS = 4;
+/** The most requests of one round. */
+const ROUND_REQUESTS_MAX = 4_096;
+/** The clock is read only once per this many quick requests, because reading it is a noticeable part of their cost. */
+const QUICK_REQUESTS_PER_CHECK = 8;
+/** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
+const SLOW_MS = 10;
+const PAUSE_MS_MAX = 250;
+/**
+ * A pause requires an earlier slow request that ended within this time. A single slow request may be due to a garbage
+ * collection.
+ */
+const REPEATED_WITHIN_MS = 1_000;
+
+/** The queue key for requests without a client. They share one queue, so they stay in order. */
+const NO_CLIENT: QueueKey = { group: 'own work', member: {} };
+
+interface Pending {
+  readonly client: QueueKey;
+  readonly authorize: CallOptions['authorize'];
+  readonly work: (writer: Writer) => unknown;
+  readonly isQuick: boolean;
+  readonly resolve: (value: unknown) => void;
+  readonly reject: (error: HoldfastError) => void;
+  /** Its place in the backlog. */
+  entry: Entry<Pending> | undefined;
+  taken: boolean;
+  cancelled: boolean;
+  /** The answer, which is sent when the commit is durable: a value, or an `error`. */
+  value: unknown;
+  error: HoldfastError | undefined;
+}
+
+interface Round {
+  readonly taken: readonly Pending[];
+  readonly state: State;
+  readonly revisions: readonly RevisionChanges[];
+  readonly afterCommit: Writer['afterCommit'];
+}
+
+export interface CommitterOptions {
+  readonly store: Store;
+  readonly state: State;
+  /** The first round raises the revision to this, if it is lower. */
+  readonly leastRevision?: Revision;
+  readonly leases: LeaseRegister;
+  readonly requestBytesMax?: number;
+  readonly clock: Pick<Clock, 'now' | 'wakeAt'>;
+  /** Resolves after the event loop has run. */
+  readonly yieldToEventLoop: () => Promise<void>;
+  /** Called at the start of each round, before its requests are evaluated. */
+  readonly prepare?: (writer: Writer) => void;
+  /** Called when a round is durable, before its requests are answered. */
+  readonly publish: (state: State, revisions: readonly RevisionChanges[]) => void;
+  /** Called once, when a round has failed. */
+  readonly failed: (error: HoldfastError) => void;
+}
+
+export class Committer {
+  /** Called after each commit with the milliseconds from its evaluation until it was durable. */
+  onCommit: ((ms: number) => void) | undefined;
+  readonly #options: CommitterOptions;
+  readonly #limit: ChangeLimit;
+  /** The state after the last evaluated round, which may not be durable yet. */
+  #state: State;
+  /** The requests since the last round. */
+  #arrived: Pending[] = [];
+  /** The requests that earlier rounds could not take. */
+  readonly #backlog = new RoundRobin<Pending>();
+  /** For each paused group, a function that ends its pause. */
+  readonly #pauses = new Map<string, () => void>();
+  /** Groups whose remaining requests are refused, because they would delay the closing of the store. */
+  readonly #refusedGroups = new Set<string>();
+  /** A scheduled round that has not taken its requests yet. */
+  #next: Promise<void> | undefined;
+  #last: Promise<void> = Promise.resolve();
+  /** When the event loop must run again. `undefined` if there was no round since it last ran. */
+  #turnEndMs: number | undefined;
+  #refusal: HoldfastError | undefined;
+  #failed = false;
+  #lastSlowEndMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: CommitterOptions) {
+    this.#options = options;
+    this.#limit = new ChangeLimit(options);
+    this.#state = options.state;
+  }
+
+  /**
+   * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a promise, the
+   * answer also waits for that promise. If `work` throws a HoldfastError, it must leave keys and leases unchanged. It
+   * may have compacted history or set an alarm to make space. `isQuick` says that `work` touches a single key.
+   */
+  submit<T>(
+    work: (writer: Writer) => T | Promise<T>,
+    { signal, client = NO_CLIENT, authorize }: CallOptions = {},
+    isQuick = false,
+  ): Promise<T> {
+    if (this.#refusal) return Promise.reject(this.#refusal);
+    if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
+    let pending!: Pending;
+    const answer = new Promise<T>((yes, reject) => {
+      const resolve = yes as (value: unknown) => void;
+      pending = {
+        client,
+        authorize,
+        work,
+        isQuick,
+        resolve,
+        reject,
+        entry: undefined,
+        taken: false,
+        cancelled: false,
+        value: undefined,
+        error: undefined,
+      };
+    });
+    this.#arrived.push(pending);
+    this.#begin();
+    return signal ? this.#cancellable(pending, answer, signal) : answer;
+  }
+
+  /** Call after `refuse`. Resolves when all requests have been answered; never rejects. */
+  async settled(): Promise<void> {
+    while (this.#next) await this.#next;
+    await this.#last;
+  }
+
+  /** Refuses later requests. Queued requests still run, unless their group sends slow requests. */
+  refuse(error: HoldfastError): void {
+    this.#refusal ??= error;
+    for (const [group, endPause] of this.#pauses) {
+      this.#refusedGroups.add(group);
+      endPause();
+    }
+  }
+
+  async #cancellable<T>(pending: Pending, answer: Promise<T>, signal: AbortSignal): Promise<T> {
+    const forget = onAbort(signal, () => {
+      pending.cancelled = true;
+      if (pending.entry) this.#backlog.drop(pending.entry);
+      pending.reject(abortError(signal, pending.taken ? 'unknown' : 'rejected'));
+    });
+    return await answer.finally(forget);
+  }
+
+  #begin(): void {
+    this.#next ??= this.#last = this.#round();
+  }
+
+  async #round(): Promise<void> {
+    // Waits for the end of the caller's event-loop turn, so that its requests are committed together.
+    await Promise.resolve();
+    if (this.#isTurnOver) await this.#options.yieldToEventLoop();
+    const taken: Pending[] = [];
+    const { onCommit } = this;
+    const sinceMs = onCommit ? this.#options.clock.now() : 0;
+    try {
+      const round = await this.#options.store.commit((table) => this.#evaluate(table, taken));
+      this.#finish(round);
+      onCommit?.(this.#options.clock.now() - sinceMs);
+    } catch (error) {
+      this.#fail(error, taken);
+    }
+  }
+
+  get #isTurnOver(): boolean {
+    return this.#turnEndMs !== undefined && this.#options.clock.now() > this.#turnEndMs;
+  }
+
+  #beginTurn(): void {
+    const { clock, yieldToEventLoop } = this.#options;
+    this.#turnEndMs = clock.now() + TURN_MS;
+    void yieldToEventLoop().then(() => {
+      this.#turnEndMs = undefined;
+    });
+  }
+
+  /** Takes requests from the queue and evaluates them. They are in `taken` even if this throws. */
+  #evaluate(table: Table, taken: Pending[]): Round {
+    this.#next = undefined;
+    if (this.#turnEndMs === undefined) this.#beginTurn();
+    const { leases, leastRevision = 0 } = this.#options;
+    const { revision } = this.#state;
+    const isBehind = revision < leastRevision;
+    const state = isBehind ? { ...this.#state, revision: leastRevision } : this.#state;
+    const writer = new Writer(table, state, leases, this.#limit);
+    this.#options.prepare?.(writer);
+    this.#take(writer, taken);
+    if (!this.#backlog.isEmpty) this.#begin();
+    if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));
+    this.#state = writer.state;
+    const { revisions, afterCommit } = writer;
+    return { taken, state: writer.state, revisions, afterCommit };
+  }
+
+  /** Evaluates as many requests as fit into one round. The rest go to the backlog. */
+  #take(writer: Writer, taken: Pending[]): void {
+    const arrived = this.#arrived;
+    const backlog = this.#backlog;
+    this.#arrived = [];
+    let next = 0;
+    try {
+      // Usually there is no backlog, and nothing has to be sorted by client.
+      while (this.#hasNoBacklog && next < arrived.length && this.#hasRoom(taken)) {
+        this.#attempt(arrived[next++]!, writer, taken);
+      }
+    } finally {
+      for (const pending of arrived.slice(next)) {
+        if (!pending.cancelled) pending.entry = backlog.add(pending.client, pending);
+      }
+    }
+    while (!backlog.isEmpty && this.#hasRoom(taken)) this.#attempt(backlog.next()!, writer, taken);
+  }
+
+  get #hasNoBacklog(): boolean {
+    return this.#backlog.isEmpty && this.#pauses.size === 0;
+  }
+
+  #attempt(pending: Pending, writer: Writer, taken: Pending[]): void {
+    const { client, isQuick } = pending;
+    if (this.#refusal && this.#refusedGroups.has(client.group)) pending.reject(this.#refusal);
+    else if (isQuick || client === NO_CLIENT) attempt(pending, writer, taken);
+    else {
+      const { clock } = this.#options;
+      const sinceMs = clock.now();
+      attempt(pending, writer, taken);
+      const ms = clock.now() - sinceMs;
+      if (ms < SLOW_MS) return;
+      const isRepeated = sinceMs - this.#lastSlowEndMs < REPEATED_WITHIN_MS;
+      this.#lastSlowEndMs = sinceMs + ms;
+      if (isRepeated) this.#pause(client, Math.min(ms, PAUSE_MS_MAX));
+    }
+  }
+
+  #pause(client: QueueKey, ms: number): void {
+    if (this.#refusal) return void this.#refusedGroups.add(client.group);
+    // The group may be paused already: after a login, a connection's queue may still be in its former group.
+    if (this.#pauses.has(client.group)) return;
+    const { clock } = this.#options;
+    const resume = this.#backlog.pause(client);
+    const end = (): void => {
+      cancelTimer();
+      this.#pauses.delete(client.group);
+      resume();
+      if (!this.#backlog.isEmpty && !this.#failed) this.#begin();
+    };
+    const cancelTimer = clock.wakeAt(clock.now() + ms, end);
+    this.#pauses.set(client.group, end);
+  }
+
+  #hasRoom(taken: readonly Pending[]): boolean {
+    const { length } = taken;
+    if (length === 0) return true;
+    if (length >= ROUND_REQUESTS_MAX || this.#options.store.isBatchFull) return false;
+    const skipsClock = taken[length - 1]!.isQuick && length % QUICK_REQUESTS_PER_CHECK !== 0;
+    return skipsClock || !this.#isTurnOver;
+  }
+
+  #finish({ taken, state, revisions, afterCommit }: Round): void {
+    for (const run of afterCommit) run();
+    this.#options.publish(state, revisions);
+    for (const { resolve, reject, error, value } of taken) {
+      if (error) reject(error);
+      else resolve(value);
+    }
+  }
+
+  #fail(cause: unknown, taken: readonly Pending[]): void {
+    const failure = commitFailed(cause);
+    const refusal = withOutcome(failure, 'rejected');
+    const lost = withOutcome(failure, 'unknown');
+    const waiting = this.#arrived;
+    const isFirst = !this.#failed;
+    this.#failed = true;
+    this.#arrived = [];
+    for (const endPause of this.#pauses.values()) endPause();
+    while (!this.#backlog.isEmpty) waiting.push(this.#backlog.next()!);
+    this.#next = undefined;
+    this.#refusal = refusal;
+    for (const pending of taken) pending.reject(lost);
+    for (const pending of waiting) pending.reject(refusal);
+    if (isFirst) this.#options.failed(refusal);
+  }
+}
+
+/** Gives a request its own group, so that it skips the backlog of its client. For requests that others wait for. */
+export function aheadOfBacklog(options: CallOptions): CallOptions {
+  const { client } = options;
+  if (!client) return options;
+  return { ...options, client: { ...client, group: `ahead of ${client.group}`, member: {} } };
+}
+
+/** The error of a store that has stopped. An exception other than a HoldfastError is a fault in the software. */
+export function commitFailed(error: unknown): HoldfastError {
+  if (HoldfastError.is(error)) return error;
+  const message = error instanceof Error ? error.message : String(error);
+  return new HoldfastError(
+    'internal',
+    `a fault in the software has stopped the store (${message}). No acknowledged change is lost. Please report it; ` +
+      'if calls still fail after that, open the store again',
+    { isStopped: true, cause: error },
+  );
+}
+
+/**
+ * A HoldfastError is the answer to the request. Any other error is a fault in the software and stops the
+ * store.
+ */
+function attempt(pending: Pending, writer: Writer, taken: Pending[]): void {
+  taken.push(pending);
+  if (pending.cancelled) return;
+  pending.taken = true;
+  try {
+    pending.authorize?.(writer);
+  } catch (error) {
+    pending.error = HoldfastError.from(error, 'rejected');
+    return;
+  }
+  try {
+    pending.value = pending.work(writer);
+  } catch (error) {
+    if (!HoldfastError.is(error) || error.code === 'corrupt') throw error;
+    pending.error = error;
+  }
+}

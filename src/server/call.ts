@@ -1,0 +1,47 @@
+/** What the services know about a request, whether it came over gRPC or the JSON gateway. */
+
+import type { QueueKey } from '../base/collections/round-robin.ts';
+import type { Identity } from './access/authorizer.ts';
+
+/** The context of one request: its caller, its connection, and the signal that ends it. */
+export interface Call {
+  readonly identity: Identity;
+  /** Ends waits when the call ends. A write that has been sent to the engine is not cancelled. */
+  readonly signal: AbortSignal;
+  /** If false, `signal` has not aborted. Cheaper to check than `signal`, which is created lazily. */
+  readonly isOver?: boolean;
+  readonly connection: Connection;
+  /** The call came over the JSON gateway, whose clients do not control how long a connection lasts. */
+  readonly isGateway?: boolean;
+  /** Identifies the client in queues, where clients take turns. */
+  readonly queueKey: QueueKey;
+  /** IP address of the client; empty for a Unix socket. */
+  readonly address: string;
+  /**
+   * Calls the listener if the client gives up the call while the answer is on its way. Returns a function that removes the
+   * listener. Absent over HTTP/1.1.
+   */
+  onUnreceived?(listener: () => void): () => void;
+  /** Sets the memory that is counted for the response. Call this before the response is created. */
+  countAnswerBytes(bytes: number): void;
+  /**
+   * Returns a promise if the client has left many other responses unread. It resolves when the
+   * client has read them, or when the call ends. Absent if the connection has one call at a time.
+   */
+  whenAnswersRead?(): Promise<void> | undefined;
+  /**
+   * Counts memory that is held until the call ends. A negative number releases it earlier. Returns
+   * false if the connection holds too much.
+   */
+  countUntilEnd(bytes: number): boolean;
+  /** Returns gRPC metadata or an HTTP header, by its name in lower case. */
+  header(name: string): string | undefined;
+  /** Common name of the verified client certificate; empty without one. */
+  readonly certificate?: string;
+}
+
+/** A client's connection. */
+export interface Connection {
+  /** Calls `listener` when the connection ends, or at once if it has ended. Returns a function that removes it. */
+  onEnd(listener: () => void): () => void;
+}
