@@ -108,13 +108,15 @@ function escapeName(name: string): string {
   }
 }
 
-/**
- * Parses the lease from the key of a claim. Returns `undefined` if the key has another form, like those of claims on a lock with a
- * longer name.
- */
-export function leaseOfClaim(prefix: Bytes, key: Bytes): LeaseId | undefined {
-  const match = /^([0-9a-f]{1,16})(?:[-~][^/]*)?$/.exec(text(key.subarray(prefix.length)));
+/** Returns the lease that the last part of a claim's key begins with, in hex: `7a3f` or `7a3f-1`. */
+export function parseClaimName(name: string): LeaseId | undefined {
+  const match = /^([0-9a-f]{1,16})(?:[-~][^/]*)?$/.exec(name);
   return match ? BigInt(`0x${match[1]}`) : undefined;
+}
+
+/** Returns `undefined` if the key is not a claim directly below `prefix`. */
+export function leaseOfClaim(prefix: Bytes, key: Bytes): LeaseId | undefined {
+  return parseClaimName(text(key.subarray(prefix.length)));
 }
 
 /** The key of a claim: the prefix of its line and the name of its attempt. */

@@ -14,7 +14,7 @@ import { type Bytes, text } from '../../base/bytes.ts';
 import { decodeComponent } from '../../base/url.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { KeyValue, LeaseId } from '../../model/transaction.ts';
-import { isReservedName } from '../authority/keys.ts';
+import { isReservedName, parseClaimName } from '../authority/keys.ts';
 import { type ClaimRecord, decodeClaim } from './claim.ts';
 
 export const KINDS = ['lock', 'election', 'read-write lock', 'semaphore', 'group'] as const;
@@ -52,7 +52,6 @@ interface ClaimKey {
 
 const SHARED_LOCK_KEY = /^((.+?)\.holdfast\/(read-write|semaphore)\/)(.+)$/s;
 const GROUP_KEY = /^((.*?)\.holdfast\/group\/([^/]+)\/)(.+)$/s;
-const LOCK_KEY = /^(.+\/)(([0-9a-f]{1,16})(?:[-~][^/]*)?)$/s;
 
 /** Undefined if the key is no claim. */
 export function parseClaimKey({ key: bytes, lease, value }: KeyValue): ClaimKey | undefined {
@@ -67,11 +66,13 @@ export function parseClaimKey({ key: bytes, lease, value }: KeyValue): ClaimKey 
     const [, prefix = '', namespace = '', name = '', rest = ''] = group;
     return { prefix, kind: 'group', name: namespace + decodeComponent(name), rest };
   }
-  const [, prefix = '', rest = '', hex] = LOCK_KEY.exec(key) ?? [];
+  const prefix = key.slice(0, key.lastIndexOf('/') + 1);
+  const rest = key.slice(prefix.length);
   const name = prefix.slice(0, -1);
-  if (lease === 0n || isReservedName(name)) return undefined;
+  const named = parseClaimName(rest);
+  if (name === '' || named === undefined || lease === 0n || isReservedName(name)) return undefined;
   // A detached claim is attached to a different lease than its key names.
-  if (hex !== leaseHex(lease) && decodeClaim(value).heldSinceMs === undefined) return undefined;
+  if (named !== lease && decodeClaim(value).heldSinceMs === undefined) return undefined;
   return { prefix, kind: 'lock', name, rest };
 }
 
