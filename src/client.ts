@@ -33,7 +33,7 @@ import {
   withLimits,
   withSession,
 } from './recipes/call/context.ts';
-import { type Duration, milliseconds, parseLongDuration } from './recipes/call/duration.ts';
+import { type Duration, parseDuration, parseLongDuration } from './recipes/call/duration.ts';
 import { Interruption, type WaitOptions, withTimeout } from './recipes/call/interruption.ts';
 import { type LevelLogger, type Log, toLogFunction } from './recipes/call/log.ts';
 import { Counter } from './recipes/counter.ts';
@@ -388,7 +388,7 @@ export class Client implements AsyncDisposable {
   }
 
   #closeIdle(): void {
-    const ownTtlMs = milliseconds(this.#options.ttl ?? TTL_MS_DEFAULT, 'ttl');
+    const ownTtlMs = parseDuration(this.#options.ttl ?? TTL_MS_DEFAULT, 'ttl');
     for (const [ttlMs, session] of this.#sessions) {
       if (this.#sessions.size < SESSIONS_MAX) return;
       if (ttlMs === ownTtlMs || session instanceof Promise || !session.idle) continue;

@@ -2,7 +2,7 @@
 import { HoldfastError } from '../model/errors.ts';
 import { openToRead } from './client-options.ts';
 import type { Command, Commands } from './command.ts';
-import { readLines } from './locks/list-locks.ts';
+import { readLocks } from './locks/list-locks.ts';
 
 /** The limit is short, because a person waits for the completion. */
 const MS_MAX = 2_000;
@@ -93,7 +93,7 @@ async function liveLocks(url: string | undefined, prefix: string): Promise<strin
   const signal = AbortSignal.timeout(MS_MAX);
   const values = { url, wait: `${MS_MAX}ms` };
   await using hf = await openToRead(values, { engine: { signal }, log: () => {} });
-  const lines = await readLines(hf.engine, prefix);
+  const lines = await readLocks(hf.engine, prefix);
   return lines.map((line) => line.name);
 }
 

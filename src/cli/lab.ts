@@ -18,7 +18,7 @@ import {
   type Setting,
 } from '../../lab/settings/index.ts';
 import { invalidArgument } from '../model/errors.ts';
-import { milliseconds } from '../recipes/call/duration.ts';
+import { parseDuration } from '../recipes/call/duration.ts';
 import { type Command, runVerb } from './command.ts';
 import { table } from './locks/list-locks.ts';
 import { suggest } from './suggestion.ts';
@@ -115,7 +115,7 @@ async function recommend(args: readonly string[]): Promise<number> {
   });
   const given = values.faults.join();
   const faults = given === 'none' ? [] : given.split(',');
-  const delayMs = milliseconds(values.delay, '--delay');
+  const delayMs = parseDuration(values.delay, '--delay');
   if (delayMs === 0) throw invalidArgument('--delay must be above 0');
   const advice = advise({
     members: wholeNumber('--members', values.members, [2, MEMBERS_MAX]),

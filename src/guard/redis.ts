@@ -5,10 +5,11 @@
  * Numbers in Lua are doubles, so the script compares tokens as decimal strings: first by length, then as text. It raises
  * the mark before it runs the commands, so the mark is never behind them.
  */
+
 import { createHash } from 'node:crypto';
 import { toHex } from '../base/bytes.ts';
 import { systemRandom } from '../base/node/system.ts';
-import { HoldfastError, type Outcome } from '../model/errors.ts';
+import { errorMessage, HoldfastError, type Outcome } from '../model/errors.ts';
 import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
@@ -353,7 +354,7 @@ function commandError(number: number, reply: string): HoldfastError {
 }
 
 function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {
-  const message = cause instanceof Error ? cause.message : String(cause);
+  const message = errorMessage(cause);
   // The outcome stays unknown, because the client may have sent an earlier copy that has not arrived yet.
   if (/\bOOM command not allowed/.test(message)) {
     const text = `Redis is full, and the guard cannot store a mark, also for a delete: raise maxmemory (${message})`;

@@ -167,9 +167,14 @@ function isHoldfastError(error: unknown, code?: ErrorCode): error is HoldfastErr
   );
 }
 
+/** The message of any thrown value. */
+export function errorMessage(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
 function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
   const aborted = error instanceof Error && error.name === 'AbortError';
-  const message = error instanceof Error ? error.message : String(error);
+  const message = errorMessage(error);
   return new HoldfastError(aborted ? 'cancelled' : 'internal', message, { outcome, cause: error });
 }
 

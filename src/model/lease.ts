@@ -1,4 +1,7 @@
-/** Leases. A lease has a time to live, and its keys are deleted when it ends. */
+/**
+ * Leases. A lease has a time to live, and its keys are deleted when it ends; this is how a lock expires. The embedded
+ * engines decide that in `mvcc/lease-manager.ts`.
+ */
 import type { Bytes } from '../base/bytes.ts';
 import type { Random } from '../base/random.ts';
 import type { KeyRange } from './range.ts';

@@ -119,7 +119,7 @@ export class LocalEngine {
     return engine;
   }
 
-  private constructor(options: LocalEngineOptions, leastRevision: Revision) {
+  private constructor(options: LocalEngineOptions, revisionMin: Revision) {
     this.#options = options;
     this.#store = options.store;
     const state = decodeState(this.#store.committed.get(STATE_KEY));
@@ -130,7 +130,7 @@ export class LocalEngine {
     this.#past = new PastTables(this.#store, clock, options.retainBytes || PAST_BYTES_MAX);
     this.#reader = new Reader(this.#store, this.#runner, this.#past);
     this.#compactor = new Compactor(options, () => this.#committer);
-    this.#hub = new WatchHub(this.#store, state, this.#runner, leastRevision);
+    this.#hub = new WatchHub(this.#store, state, this.#runner, revisionMin);
     this.#leaseManager = new LeaseManager(
       { clock: options.clock, random: options.random, ttlMsMin: options.leaseTtlMsMin },
       () => this.#committer,
@@ -141,7 +141,7 @@ export class LocalEngine {
     this.#committer = new Committer({
       store: this.#store,
       state,
-      leastRevision,
+      revisionMin,
       leases,
       requestBytesMax: limits.requestBytesMax,
       clock,

@@ -12,7 +12,7 @@
  *   b removes x       b:          seen a1
  *   a merges b        a:          seen a1    b has seen a1 and has no x
  *
- * This requires that no two additions have the same number. So each new copy gets a random actor. `parse` reuses the
+ * No two additions may have the same actor and number, so each new copy gets a random actor. `parse` reuses the
  * saved actor, so do not change a parsed backup or the parsed state of another machine: merge it into a new set.
  */
 
@@ -46,8 +46,8 @@ export class ObservedRemoveSet implements Iterable<string> {
   }
 
   /**
-   * Continues with the copy that `String(set)` has saved on this machine. Change the result only if `text` is the
-   * newest saved state. Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
+   * Loads a set that `String(set)` has saved, and keeps its actor. Change the result only if `text` is the latest save
+   * of this machine. Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
    */
   static parse(text: string, options?: ObservedRemoveSetOptions): ObservedRemoveSet {
     const saved = parseJson(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
@@ -57,7 +57,7 @@ export class ObservedRemoveSet implements Iterable<string> {
       isActorCounterList(seen) &&
       Array.isArray(elements) &&
       elements.every(
-        (one) => Array.isArray(one) && isStringArray([one[0]]) && isActorCounterList(one[1]),
+        (one) => Array.isArray(one) && typeof one[0] === 'string' && isActorCounterList(one[1]),
       ) &&
       isStringArray(revoked);
     if (!isValid) throw corrupt();
@@ -80,7 +80,7 @@ export class ObservedRemoveSet implements Iterable<string> {
   /** Returns false if the element was revoked. */
   add(element: string): boolean {
     if (this.#revoked.has(checkElement(element))) return false;
-    const number = (this.#seen.get(this.#actor) ?? 0) + 1;
+    const number = newest(this.#seen, this.#actor) + 1;
     this.#seen.set(this.#actor, number);
     this.#elements.set(element, new Map([[this.#actor, number]]));
     return true;
@@ -116,12 +116,12 @@ export class ObservedRemoveSet implements Iterable<string> {
     checkActors(this.#elements, other.#elements);
     const merged = new Map<string, Additions>();
     for (const element of new Set([...this.#elements.keys(), ...other.#elements.keys()])) {
-      const [own = new Map(), others = new Map()] = [this, other].map((set) =>
+      const [own = new Map(), theirs = new Map()] = [this, other].map((set) =>
         set.#elements.get(element),
       );
       const kept = new Map([
-        ...remaining(own, others, other.#seen),
-        ...remaining(others, own, this.#seen),
+        ...survivingAdditions(own, theirs, other.#seen),
+        ...survivingAdditions(theirs, own, this.#seen),
       ]);
       if (kept.size > 0) merged.set(element, kept);
     }
@@ -154,13 +154,13 @@ export class ObservedRemoveSet implements Iterable<string> {
 }
 
 /** Drops the additions that the other copy has seen and removed. */
-function remaining(
-  additions: Additions,
-  others: Additions,
-  seen: VersionVector,
+function survivingAdditions(
+  own: Additions,
+  theirs: Additions,
+  seenByThem: VersionVector,
 ): [string, number][] {
-  return [...additions].filter(
-    ([actor, number]) => others.get(actor) === number || number > newest(seen, actor),
+  return [...own].filter(
+    ([actor, number]) => theirs.get(actor) === number || number > newest(seenByThem, actor),
   );
 }
 
@@ -175,7 +175,7 @@ function checkActors(...copies: readonly ReadonlyMap<string, Additions>[]): void
     for (const addition of additions) {
       const name = addition.join();
       if ((elementOf.get(name) ?? element) !== element) {
-        const text = `two copies of this set add under the same name "${addition[0]}": merge one of them into a new set`;
+        const text = `two copies of this set use the same actor id "${addition[0]}": merge one of them into a new set`;
         throw new HoldfastError('conflict', text);
       }
       elementOf.set(name, element);

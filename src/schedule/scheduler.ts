@@ -12,7 +12,7 @@ import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName } from '../recipes/authority/keys.ts';
 import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
-import { type Duration, milliseconds, parseLongDuration } from '../recipes/call/duration.ts';
+import { type Duration, parseDuration, parseLongDuration } from '../recipes/call/duration.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
@@ -143,7 +143,7 @@ export class Scheduler {
       const signal = interruption.toSignal();
       for (const schedule of unstored) await schedule!.ensureStored({ signal });
     });
-    const waitMs = milliseconds(options.wait ?? 0, 'wait');
+    const waitMs = parseDuration(options.wait ?? 0, 'wait');
     const leftMs = Math.max(Math.round(startMs + waitMs - clock.now()), 1);
     return waitMs === 0 ? options : { ...options, wait: leftMs };
   }

@@ -4,9 +4,10 @@
  * Time passes only as the history says, plus one millisecond after each step. So no two leases
  * expire at the same moment, and their order is defined.
  */
+
 import { compareBytes } from '../base/bytes.ts';
 import type { Engine } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { errorMessage, HoldfastError } from '../model/errors.ts';
 import type {
   Operation,
   OperationResult,
@@ -40,7 +41,7 @@ export async function runHistory(fixture: Fixture, steps: readonly Step[]): Prom
       try {
         await run.step(step);
       } catch (error) {
-        const what = error instanceof Error ? error.message : String(error);
+        const what = errorMessage(error);
         throw new Error(`step ${index}, ${show(step)}: ${what}`, { cause: error });
       }
     }

@@ -4,7 +4,9 @@
  * A failing history is shrunk to a short one, and reported with its seed. This is the only shipped file
  * that uses fast-check, an optional peer dependency of the package.
  */
+
 import fc from 'fast-check';
+import { errorMessage } from '../model/errors.ts';
 import { show } from './conformance/expect.ts';
 import type { OpenEngineFixture } from './conformance/suite.ts';
 import { runHistory } from './history-run.ts';
@@ -28,8 +30,6 @@ export interface AgreementOptions {
   /** The number of steps in each history. */
   readonly length: number;
   readonly seed: number;
-  /** Steps to leave out because the engine cannot do them, such as `compact` on a shared store. */
-  readonly without?: readonly Step['type'][];
   /** Search for a shorter history when one fails. @default true */
   readonly shrink?: boolean;
 }
@@ -44,11 +44,11 @@ export interface Agreement {
 }
 
 export async function agreeWithModel(options: AgreementOptions): Promise<Agreement> {
-  const { open, length, seed, shrink = true, without = [] } = options;
+  const { open, length, seed, shrink = true } = options;
   let histories = 0;
   let steps = 0;
   let failed = false;
-  const property = fc.asyncProperty(new HistoryArbitrary(length, without), async (history) => {
+  const property = fc.asyncProperty(new HistoryArbitrary(length), async (history) => {
     if (!failed) {
       histories++;
       steps += history.length;
@@ -67,7 +67,7 @@ export async function agreeWithModel(options: AgreementOptions): Promise<Agreeme
   const result = await fc.check(property, { seed, numRuns, endOnFailure: !shrink });
   if (!result.failed) return { agreed: true, histories, steps, seed };
   const error = result.errorInstance;
-  const difference = error instanceof Error ? error.message : String(error);
+  const difference = errorMessage(error);
   const counterexample = { steps: result.counterexample?.[0] ?? [], difference };
   return { agreed: false, histories, steps, seed, counterexample };
 }
@@ -83,18 +83,18 @@ export function describeAgreement(agreement: Agreement): string {
 
 /** Generates histories of a fixed length, which can be shrunk to shorter ones. */
 class HistoryArbitrary extends fc.Arbitrary<Step[]> {
-  readonly #whole: fc.Arbitrary<Step[]>;
-  readonly #parts: fc.Arbitrary<Step[]>;
+  readonly #fullLength: fc.Arbitrary<Step[]>;
+  readonly #anyLength: fc.Arbitrary<Step[]>;
 
-  constructor(length: number, without: readonly Step['type'][]) {
+  constructor(length: number) {
     super();
-    const step = steps(without);
-    this.#whole = fc.array(step, { minLength: length, maxLength: length, size: 'max' });
-    this.#parts = fc.array(step, { minLength: 0, maxLength: length, size: 'max' });
+    const step = steps();
+    this.#fullLength = fc.array(step, { minLength: length, maxLength: length, size: 'max' });
+    this.#anyLength = fc.array(step, { minLength: 0, maxLength: length, size: 'max' });
   }
 
   override generate(random: fc.Random, bias: number | undefined): fc.Value<Step[]> {
-    return this.#whole.generate(random, bias);
+    return this.#fullLength.generate(random, bias);
   }
 
   override canShrinkWithoutContext(_value: unknown): _value is Step[] {
@@ -102,7 +102,7 @@ class HistoryArbitrary extends fc.Arbitrary<Step[]> {
   }
 
   override shrink(value: Step[], context: unknown): fc.Stream<fc.Value<Step[]>> {
-    return this.#parts.shrink(value, context);
+    return this.#anyLength.shrink(value, context);
   }
 }
 
@@ -117,7 +117,7 @@ const key = fc.integer({ min: 0, max: KEY_COUNT - 1 });
 /** A number of revisions back: mostly recent, sometimes compacted, sometimes in the future. */
 const back = fc.integer({ min: -2, max: 12 });
 /** Like `back`, and sometimes exactly the compact revision. */
-const past = fc.oneof(
+const backOrCompacted = fc.oneof(
   { weight: 4, arbitrary: back },
   { weight: 1, arbitrary: fc.constant('compacted' as const) },
 );
@@ -136,7 +136,7 @@ const range: fc.Arbitrary<RangeStep> = fc.record({
 const read: fc.Arbitrary<ReadStep> = fc
   .record({
     range,
-    back: maybe(past, 40),
+    back: maybe(backOrCompacted, 40),
     limit: fc.integer({ min: 0, max: 4 }),
     sortTarget: maybe(fc.constantFrom('key', 'version', 'create', 'mod', 'value'), 50),
     sortOrder: maybe(fc.constantFrom('ascend', 'descend'), 50),
@@ -216,23 +216,22 @@ const single: fc.Arbitrary<TxnStep> = fc
 const watch: fc.Arbitrary<WatchStep> = fc
   .record({
     range,
-    back: maybe(past, 60),
+    back: maybe(backOrCompacted, 60),
     prevKv: flag(50),
     noPut: flag(10),
     noDelete: flag(10),
   })
   .map(({ range: where, ...rest }) => ({ type: 'watch', ...where, ...rest }));
 
-function steps(without: readonly Step['type'][]): fc.Arbitrary<Step> {
+function steps(): fc.Arbitrary<Step> {
   const index = fc.integer({ min: 0, max: 7 });
   const of = <T extends string>(type: T) => fc.constant(type);
-  const all: readonly [Step['type'], number, fc.Arbitrary<Step>][] = [
-    ['txn', 30, single],
-    ['txn', 16, txn(2)],
-    ['range', 14, read],
-    ['burst', 3, fc.record({ type: of('burst'), puts: fc.array(plainPut, { maxLength: 6 }) })],
+  const all: readonly [weight: number, step: fc.Arbitrary<Step>][] = [
+    [30, single],
+    [16, txn(2)],
+    [14, read],
+    [3, fc.record({ type: of('burst'), puts: fc.array(plainPut, { maxLength: 6 }) })],
     [
-      'grant',
       6,
       fc.record({
         type: of('grant'),
@@ -240,28 +239,19 @@ function steps(without: readonly Step['type'][]): fc.Arbitrary<Step> {
         reuseLastId: flag(20),
       }),
     ],
-    ['keepAlive', 3, fc.record({ type: of('keepAlive'), lease })],
-    ['revoke', 2, fc.record({ type: of('revoke'), lease })],
-    ['leaseInfo', 2, fc.record({ type: of('leaseInfo'), lease })],
+    [3, fc.record({ type: of('keepAlive'), lease })],
+    [2, fc.record({ type: of('revoke'), lease })],
+    [2, fc.record({ type: of('leaseInfo'), lease })],
+    [5, fc.record({ type: of('advance'), ms: fc.constantFrom(1_000, 2_000, 4_000, 20_000) })],
+    [5, watch],
+    [2, fc.record({ type: of('progress'), watch: index })],
+    [2, fc.record({ type: of('unwatch'), watch: index })],
+    [4, fc.record({ type: of('check-watches') })],
     [
-      'advance',
-      5,
-      fc.record({ type: of('advance'), ms: fc.constantFrom(1_000, 2_000, 4_000, 20_000) }),
-    ],
-    ['watch', 5, watch],
-    ['progress', 2, fc.record({ type: of('progress'), watch: index })],
-    ['unwatch', 2, fc.record({ type: of('unwatch'), watch: index })],
-    ['check-watches', 4, fc.record({ type: of('check-watches') })],
-    [
-      'compact',
       4,
       fc.record({ type: of('compact'), back: fc.integer({ min: -1, max: 8 }), physical: flag(50) }),
     ],
-    ['reopen', 1, fc.record({ type: of('reopen') })],
+    [1, fc.record({ type: of('reopen') })],
   ];
-  return fc.oneof(
-    ...all
-      .filter(([type]) => !without.includes(type))
-      .map(([, weight, arbitrary]) => ({ weight, arbitrary })),
-  );
+  return fc.oneof(...all.map(([weight, arbitrary]) => ({ weight, arbitrary })));
 }

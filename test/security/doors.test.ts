@@ -11,15 +11,12 @@ import { clientHeaders } from '../../src/wire/grpc/request.ts';
 import type { HeaderList } from '../../src/wire/http2/headers.ts';
 import { encodeFramed } from '../../src/wire/messages/codec.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
-import {
-  AuthService,
-  KVService,
-  METHOD_BY_PATH,
-  METHODS,
-} from '../../src/wire/messages/methods.ts';
+import { AuthService, KVService, METHODS } from '../../src/wire/messages/methods.ts';
 import { connect } from '../../src/wire/net/client/client.ts';
 import type { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { PASSWORDS, refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
+
+const METHOD_BY_PATH = new Map(METHODS.map((method) => [method.path, method]));
 
 /** Methods that need no login. */
 const OPEN_TO_ALL = new Set([

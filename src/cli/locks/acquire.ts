@@ -7,7 +7,7 @@ import { prefixRange } from '../../model/range.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import type { AcquireOptions } from '../../recipes/line/lock-claim.ts';
 import { enclosingGrants } from '../run/environment.ts';
-import { readLine } from './list-locks.ts';
+import { readLocksNamed } from './list-locks.ts';
 
 export const LOCK_OPTIONS = {
   try: { type: 'boolean' },
@@ -65,7 +65,7 @@ export async function refuseOwnLock(
     .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'));
   if (own.length === 0) return;
   // The environment variables may have outlived the lock, or belong to another authority.
-  const holders = (await readLine(engine, name)).flatMap((line) => line.holders);
+  const holders = (await readLocksNamed(engine, name)).flatMap((line) => line.holders);
   if (!holders.some(({ record }) => own.some(({ holder }) => holder === record.holder))) return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
   throw new HoldfastError('deadlock', text, { cycle: [name] });

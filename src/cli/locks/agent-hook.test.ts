@@ -68,7 +68,10 @@ test('a refused edit of several files locks none of them', () => {
 
 test('an edit whose file cannot be locked is refused, but not the end of a session', () => {
   expect(hook({ tool_input: { path: 'a' } }, '--tll', '5m').code).toBe(2);
-  expect(hook({ session_id: 'ada' }, '--url', 'ftp://locks').code).toBe(1);
+  expect(hook({ session_id: 'ada' }, '--url', 'ftp://locks')).toMatchObject({
+    code: 1,
+    said: expect.stringContaining('stay locked'),
+  });
   const edit = { session_id: 'ada', tool_input: { path: 'a' } };
   expect(hook(edit, '--url', 'ftp://locks')).toMatchObject({
     code: 2,

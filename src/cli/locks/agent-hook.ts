@@ -16,13 +16,13 @@ import type { ClaimStatus } from '../../recipes/line/inspect.ts';
 import type { Lock } from '../../recipes/lock.ts';
 import { CLIENT_OPTIONS, type ClientValues, openClient, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
-import { readLines } from './list-locks.ts';
+import { readLocks } from './list-locks.ts';
 
 const TTL = '10m';
-/** Agents wait a minute for a hook, and then edit all the same. */
-const LIMIT_MS = 40_000;
-/** The time limit of each step. It is below `LIMIT_MS`, because the error of a step is more informative. */
-const WAIT = '30s';
+/** Agents time a hook out after 60 s and then edit anyway, so the hook must refuse earlier. */
+const HOOK_TIMEOUT_MS = 40_000;
+/** For calls that can wait. It is shorter than `HOOK_TIMEOUT_MS`, so that their more specific errors are reported. */
+const CALL_TIMEOUT = '30s';
 /** The only exit code with which agents refuse a tool call. They show the model what is on standard error. */
 const REFUSED = 2;
 const PREFIX = 'files/';
@@ -41,12 +41,13 @@ call with exit code ${REFUSED} and the reason on standard error. At the end of a
   async run(args) {
     let event: HookEvent | undefined;
     const fail = (reason: string): number => {
-      console.error(`holdfast: ${reason}`);
-      // At the end of a session, `REFUSED` would make the agent continue.
-      return event && toolInputOf(event) === undefined ? 1 : REFUSED;
+      const isSessionEnd = event !== undefined && toolInputOf(event) === undefined;
+      console.error(`holdfast: ${reason}\n${isSessionEnd ? NOT_RELEASED : NOT_LOCKED}`);
+      // At the end of an agent session, exit code 2 would keep the agent from finishing.
+      return isSessionEnd ? 1 : REFUSED;
     };
-    const cancelLimit = clock.wakeAt(clock.now() + LIMIT_MS, () =>
-      process.exit(fail(`no answer in ${LIMIT_MS / 1_000} s.${NOT_LOCKED}`)),
+    const cancelLimit = clock.wakeAt(clock.now() + HOOK_TIMEOUT_MS, () =>
+      process.exit(fail(`no answer in ${HOOK_TIMEOUT_MS / 1_000} s`)),
     );
     try {
       const { values } = parseArgs({ args: [...args], options: CLIENT_OPTIONS });
@@ -55,19 +56,21 @@ call with exit code ${REFUSED} and the reason on standard error. At the end of a
       return 0;
     } catch (error) {
       const { message } = HoldfastError.from(error);
-      const isTaken = HoldfastError.is(error, 'not-acquired');
-      return fail(`${message}${isTaken ? '' : NOT_LOCKED}`);
+      if (!HoldfastError.is(error, 'not-acquired')) return fail(message);
+      console.error(`holdfast: ${message}`);
+      return REFUSED;
     } finally {
       cancelLimit();
     }
   },
 };
 
-const NOT_LOCKED = ' The locks of files cannot be used, so nothing was edited. Tell the user.';
+const NOT_LOCKED = 'File locking is unavailable, so the edit was not made. Tell the user.';
+const NOT_RELEASED = 'The files of this agent session stay locked until their locks expire.';
 
 async function handle(event: HookEvent, { url, ttl = TTL }: ClientValues): Promise<void> {
   const holder = holderOf(event);
-  await using hf = await openClient({ url, wait: WAIT }, { holder });
+  await using hf = await openClient({ url, wait: CALL_TIMEOUT }, { holder });
   const input = toolInputOf(event);
   if (input === undefined) await releaseAll(hf, holder);
   const paths = pathsIn(input).map((path) => resolveLinks(resolve(event.cwd ?? '', path)));
@@ -86,7 +89,7 @@ interface HookEvent {
   /** Only within a subagent, and at its end. */
   readonly agent_id?: string;
   readonly cwd?: string;
-  /** Absent at the end of a session. */
+  /** Absent at the end of an agent session. */
   readonly tool_input?: unknown;
   readonly toolArgs?: unknown;
 }
@@ -110,11 +113,15 @@ async function readEvent(): Promise<HookEvent> {
   throw new HoldfastError('invalid-argument', 'there is no JSON on standard input.');
 }
 
-/** The holder name is the id of the session, or `session/agent` for a subagent. */
+/** The holder name is the id of the agent session, or `session/agent` for a subagent. */
 function holderOf({ session_id, sessionId, conversation_id, agent_id }: HookEvent): string {
   const session = session_id ?? sessionId ?? conversation_id;
   if (!session) throw new HoldfastError('invalid-argument', 'the event has no session_id.');
   return agent_id ? `${session}/${agent_id}` : session;
+}
+
+function isSelfOrSubagent(holder: string | undefined, agent: string | undefined): boolean {
+  return `${holder}/`.startsWith(`${agent}/`);
 }
 
 const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
@@ -148,12 +155,12 @@ function lockOf(hf: Client, path: string): Lock {
 }
 
 /**
- * Returns the claim of this agent, or of the session to which it belongs. Errors: `not-acquired` if another agent has
+ * Returns the claim of this agent, or of its parent agent. Errors: `not-acquired` if another agent has
  * the file.
  */
 async function findOwnClaim(hf: Client, path: string): Promise<ClaimStatus | undefined> {
-  const { holder: claim } = await lockOf(hf, path).inspect({ wait: WAIT });
-  if (!claim || `${hf.identity.holder}/`.startsWith(`${claim.holder}/`)) return claim;
+  const { holder: claim } = await lockOf(hf, path).inspect({ wait: CALL_TIMEOUT });
+  if (!claim || isSelfOrSubagent(hf.identity.holder, claim.holder)) return claim;
   throw new HoldfastError('not-acquired', refusal(path, claim));
 }
 
@@ -165,16 +172,16 @@ async function lockFile(hf: Client, path: string, ttl: string): Promise<void> {
       if (await renew(hf, claim.lease)) return;
       continue;
     }
-    // A session passes its files on to its subagents.
+    // An agent passes its files on to its subagents.
     if (claim) await release(hf, claim.lease);
     const grant = await tryAcquire(lockOf(hf, path));
     if (!grant) continue;
-    await grant.detach({ ttl, wait: WAIT });
+    await grant.detach({ ttl, wait: CALL_TIMEOUT });
     return;
   }
 }
 
-/** Also returns `undefined` if the authority is too busy to answer at once. */
+/** Like `lock.tryAcquire`, but returns `undefined` for the error `unavailable`, so that the caller tries again. */
 async function tryAcquire(lock: Lock): Promise<Grant | undefined> {
   try {
     return await lock.tryAcquire();
@@ -206,9 +213,9 @@ async function release({ engine }: Client, lease: LeaseId): Promise<void> {
 
 /** Releases the locks of `holder` and of its subagents. */
 async function releaseAll(hf: Client, holder: string): Promise<void> {
-  for (const { holders } of await readLines(hf.engine, PREFIX)) {
+  for (const { holders } of await readLocks(hf.engine, PREFIX)) {
     for (const { record, lease } of holders) {
-      if (`${record.holder}/`.startsWith(`${holder}/`)) await release(hf, lease);
+      if (isSelfOrSubagent(record.holder, holder)) await release(hf, lease);
     }
   }
 }

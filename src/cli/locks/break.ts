@@ -9,7 +9,7 @@ import { releaseRequest } from '../../recipes/line/inspect.ts';
 import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { claimJson, readLine, tokenOf } from './list-locks.ts';
+import { claimJson, readLocksNamed, tokenOf } from './list-locks.ts';
 
 export const command: Command = {
   about: 'take a lock or a leadership from its holder',
@@ -38,7 +38,7 @@ code is ${EXIT.free}.`,
     if (!reason) throw new HoldfastError('invalid-argument', 'give the reason with --reason TEXT');
     await using hf = await openToRead(values);
     const broken: Claim[] = [];
-    for (const { prefix, holders } of await readLine(hf.engine, name)) {
+    for (const { prefix, holders } of await readLocksNamed(hf.engine, name)) {
       for (const claim of holders) {
         if (token !== undefined && tokenOf(claim) !== token) continue;
         if (await breakClaim(hf, prefix, claim, reason)) broken.push(claim);

@@ -10,13 +10,13 @@ const PAGE = 1_000;
 const USER_KEYS = { key: Uint8Array.of(1), end: Uint8Array.of(0) };
 
 /** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
-export async function readLines(engine: Engine, prefix: string): Promise<Line[]> {
+export async function readLocks(engine: Engine, prefix: string): Promise<Line[]> {
   const lines = await readRanges(engine, [prefix, ...reservedPrefixes(prefix)]);
   return lines.filter(({ name }) => name.startsWith(prefix));
 }
 
-/** Like `readLines`, but for exactly this name. Several kinds of lock may share one name. */
-export async function readLine(engine: Engine, name: string): Promise<Line[]> {
+/** Like `readLocks`, but for exactly this name. Several kinds of lock may share one name. */
+export async function readLocksNamed(engine: Engine, name: string): Promise<Line[]> {
   const prefixes = [`${name}/`, `${name}.holdfast/`, ...reservedPrefixes(name)];
   return (await readRanges(engine, prefixes)).filter((line) => line.name === name);
 }

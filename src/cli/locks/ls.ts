@@ -4,7 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { claimantName } from '../../recipes/line/find-lines.ts';
 import { openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
-import { readLines, table, toJson, tokenOf } from './list-locks.ts';
+import { readLocks, table, toJson, tokenOf } from './list-locks.ts';
 
 export const command: Command = {
   about: 'list the locks that are held',
@@ -26,7 +26,7 @@ ${URL_USAGE}`,
       );
     }
     await using hf = await openToRead(values);
-    const lines = await readLines(hf.engine, prefix);
+    const lines = await readLocks(hf.engine, prefix);
     if (values.json) console.log(JSON.stringify(lines.map(toJson)));
     else if (lines.length > 0) {
       const rows = lines.map(({ name, kind, holders, waiters }) => [

@@ -5,7 +5,7 @@ import { formatToken, parseToken, type Token, tokenEra } from '../../model/token
 import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { readLine, tokenOf } from './list-locks.ts';
+import { readLocksNamed, tokenOf } from './list-locks.ts';
 
 export const command: Command = {
   about: 'print the fencing token of a lock',
@@ -37,7 +37,7 @@ function tokenIn(grant: string): Token {
 
 async function tokensOf(name: string, url: string | undefined): Promise<Token[]> {
   await using hf = await openToRead({ url });
-  const lines = await readLine(hf.engine, name);
+  const lines = await readLocksNamed(hf.engine, name);
   return lines.flatMap(({ holders }) => holders.map((claim) => parseToken(tokenOf(claim))));
 }
 

@@ -4,7 +4,7 @@ import { type Claim, claimantName, type Kind } from '../../recipes/line/find-lin
 import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { readLine, table, toJson, tokenOf } from './list-locks.ts';
+import { readLocksNamed, table, toJson, tokenOf } from './list-locks.ts';
 
 export const command: Command = {
   about: 'show the holder of a lock, and those that wait for it',
@@ -21,7 +21,7 @@ The exit code is ${EXIT.free} if the lock is free.`,
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
     const name = singleArgument(positionals, 'holdfast who LOCK');
     await using hf = await openToRead(values);
-    const lines = await readLine(hf.engine, name);
+    const lines = await readLocksNamed(hf.engine, name);
     if (values.json) console.log(JSON.stringify(lines.map(toJson)));
     else if (lines.length === 0) console.error(`holdfast: "${name}" is free`);
     else {

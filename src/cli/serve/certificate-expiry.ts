@@ -16,8 +16,8 @@ export function periodsOf({ cert, crl }: TlsOptions): readonly Period[] {
 }
 
 /**
- * Finds "this update" and "next update" in a revocation list, which Node.js cannot parse. They are the only adjacent
- * timestamps in the list: only a tag and a length of one byte each are between them.
+ * Node.js cannot parse revocation lists, so this searches the DER bytes for `thisUpdate` and `nextUpdate`. No other two
+ * timestamps are separated by just a tag byte and a length byte.
  */
 function crlPeriod(pem: string): readonly Period[] {
   const [, base64 = ''] = /-----BEGIN X509 CRL-----([^-]*)/.exec(pem) ?? [];
@@ -33,13 +33,13 @@ function parseTime(digits: string): number {
   return Date.parse(digits.padStart(14, '20').replace(parts, '$1-$2-$3T$4:$5:$6Z'));
 }
 
-/** Returns a warning for each file that has expired, or has a tenth of its period left. */
+/** Returns a warning for each file that has expired, or has less than a tenth of its period left. */
 export function expiryWarnings(periods: readonly Period[], wallMs: number): readonly string[] {
   return periods
     .filter(({ fromMs, untilMs }) => untilMs - wallMs < (untilMs - fromMs) / 10)
     .map(({ option, untilMs }) => {
       const verb = wallMs < untilMs ? 'expires' : 'expired';
       const at = new Date(untilMs).toISOString();
-      return `the file of ${option} ${verb} at ${at}: new connections fail from then on, until it is replaced`;
+      return `the ${option} file ${verb} at ${at}; after that, new connections fail until you replace it`;
     });
 }

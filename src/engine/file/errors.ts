@@ -1,6 +1,7 @@
 /** The errors of the store on files. Each message says what to do. */
+
 import { diskAdvice } from '../../base/node/disk-advice.ts';
-import { HoldfastError, type Outcome } from '../../model/errors.ts';
+import { errorMessage, HoldfastError, type Outcome } from '../../model/errors.ts';
 
 export function fencedOut(): HoldfastError {
   return new HoldfastError(
@@ -80,7 +81,7 @@ export function isOutOfResources(error: unknown): boolean {
 /** A write or a sync failed. Whether the batch is on the disk is unknown. */
 export function storageFailed(error: unknown, outcome: Outcome = 'unknown'): HoldfastError {
   if (HoldfastError.is(error)) return error;
-  const message = error instanceof Error ? error.message : String(error);
+  const message = errorMessage(error);
   return new HoldfastError(
     'storage-failed',
     `a write to the disk failed (${message}). No acknowledged change is lost. Check the disk; if calls still ` +

@@ -5,8 +5,9 @@
  * also works behind a pooler in transaction mode. The types of `pg` are structural, because this package does
  * not depend on it.
  */
+
 import type { Socket } from 'node:net';
-import { HoldfastError } from '../../model/errors.ts';
+import { errorMessage, HoldfastError } from '../../model/errors.ts';
 
 export interface Driver {
   /**
@@ -199,7 +200,7 @@ export class NotSentError extends Error {
   override readonly name = 'NotSentError';
 
   constructor(cause: unknown) {
-    super(cause instanceof Error ? cause.message : String(cause), { cause });
+    super(errorMessage(cause), { cause });
   }
 }
 

@@ -5,7 +5,7 @@
  * A transaction counts as rolled back only after the errors that are listed here. All others can follow a commit: a
  * shutdown, a cancelled message, a failed sync, an answer that is too large, or a pooler that has lost its server.
  */
-import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
+import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
 import { endsConnection, isPanic, NotSentError, sqlState } from './driver.ts';
 
 export interface Fault {
@@ -71,7 +71,7 @@ export function whileRestoring(fault: Omit<Fault, 'code' | 'canRetry'>): Fault {
 export function faultOf(error: unknown): Fault {
   const notSent = error instanceof NotSentError;
   const cause = notSent ? error.cause : error;
-  const text = cause instanceof Error ? cause.message : String(cause);
+  const text = errorMessage(cause);
   // A full disk at the sync of a commit is a panic, and the recovery may find the commit.
   const state = isPanic(cause) ? undefined : sqlState(cause);
   const permanent = state === undefined ? undefined : PERMANENT[state];

@@ -52,17 +52,17 @@ export class WatchHub implements WatchSource {
   readonly #notified = new Set<Watcher>();
   readonly #lanes: CatchUpLanes;
 
-  /** `leastRevision`: the first commit raises the revision to this. */
+  /** `revisionMin`: the first commit raises the revision to this. */
   constructor(
     store: Pick<Store, 'committed'>,
     state: State,
     runner: StepRunner,
-    leastRevision: Revision,
+    revisionMin: Revision,
   ) {
     this.#store = store;
     this.#runner = runner;
     this.#state = state;
-    this.#gap = { from: state.revision, to: leastRevision };
+    this.#gap = { from: state.revision, to: revisionMin };
     this.#lanes = new CatchUpLanes(
       (slower) => new CatchUp(store, () => this.#state, runner, slower),
     );

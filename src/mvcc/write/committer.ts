@@ -1,28 +1,26 @@
 /**
  * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one round
  * durable, the next one is evaluated on the resulting state. If a round cannot take all requests, clients are served
- * round-robin, so that one client with many requests does not delay the others. A group of clients that repeats slow
- * requests is paused after each for as long as it took (up to a limit), so that it does not occupy the event loop.
+ * round-robin, so that one client with many requests does not delay the others. While slow requests keep
+ * arriving, each one pauses its client group for as long as it took, so that they do not occupy the event loop.
  *
  * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered after the
  * commit, too, because the state that caused them may not be durable earlier. If a round fails, the outcome of its
  * requests is unknown. The committer then stops and refuses all other requests.
  */
+
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { type Entry, type QueueKey, RoundRobin } from '../../base/collections/round-robin.ts';
 import type { CallOptions } from '../../engine/contract.ts';
-import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { abortError, errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { encodeState, type RevisionChanges, STATE_KEY, type State } from '../layout.ts';
 import type { Store, Table } from '../table.ts';
 import { ChangeLimit } from './change-limit.ts';
 import { type LeaseRegister, Writer } from './writer.ts';
 
-/**
- * How long rounds may evaluate requests before the event loop runs. Three similar limits exist: in the file store for
- * batches and syncs, in `StepRunner` for long reads, and in `EventLoopYielder` for callers that loop.
- */
+/** The longest time that rounds may run without yielding to the event loop. */
 const TURN_MS = 4;
 /** The most requests of one round. */
 const ROUND_REQUESTS_MAX = 4_096;
@@ -32,8 +30,8 @@ const QUICK_REQUESTS_PER_CHECK = 8;
 const SLOW_MS = 10;
 const PAUSE_MS_MAX = 250;
 /**
- * A pause requires an earlier slow request that ended within this time. A single slow request may be due to a garbage
- * collection.
+ * A pause requires an earlier slow request, of any group, that ended within this time. A single slow request may be
+ * due to a garbage collection.
  */
 const REPEATED_WITHIN_MS = 1_000;
 
@@ -49,15 +47,14 @@ interface Pending {
   readonly reject: (error: HoldfastError) => void;
   /** Its place in the backlog. */
   entry: Entry<Pending> | undefined;
-  taken: boolean;
-  cancelled: boolean;
+  isStarted: boolean;
+  isCancelled: boolean;
   /** The answer, which is sent when the commit is durable: a value, or an `error`. */
   value: unknown;
   error: HoldfastError | undefined;
 }
 
 interface Round {
-  readonly taken: readonly Pending[];
   readonly state: State;
   readonly revisions: readonly RevisionChanges[];
   readonly afterCommit: Writer['afterCommit'];
@@ -67,7 +64,7 @@ export interface CommitterOptions {
   readonly store: Store;
   readonly state: State;
   /** The first round raises the revision to this, if it is lower. */
-  readonly leastRevision?: Revision;
+  readonly revisionMin?: Revision;
   readonly leases: LeaseRegister;
   readonly requestBytesMax?: number;
   readonly clock: Pick<Clock, 'now' | 'wakeAt'>;
@@ -97,8 +94,8 @@ export class Committer {
   /** Groups whose remaining requests are refused, because they would delay the closing of the store. */
   readonly #refusedGroups = new Set<string>();
   /** A scheduled round that has not taken its requests yet. */
-  #next: Promise<void> | undefined;
-  #last: Promise<void> = Promise.resolve();
+  #scheduledRound: Promise<void> | undefined;
+  #latestRound: Promise<void> = Promise.resolve();
   /** When the event loop must run again. `undefined` if there was no round since it last ran. */
   #turnEndMs: number | undefined;
   #refusal: HoldfastError | undefined;
@@ -134,24 +131,24 @@ export class Committer {
         resolve,
         reject,
         entry: undefined,
-        taken: false,
-        cancelled: false,
+        isStarted: false,
+        isCancelled: false,
         value: undefined,
         error: undefined,
       };
     });
     this.#arrived.push(pending);
-    this.#begin();
+    this.#scheduleRound();
     return signal ? this.#cancellable(pending, answer, signal) : answer;
   }
 
   /** Call after `refuse`. Resolves when all requests have been answered; never rejects. */
   async settled(): Promise<void> {
-    while (this.#next) await this.#next;
-    await this.#last;
+    while (this.#scheduledRound) await this.#scheduledRound;
+    await this.#latestRound;
   }
 
-  /** Refuses later requests. Queued requests still run, unless their group sends slow requests. */
+  /** Refuses new requests. Queued requests still run, except those of groups that are or become paused. */
   refuse(error: HoldfastError): void {
     this.#refusal ??= error;
     for (const [group, endPause] of this.#pauses) {
@@ -162,19 +159,19 @@ export class Committer {
 
   async #cancellable<T>(pending: Pending, answer: Promise<T>, signal: AbortSignal): Promise<T> {
     const forget = onAbort(signal, () => {
-      pending.cancelled = true;
+      pending.isCancelled = true;
       if (pending.entry) this.#backlog.drop(pending.entry);
-      pending.reject(abortError(signal, pending.taken ? 'unknown' : 'rejected'));
+      pending.reject(abortError(signal, pending.isStarted ? 'unknown' : 'rejected'));
     });
     return await answer.finally(forget);
   }
 
-  #begin(): void {
-    this.#next ??= this.#last = this.#round();
+  #scheduleRound(): void {
+    this.#scheduledRound ??= this.#latestRound = this.#round();
   }
 
   async #round(): Promise<void> {
-    // Waits for the end of the caller's event-loop turn, so that its requests are committed together.
+    // Lets the caller's synchronous code finish, so that its requests are committed together.
     await Promise.resolve();
     if (this.#isTurnOver) await this.#options.yieldToEventLoop();
     const taken: Pending[] = [];
@@ -182,7 +179,7 @@ export class Committer {
     const sinceMs = onCommit ? this.#options.clock.now() : 0;
     try {
       const round = await this.#options.store.commit((table) => this.#evaluate(table, taken));
-      this.#finish(round);
+      this.#finish(round, taken);
       onCommit?.(this.#options.clock.now() - sinceMs);
     } catch (error) {
       this.#fail(error, taken);
@@ -203,20 +200,20 @@ export class Committer {
 
   /** Takes requests from the queue and evaluates them. They are in `taken` even if this throws. */
   #evaluate(table: Table, taken: Pending[]): Round {
-    this.#next = undefined;
+    this.#scheduledRound = undefined;
     if (this.#turnEndMs === undefined) this.#beginTurn();
-    const { leases, leastRevision = 0 } = this.#options;
+    const { leases, revisionMin = 0 } = this.#options;
     const { revision } = this.#state;
-    const isBehind = revision < leastRevision;
-    const state = isBehind ? { ...this.#state, revision: leastRevision } : this.#state;
+    const isBehind = revision < revisionMin;
+    const state = isBehind ? { ...this.#state, revision: revisionMin } : this.#state;
     const writer = new Writer(table, state, leases, this.#limit);
     this.#options.prepare?.(writer);
     this.#take(writer, taken);
-    if (!this.#backlog.isEmpty) this.#begin();
+    if (!this.#backlog.isEmpty) this.#scheduleRound();
     if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));
     this.#state = writer.state;
     const { revisions, afterCommit } = writer;
-    return { taken, state: writer.state, revisions, afterCommit };
+    return { state: writer.state, revisions, afterCommit };
   }
 
   /** Evaluates as many requests as fit into one round. The rest go to the backlog. */
@@ -227,29 +224,30 @@ export class Committer {
     let next = 0;
     try {
       // Usually there is no backlog, and nothing has to be sorted by client.
-      while (this.#hasNoBacklog && next < arrived.length && this.#hasRoom(taken)) {
-        this.#attempt(arrived[next++]!, writer, taken);
+      while (this.#canBypassBacklog && next < arrived.length && this.#hasRoom(taken)) {
+        this.#runAndThrottle(arrived[next++]!, writer, taken);
       }
     } finally {
       for (const pending of arrived.slice(next)) {
-        if (!pending.cancelled) pending.entry = backlog.add(pending.client, pending);
+        if (!pending.isCancelled) pending.entry = backlog.add(pending.client, pending);
       }
     }
-    while (!backlog.isEmpty && this.#hasRoom(taken)) this.#attempt(backlog.next()!, writer, taken);
+    while (!backlog.isEmpty && this.#hasRoom(taken))
+      this.#runAndThrottle(backlog.next()!, writer, taken);
   }
 
-  get #hasNoBacklog(): boolean {
+  get #canBypassBacklog(): boolean {
     return this.#backlog.isEmpty && this.#pauses.size === 0;
   }
 
-  #attempt(pending: Pending, writer: Writer, taken: Pending[]): void {
+  #runAndThrottle(pending: Pending, writer: Writer, taken: Pending[]): void {
     const { client, isQuick } = pending;
     if (this.#refusal && this.#refusedGroups.has(client.group)) pending.reject(this.#refusal);
-    else if (isQuick || client === NO_CLIENT) attempt(pending, writer, taken);
+    else if (isQuick || client === NO_CLIENT) runRequest(pending, writer, taken);
     else {
       const { clock } = this.#options;
       const sinceMs = clock.now();
-      attempt(pending, writer, taken);
+      runRequest(pending, writer, taken);
       const ms = clock.now() - sinceMs;
       if (ms < SLOW_MS) return;
       const isRepeated = sinceMs - this.#lastSlowEndMs < REPEATED_WITHIN_MS;
@@ -260,7 +258,7 @@ export class Committer {
 
   #pause(client: QueueKey, ms: number): void {
     if (this.#refusal) return void this.#refusedGroups.add(client.group);
-    // The group may be paused already: after a login, a connection's queue may still be in its former group.
+    // After a login, a connection's queue stays in its former group. So it is served although its new group is paused.
     if (this.#pauses.has(client.group)) return;
     const { clock } = this.#options;
     const resume = this.#backlog.pause(client);
@@ -268,7 +266,7 @@ export class Committer {
       cancelTimer();
       this.#pauses.delete(client.group);
       resume();
-      if (!this.#backlog.isEmpty && !this.#failed) this.#begin();
+      if (!this.#backlog.isEmpty && !this.#failed) this.#scheduleRound();
     };
     const cancelTimer = clock.wakeAt(clock.now() + ms, end);
     this.#pauses.set(client.group, end);
@@ -282,7 +280,7 @@ export class Committer {
     return skipsClock || !this.#isTurnOver;
   }
 
-  #finish({ taken, state, revisions, afterCommit }: Round): void {
+  #finish({ state, revisions, afterCommit }: Round, taken: readonly Pending[]): void {
     for (const run of afterCommit) run();
     this.#options.publish(state, revisions);
     for (const { resolve, reject, error, value } of taken) {
@@ -301,7 +299,7 @@ export class Committer {
     this.#arrived = [];
     for (const endPause of this.#pauses.values()) endPause();
     while (!this.#backlog.isEmpty) waiting.push(this.#backlog.next()!);
-    this.#next = undefined;
+    this.#scheduledRound = undefined;
     this.#refusal = refusal;
     for (const pending of taken) pending.reject(lost);
     for (const pending of waiting) pending.reject(refusal);
@@ -319,23 +317,22 @@ export function aheadOfBacklog(options: CallOptions): CallOptions {
 /** The error of a store that has stopped. An exception other than a HoldfastError is a fault in the software. */
 export function commitFailed(error: unknown): HoldfastError {
   if (HoldfastError.is(error)) return error;
-  const message = error instanceof Error ? error.message : String(error);
   return new HoldfastError(
     'internal',
-    `a fault in the software has stopped the store (${message}). No acknowledged change is lost. Please report it; ` +
-      'if calls still fail after that, open the store again',
+    `an internal error has stopped the store (${errorMessage(error)}). No acknowledged change is lost. ` +
+      'If calls keep failing, open the store again. Please report this bug',
     { isStopped: true, cause: error },
   );
 }
 
 /**
- * A HoldfastError is the answer to the request. Any other error is a fault in the software and stops the
- * store.
+ * Stores the result or the error of a request as its answer. Two errors of `work` stop the store instead: `corrupt`, and
+ * any error that is not a HoldfastError.
  */
-function attempt(pending: Pending, writer: Writer, taken: Pending[]): void {
+function runRequest(pending: Pending, writer: Writer, taken: Pending[]): void {
   taken.push(pending);
-  if (pending.cancelled) return;
-  pending.taken = true;
+  if (pending.isCancelled) return;
+  pending.isStarted = true;
   try {
     pending.authorize?.(writer);
   } catch (error) {

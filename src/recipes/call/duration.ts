@@ -12,10 +12,10 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** For durations that may be short. A `wait`, for example, may be the remainder of an earlier timeout. */
-export function milliseconds(duration: Duration, what: string): number {
+/** Converts a duration to milliseconds. Accepts small numbers, too, such as the rest of a timeout. */
+export function parseDuration(duration: Duration, what: string): number {
   const isText = typeof duration === 'string';
-  const ms = typeof duration === 'number' ? duration : parse(String(duration));
+  const ms = typeof duration === 'number' ? duration : parseText(String(duration));
   if (ms !== undefined && Number.isFinite(ms) && ms >= 0) return ms;
   const expected = isText
     ? 'a number with its unit, such as "500ms", "15s", "5m" or "1h"'
@@ -24,15 +24,15 @@ export function milliseconds(duration: Duration, what: string): number {
   throw new HoldfastError('invalid-argument', `${what}: expected ${expected}, got ${got}`);
 }
 
-/** For times of a second or more. Refuses numbers below `numberMin`, which are probably seconds, as in etcd. */
-export function parseLongDuration(duration: Duration, what: string, numberMin = 1_000): number {
-  const ms = milliseconds(duration, what);
-  if (typeof duration === 'string' || ms === 0 || ms >= numberMin) return ms;
+/** Like `parseDuration`, but refuses a bare number between 0 and `bareNumberMin`: the caller probably meant seconds. */
+export function parseLongDuration(duration: Duration, what: string, bareNumberMin = 1_000): number {
+  const ms = parseDuration(duration, what);
+  if (typeof duration === 'string' || ms === 0 || ms >= bareNumberMin) return ms;
   const text = `${what}: ${ms} means ${ms} ms; write '${ms}s', or '${ms}ms' if you mean that`;
   throw new HoldfastError('invalid-argument', text);
 }
 
-function parse(duration: string): number | undefined {
+function parseText(duration: string): number | undefined {
   const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)$/.exec(duration);
   return match ? Number(match[1]) * UNITS_MS[match[2]!]! : undefined;
 }

@@ -8,7 +8,7 @@ import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
-import { type Duration, milliseconds } from './duration.ts';
+import { type Duration, parseDuration } from './duration.ts';
 
 /** Limits of one call. They apply to every step of it, also while the authority cannot be reached. */
 export interface WaitOptions {
@@ -103,7 +103,7 @@ export class Interruption {
    */
   limit(clock: Clock, { wait, signal }: WaitOptions): this {
     checkSignal(signal);
-    const waitMs = wait === undefined ? undefined : milliseconds(wait, 'wait');
+    const waitMs = wait === undefined ? undefined : parseDuration(wait, 'wait');
     if (signal?.aborted) this.interrupt(abortError(signal, 'rejected'));
     else if (signal) {
       const abort = (): void => {

@@ -5,7 +5,7 @@ import { ManualClock } from '../../base/clock.ts';
 import { seededRandom } from '../../base/random.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { checkName, claimKey, leaseOfClaim, linePrefix, reservedKey } from '../authority/keys.ts';
-import { milliseconds } from '../call/duration.ts';
+import { parseDuration } from '../call/duration.ts';
 import { Interruption } from '../call/interruption.ts';
 import { decodeClaim, encodeClaim } from '../line/claim.ts';
 
@@ -50,11 +50,11 @@ describe('names and keys', () => {
 
 describe('durations', () => {
   test('numbers and text with a unit are parsed, everything else is refused', () => {
-    expect(milliseconds('250ms', 'ttl')).toBe(250);
-    expect(milliseconds('1.5s', 'ttl')).toBe(1_500);
-    expect(milliseconds('2m', 'ttl')).toBe(120_000);
+    expect(parseDuration('250ms', 'ttl')).toBe(250);
+    expect(parseDuration('1.5s', 'ttl')).toBe(1_500);
+    expect(parseDuration('2m', 'ttl')).toBe(120_000);
     for (const wrong of ['5', 's', '-1s', '1 day', Number.NaN, -1, Number.POSITIVE_INFINITY]) {
-      expect(() => milliseconds(wrong, 'ttl')).toThrow(/ttl/);
+      expect(() => parseDuration(wrong, 'ttl')).toThrow(/ttl/);
     }
   });
 });

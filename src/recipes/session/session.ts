@@ -18,7 +18,7 @@ import {
   isTransient,
   noAnswerError,
 } from '../authority/authority.ts';
-import { milliseconds } from '../call/duration.ts';
+import { parseDuration } from '../call/duration.ts';
 import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';
@@ -105,7 +105,7 @@ export class Session implements AsyncDisposable {
     this.log = options.log;
     if (options.wasUnhealthy) this.#problem = 'unhealthy';
     this.#drift = validateDrift(options);
-    this.#lagMsMax = milliseconds(options.health?.loopLag ?? Number.MAX_SAFE_INTEGER, 'loopLag');
+    this.#lagMsMax = parseDuration(options.health?.loopLag ?? Number.MAX_SAFE_INTEGER, 'loopLag');
     this.releaseTimeout = new SharedTimeout(authority.clock, TRY_TIMEOUT_MS);
     this.#delayLeases = new DelayLeases(authority, grant.ttlMs);
     this.#claimMonitor = new ClaimMonitor(this);
@@ -118,7 +118,7 @@ export class Session implements AsyncDisposable {
 
   /** Tries once, for at most half of the TTL. Errors: `unavailable`. */
   static async open(authority: Authority, options: SessionOptions): Promise<Session> {
-    const ttlMs = milliseconds(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
+    const ttlMs = parseDuration(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
     if (ttlMs <= 0) throw new HoldfastError('invalid-argument', 'ttl: must be more than 0');
     validateDrift(options);
     const opened = await openLease(authority, ttlMs, options.log);

@@ -4,6 +4,8 @@ import {
   type ClientHttp2Session,
   type ClientHttp2Stream,
   connect as connectHttp2,
+  constants,
+  type Settings,
 } from 'node:http2';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
@@ -65,7 +67,23 @@ function barrier(session: ClientHttp2Session): Promise<void> {
   return new Promise((resolve) => session.ping(() => resolve()));
 }
 
-test('concurrent large requests and responses arrive completely', async () => {
+function connectRaw(port = server.port, settings: Settings = {}): ClientHttp2Session {
+  const session = connectHttp2(`http://127.0.0.1:${port}`, { settings });
+  cleanups.push(() => session.destroy());
+  return session;
+}
+
+/** The flow-control window of this connection is zero until `startReading`. */
+function connectStalled(port?: number): ClientHttp2Session {
+  return connectRaw(port, { initialWindowSize: 0 });
+}
+
+function startReading(session: ClientHttp2Session): void {
+  session.setLocalWindowSize(64 * MIB);
+  session.settings({ initialWindowSize: 2 * MIB });
+}
+
+test('concurrent large responses arrive completely', async () => {
   const client = clientOf(16 * MIB);
   await fill(12);
   const answers = Array.from({ length: 8 }, () => client.unary(KVService.Range, { key, rangeEnd }));
@@ -75,21 +93,24 @@ test('concurrent large requests and responses arrive completely', async () => {
 });
 
 test('many large puts with interleaved frames all succeed', async () => {
-  const session = connectHttp2(`http://127.0.0.1:${server.port}`);
-  cleanups.push(() => session.destroy());
+  const session = connectRaw();
   const framed = encodeFramed(PutRequest, { key: utf8('k/0'), value: new Uint8Array(1.4 * MIB) });
-  // All are unfinished until the end. A budget of 64 MiB would be too small for them.
+  // The frames interleave, so the server buffers all 60 requests (84 MiB) at once.
   const statuses = Array.from({ length: 60 }, async () => {
     const stream = call(session, 'KV/Put');
     stream.resume();
     const status = new Promise((resolve) => {
-      stream.once('response', (headers) => resolve(headers['grpc-status'] ?? 'later'));
+      // A refusal has its status in the headers.
+      stream.once(
+        'response',
+        (headers) => headers['grpc-status'] && resolve(headers['grpc-status']),
+      );
+      stream.once('trailers', (trailers) => resolve(trailers['grpc-status']));
     });
     stream.end(framed);
     return await status;
   });
-  // A refusal has its status in the headers.
-  expect(new Set(await Promise.all(statuses))).toEqual(new Set(['later']));
+  expect(new Set(await Promise.all(statuses))).toEqual(new Set(['0']));
 });
 
 test('a streamed range has messages of limited size', async () => {
@@ -133,15 +154,14 @@ describe('a watch from an early revision', () => {
 
   test('does not break the other watches of its stream if the client reads slowly', async () => {
     await fill(12);
-    const session = connectHttp2(`http://127.0.0.1:${server.port}`);
-    cleanups.push(() => session.destroy());
+    const session = connectRaw();
     const stream = call(session, 'Watch/Watch');
     const createWatch = async (createRequest: object): Promise<void> => {
       stream.write(encodeFramed(WatchRequest, { createRequest }));
       await barrier(session);
     };
     await createWatch({ key: utf8('live') });
-    // More than the flow control window, so that a part of it waits before the old events.
+    // This event exceeds the flow-control window, so part of it is still queued when the replay starts.
     await clientOf(MIB).unary(KVService.Put, { key: utf8('live'), value: new Uint8Array(100_000) });
     await barrier(session);
     await createWatch({ key, rangeEnd, startRevision: 1 });
@@ -154,12 +174,9 @@ describe('a watch from an early revision', () => {
     expect(session.destroyed).toBe(false);
   });
 
-  test('takes turns with others like it when the client begins to read', async () => {
+  test('catches up, beside three others, once the client starts reading', async () => {
     await fill(12);
-    const session = connectHttp2(`http://127.0.0.1:${server.port}`, {
-      settings: { initialWindowSize: 0 },
-    });
-    cleanups.push(() => session.destroy());
+    const session = connectStalled();
     await once(session, 'connect');
     const created = encodeFramed(WatchRequest, {
       createRequest: { key, rangeEnd, startRevision: 1 },
@@ -176,8 +193,7 @@ describe('a watch from an early revision', () => {
       });
     });
     await barrier(session);
-    session.setLocalWindowSize(64 * MIB);
-    session.settings({ initialWindowSize: 2 * MIB });
+    startReading(session);
     await Promise.all(received);
   });
 
@@ -192,9 +208,8 @@ describe('for a client that reads nothing', () => {
   interface Read {
     readonly stream: ClientHttp2Stream;
     /** Resolves with the response headers, which do not wait for flow control. */
-    readonly headed: Promise<void>;
-    /** Length of the response. */
-    readonly whole: Promise<number>;
+    readonly headersReceived: Promise<void>;
+    readonly totalBytes: Promise<number>;
   }
 
   let begun = 0;
@@ -207,32 +222,30 @@ describe('for a client that reads nothing', () => {
       bytes += chunk.length;
     });
     stream.on('error', () => {});
-    const headed = new Promise<void>((resolve) => stream.once('response', () => resolve()));
-    void headed.then(() => begun++);
-    const whole = new Promise<number>((resolve) => stream.once('close', () => resolve(bytes)));
-    return { stream, headed, whole };
+    const headersReceived = new Promise<void>((resolve) =>
+      stream.once('response', () => resolve()),
+    );
+    void headersReceived.then(() => begun++);
+    const totalBytes = new Promise<number>((resolve) => stream.once('close', () => resolve(bytes)));
+    return { stream, headersReceived, totalBytes };
   }
 
-  test('further reads wait until it reads, and those that it cancels never start', async () => {
+  test('new range requests wait until the client reads, and a cancelled one never starts', async () => {
     await fill(1);
-    const session = connectHttp2(`http://127.0.0.1:${server.port}`, {
-      settings: { initialWindowSize: 0 },
-    });
-    cleanups.push(() => session.destroy());
+    const session = connectStalled();
     const first: Read[] = [];
     // The server holds a little more than 8 MiB of unread responses.
     for (let i = 0; i < 8; i++) {
       first.push(startRead(session));
-      await first[i]!.headed;
+      await first[i]!.headersReceived;
     }
     const later = Array.from({ length: 10 }, () => startRead(session));
     await barrier(session);
     expect(begun).toBe(8);
-    later.pop()!.stream.close(8);
+    later.pop()!.stream.close(constants.NGHTTP2_CANCEL);
     await barrier(session);
-    session.setLocalWindowSize(64 * MIB);
-    session.settings({ initialWindowSize: 2 * MIB });
-    const sizes = await Promise.all([...first, ...later].map(({ whole }) => whole));
+    startReading(session);
+    const sizes = await Promise.all([...first, ...later].map(({ totalBytes }) => totalBytes));
     expect(sizes.every((bytes) => bytes > MIB)).toBe(true);
     expect(begun).toBe(17);
   });
@@ -246,17 +259,14 @@ test.each([
   await fill(12);
   const small = await serve({ engine, listen: { port: 0 }, clientMemoryBytesMax: 48 * MIB });
   cleanups.push(() => small.close());
-  const settings = { initialWindowSize: 0 };
-  const session = connectHttp2(`http://127.0.0.1:${small.port}`, { settings });
-  cleanups.push(() => session.destroy());
+  const session = connectStalled(small.port);
   const streams = Array.from({ length: 10 }, () => {
     const stream = call(session, method.path.replace('/etcdserverpb.', ''));
     stream.end(encodeFramed(method.request as typeof RangeRequest, request as object));
     return stream;
   });
   await Promise.race(streams.map((stream) => once(stream, 'response')));
-  session.setLocalWindowSize(64 * MIB);
-  session.settings({ initialWindowSize: 2 * MIB });
+  startReading(session);
   const lengths = streams.map(async (stream) => {
     let bytes = 0;
     for await (const chunk of stream) bytes += (chunk as Buffer).length;
@@ -290,28 +300,26 @@ describe('an answer that is larger than the budget for all clients', () => {
     expect(((await response.json()) as { kvs: unknown[] }).kvs).toHaveLength(12);
   });
 
-  test('stays unread on one connection only', async () => {
+  test('is buffered for only one stalled connection, and the others are closed', async () => {
     const { port } = await serveSmall();
     const open = new Set<ClientHttp2Session>();
     const readNothing = async (): Promise<void> => {
-      const settings = { initialWindowSize: 0 };
-      const session = connectHttp2(`http://127.0.0.1:${port}`, { settings });
-      cleanups.push(() => session.destroy());
+      const session = connectStalled(port);
       open.add(session);
-      const over = new Promise<void>((resolve) => session.once('close', resolve));
-      void over.then(() => open.delete(session));
+      const closed = new Promise<void>((resolve) => session.once('close', resolve));
+      void closed.then(() => open.delete(session));
       session.on('error', () => {});
       const stream = call(session, 'KV/Range');
       stream.on('error', () => {});
       stream.end(encodeFramed(RangeRequest, { key, rangeEnd }));
-      await Promise.race([over, once(stream, 'response')]);
+      await Promise.race([closed, once(stream, 'response')]);
     };
     for (let i = 0; i < 3; i++) await readNothing();
     await eventually(() => open.size === 1, 'the other connections to be closed');
   });
 });
 
-test('a client can make a call before it reads on in a long streamed range', async () => {
+test('a put is answered while a long range stream on the same connection is unread', async () => {
   await fill(40);
   const session = connectHttp2(`http://127.0.0.1:${server.port}`);
   cleanups.push(() => session.close());
@@ -326,8 +334,8 @@ test('a client can make a call before it reads on in a long streamed range', asy
   await once(range.resume(), 'close');
 });
 
-test.each(['resets the unread ones', 'closes its connection'])(
-  'streams that wait for a backlog do not all read when the client %s',
+test.each(['cancels its stalled streams', 'closes its connection'])(
+  'queued range streams do not all start at once when the client %s',
   async (how) => {
     const WAITING = 300;
     await fill(1);
@@ -338,11 +346,8 @@ test.each(['resets the unread ones', 'closes its connection'])(
       reads++;
       return range(...given);
     };
-    const session = connectHttp2(`http://127.0.0.1:${server.port}`, {
-      settings: { initialWindowSize: 0 },
-    });
+    const session = connectStalled();
     session.on('error', () => {});
-    cleanups.push(() => session.destroy());
     const read = (): ClientHttp2Stream =>
       call(session, 'KV/RangeStream')
         .on('error', () => {})
@@ -364,7 +369,7 @@ test.each(['resets the unread ones', 'closes its connection'])(
     expect(before).toBeLessThan(WAITING / 2);
 
     if (how === 'closes its connection') session.destroy();
-    else for (const stream of unread) stream.close(8);
+    else for (const stream of unread) stream.close(constants.NGHTTP2_CANCEL);
     await pause(1_000);
 
     expect(reads - before).toBeLessThan(WAITING / 2);

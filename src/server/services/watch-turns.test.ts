@@ -1,4 +1,4 @@
-/** Tests that a request for progress, and a change of permissions, do not block the event loop with many watches. */
+/** Tests the Watch service without a network. Work for many watches of one stream must not block the event loop. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
@@ -20,29 +20,29 @@ const WATCHES = 100;
 
 /** Each reading advances the clock by a millisecond. */
 class SlowClock extends ManualClock {
-  #looks = 0;
+  #readings = 0;
 
   override now(): number {
-    return super.now() + this.#looks++;
+    return super.now() + this.#readings++;
   }
 }
 
 interface StreamOptions {
   readonly user?: string;
-  readonly last?: object;
+  readonly finalRequest?: object;
   readonly count?: number;
   /** Ends the call. */
-  readonly over?: AbortController;
+  readonly abortController?: AbortController;
 }
 
-/** Opens a stream with `count` watches of `k`, and then sends the request `last`. */
+/** Opens a stream with `count` watches of `k`, and then sends the request `finalRequest`. */
 async function* openWatches(
   backend: Backend,
-  { user, last, count = WATCHES, over = new AbortController() }: StreamOptions,
+  { user, finalRequest, count = WATCHES, abortController = new AbortController() }: StreamOptions,
 ): AsyncGenerator<WatchResponseInit> {
   const call = {
     identity: { user },
-    signal: over.signal,
+    signal: abortController.signal,
     queueKey: { group: '', member: {} },
     countAnswerBytes: () => {},
     countUntilEnd: () => true,
@@ -52,7 +52,7 @@ async function* openWatches(
   async function* requests(): AsyncGenerator<object> {
     const create = decoded({ createRequest: { key: utf8('k') } });
     for (let i = 0; i < count; i++) yield create;
-    if (last) yield decoded(last);
+    if (finalRequest) yield decoded(finalRequest);
   }
   const [handler] = watchService(backend) as [StreamHandler];
   try {
@@ -61,7 +61,7 @@ async function* openWatches(
       call,
     ) as AsyncIterable<WatchResponseInit>;
   } finally {
-    over.abort();
+    abortController.abort();
   }
 }
 
@@ -83,7 +83,7 @@ function openBackend(engine: Engine): Promise<Backend> {
   return Backend.open({ engine, clock, ...options });
 }
 
-test('the watches are asked in several turns, and answer together', async () => {
+test('a progress request is spread over several event-loop turns and gets one response', async () => {
   await using engine = await openMemoryEngine({ clock: new ManualClock() });
   let asked = 0;
   const watch: Engine['watch'] = (request, options) => {
@@ -105,7 +105,7 @@ test('the watches are asked in several turns, and answer together', async () => 
   const { revision } = (await engine.status()).header;
   const answers: WatchResponseInit[] = [];
   const reading = (async () => {
-    for await (const answer of openWatches(backend, { last: { progressRequest: {} } })) {
+    for await (const answer of openWatches(backend, { finalRequest: { progressRequest: {} } })) {
       answers.push(answer);
       if (answers.length > WATCHES) break;
     }
@@ -134,7 +134,7 @@ test('a withdrawn permission ends the watches in several turns, and none reports
       if (ended === WATCHES) break;
     }
   })();
-  await mostInOneTurn(() => created);
+  while (created < WATCHES) await nextTurn();
   const changing = access.change((state) => users.revokeRole(state, 'ann', 'root'));
   while (access.state.users.get('ann')!.roles.length > 0) await Promise.resolve();
   const writing = engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
@@ -144,7 +144,7 @@ test('a withdrawn permission ends the watches in several turns, and none reports
   await backend.close();
 });
 
-test('a response about progress is never older than an event that its watches have got', async () => {
+test('a progress response never has a lower revision than an event already sent', async () => {
   await using engine = await openMemoryEngine();
   const backend = await openBackend(engine);
   const { status } = backend.reads;
@@ -157,7 +157,7 @@ test('a response about progress is never older than an event that its watches ha
   let newest = 0;
   const informed = new Set<unknown>();
   for await (const { created, events, header, watchId } of openWatches(backend, {
-    last: { progressRequest: {} },
+    finalRequest: { progressRequest: {} },
   })) {
     const revision = Number(header?.revision);
     if (events?.length) newest = revision;
@@ -177,14 +177,14 @@ test('the end of a call closes its watches in several turns', async () => {
       convert: (batch) => [batch],
       onEnd: () => ended++,
     });
-  const over = new AbortController();
-  const answers = openWatches(await openBackend({ ...engine, watch }), { count, over });
+  const abortController = new AbortController();
+  const answers = openWatches(await openBackend({ ...engine, watch }), { count, abortController });
   for (let i = 0; i < count; i++) await answers.next();
-  const last = answers.next().catch(() => {});
-  over.abort();
+  const pending = answers.next().catch(() => {});
+  abortController.abort();
   await nextTurn();
   expect(ended).toBeLessThan(count);
-  await last;
+  await pending;
   expect(ended).toBe(count);
 });
 
@@ -192,8 +192,8 @@ test('a watch is refused if its id cannot be sent back exactly', async () => {
   await using engine = await openMemoryEngine({ clock: new ManualClock() });
   const backend = await openBackend(engine);
   const answerTo = async (watchId: number): Promise<WatchResponseInit | undefined> => {
-    const last = { createRequest: { key: utf8('k'), watchId } };
-    for await (const answer of openWatches(backend, { count: 0, last })) return answer;
+    const finalRequest = { createRequest: { key: utf8('k'), watchId } };
+    for await (const answer of openWatches(backend, { count: 0, finalRequest })) return answer;
     return undefined;
   };
   const largest = Number.MAX_SAFE_INTEGER - 1;

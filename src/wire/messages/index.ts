@@ -10,7 +10,7 @@ export {
   toJson,
 } from './json.ts';
 export { JsonNumber, JsonObjects, type JsonValue, jsonText, parseJson } from './json-text.ts';
-export { METHOD_BY_JSON_PATH, METHOD_BY_PATH, METHODS } from './methods.ts';
+export { METHOD_BY_JSON_PATH, METHODS } from './methods.ts';
 export {
   attachedStatus,
   type CallEffect,

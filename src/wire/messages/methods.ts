@@ -3,7 +3,6 @@
  * access rules iterate over it, so that every method is covered.
  *
  *   METHODS                         all methods, in the order of the .proto files
- *   METHOD_BY_PATH.get(path)        by gRPC path, `/etcdserverpb.KV/Range`
  *   METHOD_BY_JSON_PATH.get(path)   by path of the JSON gateway, `/v3/kv/range`
  *   KVService.Range …               one method with its exact types
  */
@@ -49,10 +48,6 @@ export const METHODS: readonly Method[] = [
   AuthorityService,
   AuditService,
 ].flatMap((service) => Object.values(service) as Method[]);
-
-export const METHOD_BY_PATH: ReadonlyMap<string, Method> = new Map(
-  METHODS.map((method) => [method.path, method]),
-);
 
 export const METHOD_BY_JSON_PATH: ReadonlyMap<string, Method> = new Map(
   METHODS.flatMap((method) => method.json.map((path) => [path, method] as const)),
