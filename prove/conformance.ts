@@ -10,9 +10,9 @@ import { conformanceCases } from '../src/testing/conformance/cases.ts';
 import { runCase, skipReason } from '../src/testing/conformance/run.ts';
 import type { OpenEngineFixture, Skip } from '../src/testing/conformance/suite.ts';
 import {
-  type Agreement,
-  agreeWithModel,
-  describeAgreement,
+  compareWithModel,
+  describeComparison,
+  type ModelComparison,
 } from '../src/testing/random-histories.ts';
 import { openFileIn, openMemory } from '../test/engines.ts';
 import { MUTANTS, type Mutant } from './conformance/mutants.ts';
@@ -37,8 +37,8 @@ export const experiment: Experiment = {
     for (const [name, open, skip] of engines) {
       const failed = await failedCases(open, skip, context);
       const options = { open, histories, length: LENGTH, seed: context.seed };
-      const agreement = await agreeWithModel(options);
-      context.log(`${name}: ${failed.length} cases failed; ${describeAgreement(agreement)}`);
+      const agreement = await compareWithModel(options);
+      context.log(`${name}: ${failed.length} cases failed; ${describeComparison(agreement)}`);
       results[`${name}: cases passed`] = conformanceCases().length - skipped(skip) - failed.length;
       results[`${name}: cases failed`] = failed.length;
       results[`${name}: histories that agree`] = agreement.agreed ? agreement.histories : 0;
@@ -78,7 +78,7 @@ async function testMutants(context: Context): Promise<Results> {
   let byCases = 0;
   for (const mutant of MUTANTS) {
     const open = mutated(mutant);
-    const agreement = await agreeWithModel({
+    const agreement = await compareWithModel({
       open,
       histories: MUTANT_HISTORIES,
       length: LENGTH,
@@ -98,7 +98,7 @@ async function testMutants(context: Context): Promise<Results> {
   };
 }
 
-function verdict({ agreed, histories, seed }: Agreement): string {
+function verdict({ agreed, histories, seed }: ModelComparison): string {
   return agreed ? 'MISSED by histories' : `caught by history ${histories} of seed ${seed}`;
 }
 

@@ -33,7 +33,7 @@ import {
   withLimits,
   withSession,
 } from './recipes/call/context.ts';
-import { type Duration, parseDuration, parseLongDuration } from './recipes/call/duration.ts';
+import { type Duration, parseDuration, parseDurationStrict } from './recipes/call/duration.ts';
 import { Interruption, type WaitOptions, withTimeout } from './recipes/call/interruption.ts';
 import { type LevelLogger, type Log, toLogFunction } from './recipes/call/log.ts';
 import { Counter } from './recipes/counter.ts';
@@ -124,7 +124,7 @@ export async function connect(
 ): Promise<Client> {
   const target = (urlOrEngine as Partial<URL>)?.href ?? (urlOrEngine as string | Engine);
   checkOptions(options, CLIENT_OPTIONS);
-  parseLongDuration(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
+  parseDurationStrict(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
   checkOptions(options.health ?? {}, { healthy: 'function', loopLag: true });
   toLogFunction(options.log);
   if (target === '' || (typeof target !== 'string' && typeof target?.grantLease !== 'function')) {
@@ -367,7 +367,7 @@ export class Client implements AsyncDisposable {
 
   /** Returns the session synchronously if it is open. */
   #sessionFor(ttl: Duration = this.#options.ttl ?? TTL_MS_DEFAULT): Session | Promise<Session> {
-    const ttlMs = parseLongDuration(ttl, 'ttl');
+    const ttlMs = parseDurationStrict(ttl, 'ttl');
     // While the client closes, this opens nothing. It fails once the existing sessions are closed.
     if (this.#closing) return this.#openWithinClient(ttlMs);
     const known = this.#sessions.get(ttlMs);

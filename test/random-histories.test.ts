@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { MUTANTS } from '../prove/conformance/mutants.ts';
 import type { OpenEngineFixture } from '../src/testing/conformance/suite.ts';
-import { agreeWithModel, describeAgreement } from '../src/testing/random-histories.ts';
+import { compareWithModel, describeComparison } from '../src/testing/random-histories.ts';
 import { openFileIn, openMemory } from './engines.ts';
 
 const seed = Date.now() % 2 ** 31;
@@ -16,8 +16,8 @@ const seed = Date.now() % 2 ** 31;
 describe('random histories', () => {
   it('on the memory engine agree with the model', async () => {
     const options = { open: openMemory, histories: 60, length: 100, seed };
-    const agreement = await agreeWithModel(options);
-    expect(agreement.agreed, describeAgreement(agreement)).toBe(true);
+    const agreement = await compareWithModel(options);
+    expect(agreement.agreed, describeComparison(agreement)).toBe(true);
     expect([agreement.histories, agreement.steps]).toEqual([60, 6_000]);
   });
 
@@ -25,8 +25,8 @@ describe('random histories', () => {
     const folder = await mkdtemp(join(tmpdir(), 'holdfast-histories-'));
     try {
       const options = { open: openFileIn(folder), histories: 10, length: 100, seed };
-      const agreement = await agreeWithModel(options);
-      expect(agreement.agreed, describeAgreement(agreement)).toBe(true);
+      const agreement = await compareWithModel(options);
+      expect(agreement.agreed, describeComparison(agreement)).toBe(true);
     } finally {
       await rm(folder, { recursive: true, force: true });
     }
@@ -39,12 +39,12 @@ describe('random histories', () => {
       return { ...fixture, engine: mutant.wrap(fixture.engine), patienceMs: 200 };
     };
     const options = { open, histories: 300, length: 30, seed: 2 };
-    const found = await agreeWithModel(options);
+    const found = await compareWithModel(options);
     expect(found.agreed).toBe(false);
     const steps = found.counterexample!.steps.map(({ type }) => type);
     expect(steps.length).toBeLessThanOrEqual(6);
     expect(steps).toEqual(expect.arrayContaining(['grant', 'revoke']));
-    expect(describeAgreement(found)).toContain('seed 2');
-    expect(await agreeWithModel(options)).toEqual(found);
+    expect(describeComparison(found)).toContain('seed 2');
+    expect(await compareWithModel(options)).toEqual(found);
   });
 });

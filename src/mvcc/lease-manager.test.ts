@@ -131,7 +131,7 @@ function openLeaseManager(): {
     clock,
     yieldToEventLoop: turn,
     publish: () => {},
-    failed: () => {},
+    onFailure: () => {},
   });
   const leaseManager = new LeaseManager(
     { clock, random: systemRandom, ttlMsMin: 1_000 },

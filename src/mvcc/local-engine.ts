@@ -154,7 +154,7 @@ export class LocalEngine {
         this.#leaseManager.published(revisions);
         this.#compactor.published(this.#store.committed, next);
       },
-      failed: (error) => this.#fail(error),
+      onFailure: (error) => this.#fail(error),
     });
     this.#scheduleTick();
     if (compactionPending(this.#store.committed, state.compactRevision)) {
@@ -481,7 +481,7 @@ export class LocalEngine {
 
   async #close(): Promise<void> {
     this.#cancelTick();
-    this.#committer.refuse(engineClosed());
+    this.#committer.stopAccepting(engineClosed());
     await this.#leaseManager.close();
     await this.#committer.settled();
     await this.#compactor.stop();

@@ -12,8 +12,8 @@
  *   b removes x       b:          seen a1
  *   a merges b        a:          seen a1    b has seen a1 and has no x
  *
- * No two additions may have the same actor and number, so each new copy gets a random actor. `parse` reuses the
- * saved actor, so do not change a parsed backup or the parsed state of another machine: merge it into a new set.
+ * No two additions may have the same actor and number, so each new copy gets a random actor. `parse` keeps the saved
+ * actor. To use a backup or the state of another machine, parse it and merge it into a new set.
  */
 
 import { toHex } from '../base/bytes.ts';
@@ -97,7 +97,7 @@ export class ObservedRemoveSet implements Iterable<string> {
     this.#elements.delete(element);
   }
 
-  /** Errors: `conflict` if two copies have used one actor; see `parse`. This copy is unchanged then. */
+  /** Errors: `conflict` if it detects that two copies have used one actor; see `parse`. This copy is unchanged then. */
   merge(other: ObservedRemoveSet): void {
     const merged = this.#mergedElements(other);
     // The other copy has seen additions of ours that we do not know, so we were restored from a backup.
@@ -113,7 +113,7 @@ export class ObservedRemoveSet implements Iterable<string> {
   }
 
   #mergedElements(other: ObservedRemoveSet): Map<string, Additions> {
-    checkActors(this.#elements, other.#elements);
+    checkNoReusedNumbers(this.#elements, other.#elements);
     const merged = new Map<string, Additions>();
     for (const element of new Set([...this.#elements.keys(), ...other.#elements.keys()])) {
       const [own = new Map(), theirs = new Map()] = [this, other].map((set) =>
@@ -169,13 +169,13 @@ function newest(seen: VersionVector, actor: string): number {
 }
 
 /** Throws if two elements share an actor and number. A merge would treat each as removed by the other copy. */
-function checkActors(...copies: readonly ReadonlyMap<string, Additions>[]): void {
+function checkNoReusedNumbers(...copies: readonly ReadonlyMap<string, Additions>[]): void {
   const elementOf = new Map<string, string>();
   for (const [element, additions] of copies.flatMap((copy) => [...copy])) {
     for (const addition of additions) {
       const name = addition.join();
       if ((elementOf.get(name) ?? element) !== element) {
-        const text = `two copies of this set use the same actor id "${addition[0]}": merge one of them into a new set`;
+        const text = `two copies of this set use the same actor id "${addition[0]}": discard one, after you have added its elements to a new set and repeated its revocations`;
         throw new HoldfastError('conflict', text);
       }
       elementOf.set(name, element);

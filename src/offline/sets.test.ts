@@ -151,7 +151,12 @@ describe('a set with add and remove', () => {
     const [one, two] = [ObservedRemoveSet.parse(text), ObservedRemoveSet.parse(text)];
     one.add('a');
     two.add('b');
-    expect(() => one.merge(two)).toThrow('merge one of them into a new set');
+    expect(() => one.merge(two)).toThrow('added its elements to a new set');
+    // The advice of the error helps.
+    const replacement = new ObservedRemoveSet();
+    for (const kept of two) replacement.add(kept);
+    replacement.merge(one);
+    expect([...replacement]).toEqual(['a', 'b']);
     one.remove('a');
     one.merge(two);
     expect([...one]).toEqual([]);

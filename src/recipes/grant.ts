@@ -22,7 +22,7 @@ import type { SealedToken } from '../model/seal.ts';
 import { formatToken, type Token } from '../model/token.ts';
 import type { Compare, Revision } from '../model/transaction.ts';
 import { reportStale, type StaleOptions, type StaleReport } from './authority/stale.ts';
-import { type Duration, parseLongDuration } from './call/duration.ts';
+import { type Duration, parseDurationStrict } from './call/duration.ts';
 import {
   CONFIRMATION_MS,
   Interruption,
@@ -265,7 +265,8 @@ export class Grant implements AsyncDisposable {
     const { session, name } = this;
     const { closeAttempt } = this.#init;
     checkOptions(options, DETACH_OPTIONS);
-    const ttlMs = options.ttl === undefined ? session.ttlMs : parseLongDuration(options.ttl, 'ttl');
+    const ttlMs =
+      options.ttl === undefined ? session.ttlMs : parseDurationStrict(options.ttl, 'ttl');
     if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'ttl: expected more than 0');
     this.ensureHeld();
     if (!closeAttempt) {

@@ -10,7 +10,7 @@ import type { LeaseId } from '../model/transaction.ts';
 import { ANSWER_MS_MAX } from './authority/authority.ts';
 import { linePrefix } from './authority/keys.ts';
 import { type ClientContext, instrumented, withLimits, withSession } from './call/context.ts';
-import { type Duration, parseLongDuration } from './call/duration.ts';
+import { type Duration, parseDurationStrict } from './call/duration.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
@@ -60,7 +60,7 @@ export class Lock {
     this.name = name;
     this.#context = context;
     this.#reentrant = options.reentrant ?? false;
-    this.#delayMs = parseLongDuration(options.lockDelay ?? 0, 'lockDelay');
+    this.#delayMs = parseDurationStrict(options.lockDelay ?? 0, 'lockDelay');
   }
 
   /** Waits until the lock is free. */
@@ -92,7 +92,7 @@ export class Lock {
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // Requires a unit: a cooldown often lasts minutes or hours, so even a large number may be meant as seconds.
-    const ttlMs = parseLongDuration(time, 'cooldown', Number.POSITIVE_INFINITY);
+    const ttlMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
     if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'cooldown: expected more than 0');
     if (this.#reentrant || this.#delayMs > 0) {
       const message = `"${this.name}": call \`cooldown\` on a lock without the options \`reentrant\` and \`lockDelay\``;

@@ -12,7 +12,7 @@ import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName } from '../recipes/authority/keys.ts';
 import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
-import { type Duration, parseDuration, parseLongDuration } from '../recipes/call/duration.ts';
+import { type Duration, parseDuration, parseDurationStrict } from '../recipes/call/duration.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
@@ -329,14 +329,14 @@ export function readSettings(name: string, cron: string, options: ScheduleOption
     missedMax,
     overlap,
     retries,
-    backOffMs: parseLongDuration(backOff, 'backOff'),
+    backOffMs: parseDurationStrict(backOff, 'backOff'),
     timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),
-    delayMs: Math.round(parseLongDuration(jitter, 'jitter') * part),
+    delayMs: Math.round(parseDurationStrict(jitter, 'jitter') * part),
   };
 }
 
 function parseTimeLimit(timeLimit: Duration): number {
-  const ms = parseLongDuration(timeLimit, 'timeLimit');
+  const ms = parseDurationStrict(timeLimit, 'timeLimit');
   if (ms > 0) return ms;
   throw refusal('`timeLimit` of 0 would end each job at once: leave it out for no limit');
 }

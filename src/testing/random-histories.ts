@@ -24,7 +24,7 @@ import {
   type WatchStep,
 } from './history-steps.ts';
 
-export interface AgreementOptions {
+export interface ModelComparisonOptions {
   readonly open: OpenEngineFixture;
   readonly histories: number;
   /** The number of steps in each history. */
@@ -34,16 +34,16 @@ export interface AgreementOptions {
   readonly shrink?: boolean;
 }
 
-export interface Agreement {
+export interface ModelComparison {
   readonly agreed: boolean;
   readonly histories: number;
   readonly steps: number;
   readonly seed: number;
-  /** The shortest failing history that was found, and the difference. */
+  /** The shortest failing history that was found, and how the engine differed from the model. */
   readonly counterexample?: { readonly steps: readonly Step[]; readonly difference: string };
 }
 
-export async function agreeWithModel(options: AgreementOptions): Promise<Agreement> {
+export async function compareWithModel(options: ModelComparisonOptions): Promise<ModelComparison> {
   const { open, length, seed, shrink = true } = options;
   let histories = 0;
   let steps = 0;
@@ -73,8 +73,8 @@ export async function agreeWithModel(options: AgreementOptions): Promise<Agreeme
 }
 
 /** Formats the result for a log, with the seed and the counterexample. */
-export function describeAgreement(agreement: Agreement): string {
-  const { histories, steps, seed, counterexample } = agreement;
+export function describeComparison(comparison: ModelComparison): string {
+  const { histories, steps, seed, counterexample } = comparison;
   if (!counterexample)
     return `${histories} histories (${steps} steps in total) agree (seed ${seed})`;
   const lines = counterexample.steps.map((step, i) => `  ${i}. ${show(step)}`);
@@ -88,7 +88,7 @@ class HistoryArbitrary extends fc.Arbitrary<Step[]> {
 
   constructor(length: number) {
     super();
-    const step = steps();
+    const step = anyStep();
     this.#fullLength = fc.array(step, { minLength: length, maxLength: length, size: 'max' });
     this.#anyLength = fc.array(step, { minLength: 0, maxLength: length, size: 'max' });
   }
@@ -115,13 +115,13 @@ function maybe<T>(arbitrary: fc.Arbitrary<T>, percent: number): fc.Arbitrary<T |
 
 const key = fc.integer({ min: 0, max: KEY_COUNT - 1 });
 /** A number of revisions back: mostly recent, sometimes compacted, sometimes in the future. */
-const back = fc.integer({ min: -2, max: 12 });
-/** Like `back`, and sometimes exactly the compact revision. */
+const revisionsBack = fc.integer({ min: -2, max: 12 });
+/** Like `revisionsBack`, and sometimes exactly the compact revision. */
 const backOrCompacted = fc.oneof(
-  { weight: 4, arbitrary: back },
+  { weight: 4, arbitrary: revisionsBack },
   { weight: 1, arbitrary: fc.constant('compacted' as const) },
 );
-/** The number of a lease: none, a granted one, or one that was never granted. */
+/** -1 is a lease that was never granted, 0 is no lease, and n is the nth granted lease. */
 const lease = fc.integer({ min: -1, max: 5 });
 
 const range: fc.Arbitrary<RangeStep> = fc.record({
@@ -142,10 +142,10 @@ const read: fc.Arbitrary<ReadStep> = fc
     sortOrder: maybe(fc.constantFrom('ascend', 'descend'), 50),
     keysOnly: flag(15),
     countOnly: flag(10),
-    minMod: maybe(back, 15),
-    maxMod: maybe(back, 15),
-    minCreate: maybe(back, 15),
-    maxCreate: maybe(back, 15),
+    minMod: maybe(revisionsBack, 15),
+    maxMod: maybe(revisionsBack, 15),
+    minCreate: maybe(revisionsBack, 15),
+    maxCreate: maybe(revisionsBack, 15),
   })
   .map(({ range: where, ...rest }) => ({ type: 'range', ...where, ...rest }));
 
@@ -159,10 +159,7 @@ const put: fc.Arbitrary<PutStep> = fc.record({
   ignoreLease: flag(8),
 });
 
-/**
- * A put for bursts, whose order is not defined. So it must not depend on a key that another put
- * creates.
- */
+/** The puts of a burst run in any order, so they omit the options that need an existing key. */
 const plainPut: fc.Arbitrary<PutStep> = put.map((step) => ({
   ...step,
   ignoreValue: false,
@@ -223,7 +220,7 @@ const watch: fc.Arbitrary<WatchStep> = fc
   })
   .map(({ range: where, ...rest }) => ({ type: 'watch', ...where, ...rest }));
 
-function steps(): fc.Arbitrary<Step> {
+function anyStep(): fc.Arbitrary<Step> {
   const index = fc.integer({ min: 0, max: 7 });
   const of = <T extends string>(type: T) => fc.constant(type);
   const all: readonly [weight: number, step: fc.Arbitrary<Step>][] = [

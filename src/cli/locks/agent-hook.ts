@@ -21,7 +21,7 @@ import { readLocks } from './list-locks.ts';
 const TTL = '10m';
 /** Agents time a hook out after 60 s and then edit anyway, so the hook must refuse earlier. */
 const HOOK_TIMEOUT_MS = 40_000;
-/** For calls that can wait. It is shorter than `HOOK_TIMEOUT_MS`, so that their more specific errors are reported. */
+/** The timeout of a call to the authority. Shorter than `HOOK_TIMEOUT_MS`, so that the user sees the call's error. */
 const CALL_TIMEOUT = '30s';
 /** The only exit code with which agents refuse a tool call. They show the model what is on standard error. */
 const REFUSED = 2;
@@ -33,11 +33,11 @@ export const command: Command = {
 
   holdfast agent-hook                                   run by agents; docs/agents.md shows how to configure them
 
-  --ttl DURATION    how long a file stays locked after an edit, unless the session ends before      (${TTL})
+  --ttl DURATION    how long a file stays locked after an edit, at most until its agent ends        (${TTL})
 ${URL_USAGE}
 
 Reads the event of a hook from standard input, as JSON. Before a tool call, it locks the files that the call names, or refuses the
-call with exit code ${REFUSED} and the reason on standard error. At the end of a session, it releases them.`,
+call with exit code ${REFUSED} and the reason on standard error. At the end of an agent session, it releases them.`,
   async run(args) {
     let event: HookEvent | undefined;
     const fail = (reason: string): number => {
@@ -72,21 +72,21 @@ async function handle(event: HookEvent, { url, ttl = TTL }: ClientValues): Promi
   const holder = holderOf(event);
   await using hf = await openClient({ url, wait: CALL_TIMEOUT }, { holder });
   const input = toolInputOf(event);
-  if (input === undefined) await releaseAll(hf, holder);
+  if (input === undefined) return await releaseAll(hf, holder);
   const paths = pathsIn(input).map((path) => resolveLinks(resolve(event.cwd ?? '', path)));
   // Checks all files first, and locks them in sorted order. Otherwise two agents could each hold a file that the other
   // needs.
   const files = [...new Set(paths)].sort();
-  for (const path of files) await findOwnClaim(hf, path);
+  for (const path of files) await ownClaimOrThrow(hf, path);
   for (const path of files) await lockFile(hf, path, ttl);
 }
 
-/** The fields that we read. Agents use one of two spellings. */
+/** The fields that we read. Their names differ between agents. */
 interface HookEvent {
   readonly session_id?: string;
   readonly sessionId?: string;
   readonly conversation_id?: string;
-  /** Only within a subagent, and at its end. */
+  /** Set only in the events of a subagent, including its stop event. */
   readonly agent_id?: string;
   readonly cwd?: string;
   /** Absent at the end of an agent session. */
@@ -158,7 +158,7 @@ function lockOf(hf: Client, path: string): Lock {
  * Returns the claim of this agent, or of its parent agent. Errors: `not-acquired` if another agent has
  * the file.
  */
-async function findOwnClaim(hf: Client, path: string): Promise<ClaimStatus | undefined> {
+async function ownClaimOrThrow(hf: Client, path: string): Promise<ClaimStatus | undefined> {
   const { holder: claim } = await lockOf(hf, path).inspect({ wait: CALL_TIMEOUT });
   if (!claim || isSelfOrSubagent(hf.identity.holder, claim.holder)) return claim;
   throw new HoldfastError('not-acquired', refusal(path, claim));
@@ -167,7 +167,7 @@ async function findOwnClaim(hf: Client, path: string): Promise<ClaimStatus | und
 /** Errors: `not-acquired` if another agent has the file. */
 async function lockFile(hf: Client, path: string, ttl: string): Promise<void> {
   for (;;) {
-    const claim = await findOwnClaim(hf, path);
+    const claim = await ownClaimOrThrow(hf, path);
     if (claim?.holder === hf.identity.holder) {
       if (await renew(hf, claim.lease)) return;
       continue;
@@ -202,7 +202,7 @@ async function renew({ engine }: Client, lease: LeaseId): Promise<boolean> {
   }
 }
 
-/** A detached lock has a lease of its own. */
+/** Releases a detached lock by revoking its lease, which no other lock shares. */
 async function release({ engine }: Client, lease: LeaseId): Promise<void> {
   try {
     await engine.revokeLease(lease);
@@ -223,5 +223,5 @@ async function releaseAll(hf: Client, holder: string): Promise<void> {
 /** Written for a language model, which knows nothing of locks, and may look for a way around a refusal. */
 function refusal(path: string, { holder = 'unknown', ttlLeftMs = 0 }: ClaimStatus): string {
   const until = new Date(clock.wall() + ttlLeftMs).toISOString().slice(11, 16);
-  return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit of that agent extends the time. Do not change the file in another way. Go on with other work and repeat this edit later, but read the file again before, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
+  return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit of that agent extends the time. Do not change the file in another way. Go on with other work and retry this edit later. Read the file again first, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
 }

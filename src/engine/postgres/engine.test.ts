@@ -17,7 +17,7 @@ import { connect } from '../../client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { PutOperation } from '../../model/transaction.ts';
-import { agreeWithModel, describeAgreement } from '../../testing/random-histories.ts';
+import { compareWithModel, describeComparison } from '../../testing/random-histories.ts';
 import type { Engine } from '../contract.ts';
 import type { PgClient, PgPool } from './driver.ts';
 import { openPostgresEngine, open as openUrl, type PostgresOptions } from './open.ts';
@@ -105,7 +105,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
   });
 
   test('agrees with the model on random histories', async () => {
-    const agreement = await agreeWithModel({
+    const agreement = await compareWithModel({
       open: async () => {
         const engine = await open({ schema: freshSchema() });
         return { engine, prefix: utf8('m/'), dispose: () => engine.close() };
@@ -115,7 +115,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
       seed: 5,
       shrink: false,
     });
-    expect(agreement.agreed, describeAgreement(agreement)).toBe(true);
+    expect(agreement.agreed, describeComparison(agreement)).toBe(true);
   });
 
   test('runs no operator that another role has created', async () => {
@@ -123,7 +123,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     const connectionString = server.url.replace(/postgres$/, 'planted');
     const planted = new pg.Pool({ connectionString, connectionTimeoutMillis: 10_000 });
     await planted.query(PLANT_OPERATORS);
-    const agreement = await agreeWithModel({
+    const agreement = await compareWithModel({
       open: async () => {
         const engine = await open({ pool: planted, schema: freshSchema() });
         return { engine, prefix: utf8('m/'), dispose: () => engine.close() };
@@ -134,7 +134,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
       shrink: false,
     });
     await planted.end();
-    expect(agreement.agreed, describeAgreement(agreement)).toBe(true);
+    expect(agreement.agreed, describeComparison(agreement)).toBe(true);
   });
 
   test('does not use a schema that another role has created first', async () => {

@@ -14,7 +14,7 @@ function open(isBatchFull: boolean, options: Partial<CommitterOptions> = {}): Co
     clock: new ManualClock(),
     yieldToEventLoop: () => Promise.resolve(),
     publish: () => {},
-    failed: () => {},
+    onFailure: () => {},
     ...options,
   });
 }
@@ -83,7 +83,7 @@ test('after a fault, requests that were not evaluated are known to have had no e
 
 test('damaged data stops the store, and other errors are answers to requests', async () => {
   let failures = 0;
-  const committer = open(false, { failed: () => failures++ });
+  const committer = open(false, { onFailure: () => failures++ });
   for (const [code, expected] of [
     ['conflict', 0],
     ['corrupt', 1],
@@ -157,7 +157,7 @@ test.each(['before', 'after'])(
     const slow = write('ann', 'slow', 100);
     const others = Promise.allSettled([write('ann', 'second'), write('ben', 'other')]);
     if (when === 'after') await slow;
-    committer.refuse(new HoldfastError('closed', 'closed'));
+    committer.stopAccepting(new HoldfastError('closed', 'closed'));
     await committer.settled();
     expect(await others).toMatchObject([{ reason: { outcome: 'rejected' } }, { value: undefined }]);
     expect([order, clock.pending]).toEqual([['slow', 'other'], 0]);

@@ -1,11 +1,13 @@
 /**
  * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one round
  * durable, the next one is evaluated on the resulting state. If a round cannot take all requests, clients are served
- * round-robin, so that one client with many requests does not delay the others. While slow requests keep
- * arriving, each one pauses its client group for as long as it took, so that they do not occupy the event loop.
+ * round-robin, so that one client with many requests does not delay the others.
  *
- * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals are answered after the
- * commit, too, because the state that caused them may not be durable earlier. If a round fails, the outcome of its
+ * If slow requests repeat, the client group that sent one is paused for as long as the request took. This keeps the
+ * event loop free for other groups.
+ *
+ * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals also wait for the
+ * commit, because they may depend on a change that is not durable yet. If a round fails, the outcome of its
  * requests is unknown. The committer then stops and refuses all other requests.
  */
 
@@ -24,8 +26,8 @@ import { type LeaseRegister, Writer } from './writer.ts';
 const TURN_MS = 4;
 /** The most requests of one round. */
 const ROUND_REQUESTS_MAX = 4_096;
-/** The clock is read only once per this many quick requests, because reading it is a noticeable part of their cost. */
-const QUICK_REQUESTS_PER_CHECK = 8;
+/** The clock is read only once per this many single puts, because reading it is a noticeable part of their cost. */
+const PUTS_PER_CLOCK_READ = 8;
 /** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
 const SLOW_MS = 10;
 const PAUSE_MS_MAX = 250;
@@ -39,10 +41,10 @@ const REPEATED_WITHIN_MS = 1_000;
 const NO_CLIENT: QueueKey = { group: 'own work', member: {} };
 
 interface Pending {
-  readonly client: QueueKey;
+  readonly queueKey: QueueKey;
   readonly authorize: CallOptions['authorize'];
   readonly work: (writer: Writer) => unknown;
-  readonly isQuick: boolean;
+  readonly isSinglePut: boolean;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: HoldfastError) => void;
   /** Its place in the backlog. */
@@ -75,7 +77,7 @@ export interface CommitterOptions {
   /** Called when a round is durable, before its requests are answered. */
   readonly publish: (state: State, revisions: readonly RevisionChanges[]) => void;
   /** Called once, when a round has failed. */
-  readonly failed: (error: HoldfastError) => void;
+  readonly onFailure: (error: HoldfastError) => void;
 }
 
 export class Committer {
@@ -110,24 +112,25 @@ export class Committer {
 
   /**
    * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a promise, the
-   * answer also waits for that promise. If `work` throws a HoldfastError, it must leave keys and leases unchanged. It
-   * may have compacted history or set an alarm to make space. `isQuick` says that `work` touches a single key.
+   * answer also waits for that promise. If `work` throws a HoldfastError, it must leave keys and leases unchanged.
+   * Before it throws, `work` may still compact history or set an alarm.
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,
     { signal, client = NO_CLIENT, authorize }: CallOptions = {},
-    isQuick = false,
+    isSinglePut = false,
   ): Promise<T> {
     if (this.#refusal) return Promise.reject(this.#refusal);
     if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
+    // Not `deferred`, which would allocate one more object for each request.
     let pending!: Pending;
     const answer = new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
       pending = {
-        client,
+        queueKey: client,
         authorize,
         work,
-        isQuick,
+        isSinglePut,
         resolve,
         reject,
         entry: undefined,
@@ -142,14 +145,14 @@ export class Committer {
     return signal ? this.#cancellable(pending, answer, signal) : answer;
   }
 
-  /** Call after `refuse`. Resolves when all requests have been answered; never rejects. */
+  /** Call after `stopAccepting`. Resolves when all requests have been answered; never rejects. */
   async settled(): Promise<void> {
     while (this.#scheduledRound) await this.#scheduledRound;
     await this.#latestRound;
   }
 
   /** Refuses new requests. Queued requests still run, except those of groups that are or become paused. */
-  refuse(error: HoldfastError): void {
+  stopAccepting(error: HoldfastError): void {
     this.#refusal ??= error;
     for (const [group, endPause] of this.#pauses) {
       this.#refusedGroups.add(group);
@@ -229,7 +232,7 @@ export class Committer {
       }
     } finally {
       for (const pending of arrived.slice(next)) {
-        if (!pending.isCancelled) pending.entry = backlog.add(pending.client, pending);
+        if (!pending.isCancelled) pending.entry = backlog.add(pending.queueKey, pending);
       }
     }
     while (!backlog.isEmpty && this.#hasRoom(taken))
@@ -241,9 +244,9 @@ export class Committer {
   }
 
   #runAndThrottle(pending: Pending, writer: Writer, taken: Pending[]): void {
-    const { client, isQuick } = pending;
-    if (this.#refusal && this.#refusedGroups.has(client.group)) pending.reject(this.#refusal);
-    else if (isQuick || client === NO_CLIENT) runRequest(pending, writer, taken);
+    const { queueKey, isSinglePut } = pending;
+    if (this.#refusal && this.#refusedGroups.has(queueKey.group)) pending.reject(this.#refusal);
+    else if (isSinglePut || queueKey === NO_CLIENT) runRequest(pending, writer, taken);
     else {
       const { clock } = this.#options;
       const sinceMs = clock.now();
@@ -252,31 +255,31 @@ export class Committer {
       if (ms < SLOW_MS) return;
       const isRepeated = sinceMs - this.#lastSlowEndMs < REPEATED_WITHIN_MS;
       this.#lastSlowEndMs = sinceMs + ms;
-      if (isRepeated) this.#pause(client, Math.min(ms, PAUSE_MS_MAX));
+      if (isRepeated) this.#pause(queueKey, Math.min(ms, PAUSE_MS_MAX));
     }
   }
 
-  #pause(client: QueueKey, ms: number): void {
-    if (this.#refusal) return void this.#refusedGroups.add(client.group);
-    // After a login, a connection's queue stays in its former group. So it is served although its new group is paused.
-    if (this.#pauses.has(client.group)) return;
+  #pause(queueKey: QueueKey, ms: number): void {
+    if (this.#refusal) return void this.#refusedGroups.add(queueKey.group);
+    // The group can be paused already: a connection that has just logged in is still queued under its old group.
+    if (this.#pauses.has(queueKey.group)) return;
     const { clock } = this.#options;
-    const resume = this.#backlog.pause(client);
+    const resume = this.#backlog.pause(queueKey);
     const end = (): void => {
       cancelTimer();
-      this.#pauses.delete(client.group);
+      this.#pauses.delete(queueKey.group);
       resume();
       if (!this.#backlog.isEmpty && !this.#failed) this.#scheduleRound();
     };
     const cancelTimer = clock.wakeAt(clock.now() + ms, end);
-    this.#pauses.set(client.group, end);
+    this.#pauses.set(queueKey.group, end);
   }
 
   #hasRoom(taken: readonly Pending[]): boolean {
     const { length } = taken;
     if (length === 0) return true;
     if (length >= ROUND_REQUESTS_MAX || this.#options.store.isBatchFull) return false;
-    const skipsClock = taken[length - 1]!.isQuick && length % QUICK_REQUESTS_PER_CHECK !== 0;
+    const skipsClock = taken[length - 1]!.isSinglePut && length % PUTS_PER_CLOCK_READ !== 0;
     return skipsClock || !this.#isTurnOver;
   }
 
@@ -303,11 +306,11 @@ export class Committer {
     this.#refusal = refusal;
     for (const pending of taken) pending.reject(lost);
     for (const pending of waiting) pending.reject(refusal);
-    if (isFirst) this.#options.failed(refusal);
+    if (isFirst) this.#options.onFailure(refusal);
   }
 }
 
-/** Gives a request its own group, so that it skips the backlog of its client. For requests that others wait for. */
+/** Gives a request its own group, so that it skips the backlog of its client. Use it for a request that blocks others. */
 export function aheadOfBacklog(options: CallOptions): CallOptions {
   const { client } = options;
   if (!client) return options;

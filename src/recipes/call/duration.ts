@@ -12,7 +12,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** Converts a duration to milliseconds. Accepts small numbers, too, such as the rest of a timeout. */
+/** Converts a duration to milliseconds. `what` names the option in the error. */
 export function parseDuration(duration: Duration, what: string): number {
   const isText = typeof duration === 'string';
   const ms = typeof duration === 'number' ? duration : parseText(String(duration));
@@ -25,7 +25,11 @@ export function parseDuration(duration: Duration, what: string): number {
 }
 
 /** Like `parseDuration`, but refuses a bare number between 0 and `bareNumberMin`: the caller probably meant seconds. */
-export function parseLongDuration(duration: Duration, what: string, bareNumberMin = 1_000): number {
+export function parseDurationStrict(
+  duration: Duration,
+  what: string,
+  bareNumberMin = 1_000,
+): number {
   const ms = parseDuration(duration, what);
   if (typeof duration === 'string' || ms === 0 || ms >= bareNumberMin) return ms;
   const text = `${what}: ${ms} means ${ms} ms; write '${ms}s', or '${ms}ms' if you mean that`;

@@ -1,4 +1,4 @@
-/** Tests many large responses on one connection: all arrive, also if the client reads slowly. */
+/** Tests large requests and responses: all arrive within the memory budget, also if the client reads slowly. */
 import { once } from 'node:events';
 import {
   type ClientHttp2Session,
@@ -149,10 +149,11 @@ describe('a watch from an early revision', () => {
     const { largest, revisions } = await watchAll(false);
     expect(revisions).toEqual([...revisions].sort((a, b) => a - b));
     expect(new Set(revisions).size).toBe(24);
+    // A watch gathers 16 MiB of past events, and one more value.
     expect(largest).toBeLessThanOrEqual(17 * MIB);
   });
 
-  test('does not break the other watches of its stream if the client reads slowly', async () => {
+  test('gets all events on a stream with other watches, although the client reads slowly', async () => {
     await fill(12);
     const session = connectRaw();
     const stream = call(session, 'Watch/Watch');
@@ -171,10 +172,11 @@ describe('a watch from an early revision', () => {
       bytes += (chunk as Buffer).length;
       if (bytes > 12 * MIB + 100_000) break;
     }
+    expect(bytes).toBeGreaterThan(12 * MIB + 100_000);
     expect(session.destroyed).toBe(false);
   });
 
-  test('catches up, beside three others, once the client starts reading', async () => {
+  test('catches up on each of four stalled streams once the client reads', async () => {
     await fill(12);
     const session = connectStalled();
     await once(session, 'connect');
@@ -212,7 +214,7 @@ describe('for a client that reads nothing', () => {
     readonly totalBytes: Promise<number>;
   }
 
-  let begun = 0;
+  let responsesStarted = 0;
 
   function startRead(session: ClientHttp2Session): Read {
     const stream = call(session, 'KV/Range');
@@ -225,12 +227,12 @@ describe('for a client that reads nothing', () => {
     const headersReceived = new Promise<void>((resolve) =>
       stream.once('response', () => resolve()),
     );
-    void headersReceived.then(() => begun++);
+    void headersReceived.then(() => responsesStarted++);
     const totalBytes = new Promise<number>((resolve) => stream.once('close', () => resolve(bytes)));
     return { stream, headersReceived, totalBytes };
   }
 
-  test('new range requests wait until the client reads, and a cancelled one never starts', async () => {
+  test('new range requests wait until the client reads, and cancelling one does not hold up the others', async () => {
     await fill(1);
     const session = connectStalled();
     const first: Read[] = [];
@@ -241,13 +243,13 @@ describe('for a client that reads nothing', () => {
     }
     const later = Array.from({ length: 10 }, () => startRead(session));
     await barrier(session);
-    expect(begun).toBe(8);
+    expect(responsesStarted).toBe(8);
     later.pop()!.stream.close(constants.NGHTTP2_CANCEL);
     await barrier(session);
     startReading(session);
     const sizes = await Promise.all([...first, ...later].map(({ totalBytes }) => totalBytes));
     expect(sizes.every((bytes) => bytes > MIB)).toBe(true);
-    expect(begun).toBe(17);
+    expect(responsesStarted).toBe(17);
   });
 });
 
@@ -267,12 +269,12 @@ test.each([
   });
   await Promise.race(streams.map((stream) => once(stream, 'response')));
   startReading(session);
-  const lengths = streams.map(async (stream) => {
+  const areComplete = streams.map(async (stream) => {
     let bytes = 0;
     for await (const chunk of stream) bytes += (chunk as Buffer).length;
     return bytes > 12 * MIB;
   });
-  expect(await Promise.all(lengths)).toEqual(new Array(10).fill(true));
+  expect(await Promise.all(areComplete)).toEqual(new Array(10).fill(true));
 });
 
 describe('an answer that is larger than the budget for all clients', () => {

@@ -116,7 +116,7 @@ test('a progress request is spread over several event-loop turns and gets one re
   await backend.close();
 });
 
-test('a withdrawn permission ends the watches in several turns, and none reports anything meanwhile', async () => {
+test('revoking a permission cancels the watches over several event-loop turns, and they send no events meanwhile', async () => {
   await using engine = await openMemoryEngine({ clock: new ManualClock() });
   const backend = await openBackend(engine);
   const { access } = backend;
@@ -155,7 +155,7 @@ test('a progress response never has a lower revision than an event already sent'
     return before;
   };
   let newest = 0;
-  const informed = new Set<unknown>();
+  const idsWithProgress = new Set<unknown>();
   for await (const { created, events, header, watchId } of openWatches(backend, {
     finalRequest: { progressRequest: {} },
   })) {
@@ -163,9 +163,10 @@ test('a progress response never has a lower revision than an event already sent'
     if (events?.length) newest = revision;
     if (created || events?.length) continue;
     expect(revision).toBeGreaterThanOrEqual(newest);
-    if (watchId === -1 || informed.add(watchId).size === WATCHES) break;
+    if (watchId === -1 || idsWithProgress.add(watchId).size === WATCHES) break;
   }
   expect(newest).toBeGreaterThan(0);
+  await backend.close();
 });
 
 test('the end of a call closes its watches in several turns', async () => {
@@ -174,11 +175,11 @@ test('the end of a call closes its watches in several turns', async () => {
   let ended = 0;
   const watch: Engine['watch'] = (request, options) =>
     relayWatch(engine.watch(request, options), {
-      convert: (batch) => [batch],
       onEnd: () => ended++,
     });
   const abortController = new AbortController();
-  const answers = openWatches(await openBackend({ ...engine, watch }), { count, abortController });
+  const backend = await openBackend({ ...engine, watch });
+  const answers = openWatches(backend, { count, abortController });
   for (let i = 0; i < count; i++) await answers.next();
   const pending = answers.next().catch(() => {});
   abortController.abort();
@@ -186,9 +187,10 @@ test('the end of a call closes its watches in several turns', async () => {
   expect(ended).toBeLessThan(count);
   await pending;
   expect(ended).toBe(count);
+  await backend.close();
 });
 
-test('a watch is refused if its id cannot be sent back exactly', async () => {
+test('a watch id of 2^53 - 1 or more is refused', async () => {
   await using engine = await openMemoryEngine({ clock: new ManualClock() });
   const backend = await openBackend(engine);
   const answerTo = async (watchId: number): Promise<WatchResponseInit | undefined> => {

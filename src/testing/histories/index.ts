@@ -3,8 +3,8 @@
  * separate entry point, because only this part needs fast-check.
  */
 export {
-  type Agreement,
-  type AgreementOptions,
-  agreeWithModel,
-  describeAgreement,
+  compareWithModel,
+  describeComparison,
+  type ModelComparison,
+  type ModelComparisonOptions,
 } from '../random-histories.ts';
