@@ -37,13 +37,13 @@ export const experiment: Experiment = {
     for (const [name, open, skip] of engines) {
       const failed = await failedCases(open, skip, context);
       const options = { open, histories, length: LENGTH, seed: context.seed };
-      const agreement = await compareWithModel(options);
-      context.log(`${name}: ${failed.length} cases failed; ${describeComparison(agreement)}`);
+      const comparison = await compareWithModel(options);
+      context.log(`${name}: ${failed.length} cases failed; ${describeComparison(comparison)}`);
       results[`${name}: cases passed`] = conformanceCases().length - skipped(skip) - failed.length;
       results[`${name}: cases failed`] = failed.length;
-      results[`${name}: histories that agree`] = agreement.agreed ? agreement.histories : 0;
-      results[`${name}: steps`] = agreement.steps;
-      ok &&= failed.length === 0 && agreement.agreed;
+      results[`${name}: histories that agree`] = comparison.agreed ? comparison.histories : 0;
+      results[`${name}: steps`] = comparison.steps;
+      ok &&= failed.length === 0 && comparison.agreed;
     }
     const control = await testMutants(context);
     return { ok: ok && control.broke === true, results, control };
@@ -78,7 +78,7 @@ async function testMutants(context: Context): Promise<Results> {
   let byCases = 0;
   for (const mutant of MUTANTS) {
     const open = mutated(mutant);
-    const agreement = await compareWithModel({
+    const comparison = await compareWithModel({
       open,
       histories: MUTANT_HISTORIES,
       length: LENGTH,
@@ -86,9 +86,9 @@ async function testMutants(context: Context): Promise<Results> {
       shrink: false,
     });
     const by = await catchingCase(open);
-    if (!agreement.agreed) byHistories++;
+    if (!comparison.agreed) byHistories++;
     if (by !== undefined) byCases++;
-    context.log(`${verdict(agreement)}; ${by ? `case "${by}"` : 'no case'}: ${mutant.bug}`);
+    context.log(`${verdict(comparison)}; ${by ? `case "${by}"` : 'no case'}: ${mutant.bug}`);
   }
   return {
     broke: byHistories === MUTANTS.length && byCases === MUTANTS.length,

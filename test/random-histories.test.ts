@@ -16,17 +16,17 @@ const seed = Date.now() % 2 ** 31;
 describe('random histories', () => {
   it('on the memory engine agree with the model', async () => {
     const options = { open: openMemory, histories: 60, length: 100, seed };
-    const agreement = await compareWithModel(options);
-    expect(agreement.agreed, describeComparison(agreement)).toBe(true);
-    expect([agreement.histories, agreement.steps]).toEqual([60, 6_000]);
+    const comparison = await compareWithModel(options);
+    expect(comparison.agreed, describeComparison(comparison)).toBe(true);
+    expect([comparison.histories, comparison.steps]).toEqual([60, 6_000]);
   });
 
   it('on the file engine, closed and reopened on the way, agree with the model', async () => {
     const folder = await mkdtemp(join(tmpdir(), 'holdfast-histories-'));
     try {
       const options = { open: openFileIn(folder), histories: 10, length: 100, seed };
-      const agreement = await compareWithModel(options);
-      expect(agreement.agreed, describeComparison(agreement)).toBe(true);
+      const comparison = await compareWithModel(options);
+      expect(comparison.agreed, describeComparison(comparison)).toBe(true);
     } finally {
       await rm(folder, { recursive: true, force: true });
     }

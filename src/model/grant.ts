@@ -69,7 +69,7 @@ export interface HeldGrant extends GrantData {
 
 export type GrantLike = HeldGrant | SealedToken;
 
-/** The result of `readGrant`. `locks` and `token` are `undefined` if only the seal contains them. */
+/** The result of `validateGrant`. `locks` and `token` are `undefined` if only the seal contains them. */
 export interface ReadGrant
   extends Omit<HeldGrant, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld' | 'fresh'> {
   readonly ensureHeld?: (() => void) | undefined;
@@ -106,7 +106,7 @@ export function parseGrant(
 }
 
 /** Validates a presented grant. `more` overrides its fields. Errors: `token-invalid`. */
-export function readGrant(
+export function validateGrant(
   grant: GrantLike,
   more: Pick<GrantData, 'order' | 'holder'> = {},
 ): ReadGrant {

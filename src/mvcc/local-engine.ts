@@ -146,7 +146,7 @@ export class LocalEngine {
       requestBytesMax: limits.requestBytesMax,
       clock,
       yieldToEventLoop,
-      prepare: (writer) => this.#space.trim(writer),
+      onRoundStart: (writer) => this.#space.trim(writer),
       publish: (next, revisions) => {
         this.#hub.publish(next, revisions);
         if (revisions.length === 0) return;

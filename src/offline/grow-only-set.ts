@@ -15,7 +15,7 @@ export class GrowOnlySet implements Iterable<string> {
   static parse(text: string): GrowOnlySet {
     const elements = parseJson(text);
     if (isStringArray(elements)) return new GrowOnlySet(elements);
-    throw corrupt();
+    throw corruptSetError();
   }
 
   get size(): number {
@@ -62,10 +62,10 @@ export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
-    throw corrupt();
+    throw corruptSetError();
   }
 }
 
-export function corrupt(): HoldfastError {
+export function corruptSetError(): HoldfastError {
   return new HoldfastError('corrupt', 'this is not the text of such a set');
 }

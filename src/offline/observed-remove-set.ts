@@ -20,12 +20,18 @@ import { toHex } from '../base/bytes.ts';
 import { systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { checkElement, corrupt, GrowOnlySet, isStringArray, parseJson } from './grow-only-set.ts';
+import {
+  checkElement,
+  corruptSetError,
+  GrowOnlySet,
+  isStringArray,
+  parseJson,
+} from './grow-only-set.ts';
 
 /** For each actor, the highest addition number that a copy has seen. */
 type VersionVector = Map<string, number>;
 
-/** The additions of one element that no copy has removed yet: actor and number. At most one for each actor. */
+/** The additions of one element that this copy does not know to be removed: actor and number. At most one for each actor. */
 type Additions = ReadonlyMap<string, number>;
 
 export interface ObservedRemoveSetOptions {
@@ -46,8 +52,9 @@ export class ObservedRemoveSet implements Iterable<string> {
   }
 
   /**
-   * Loads a set that `String(set)` has saved, and keeps its actor. Change the result only if `text` is the latest save
-   * of this machine. Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
+   * Loads a set that `String(set)` has saved, and keeps its actor. Modify the returned set only if `text` is the last
+   * state that this machine saved.
+   * Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
    */
   static parse(text: string, options?: ObservedRemoveSetOptions): ObservedRemoveSet {
     const saved = parseJson(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
@@ -60,7 +67,7 @@ export class ObservedRemoveSet implements Iterable<string> {
         (one) => Array.isArray(one) && typeof one[0] === 'string' && isActorCounterList(one[1]),
       ) &&
       isStringArray(revoked);
-    if (!isValid) throw corrupt();
+    if (!isValid) throw corruptSetError();
     const set = new ObservedRemoveSet(options);
     set.#actor = actor;
     for (const [name, number] of seen) set.#seen.set(name, number);
@@ -97,7 +104,10 @@ export class ObservedRemoveSet implements Iterable<string> {
     this.#elements.delete(element);
   }
 
-  /** Errors: `conflict` if it detects that two copies have used one actor; see `parse`. This copy is unchanged then. */
+  /**
+   * Takes a new actor if `other` shows that this copy was restored from a backup.
+   * Errors: `conflict` if it detects that two copies have used one actor; see `parse`. This copy is unchanged then.
+   */
   merge(other: ObservedRemoveSet): void {
     const merged = this.#mergedElements(other);
     // The other copy has seen additions of ours that we do not know, so we were restored from a backup.
@@ -175,7 +185,7 @@ function checkNoReusedNumbers(...copies: readonly ReadonlyMap<string, Additions>
     for (const addition of additions) {
       const name = addition.join();
       if ((elementOf.get(name) ?? element) !== element) {
-        const text = `two copies of this set use the same actor id "${addition[0]}": discard one, after you have added its elements to a new set and repeated its revocations`;
+        const text = `two copies of this set use the same actor id "${addition[0]}": add the elements of one copy to a new set, repeat its revocations there, and use the new set in its place`;
         throw new HoldfastError('conflict', text);
       }
       elementOf.set(name, element);

@@ -151,7 +151,7 @@ describe('a set with add and remove', () => {
     const [one, two] = [ObservedRemoveSet.parse(text), ObservedRemoveSet.parse(text)];
     one.add('a');
     two.add('b');
-    expect(() => one.merge(two)).toThrow('added its elements to a new set');
+    expect(() => one.merge(two)).toThrow('add the elements of one copy to a new set');
     // The advice of the error helps.
     const replacement = new ObservedRemoveSet();
     for (const kept of two) replacement.add(kept);

@@ -6,7 +6,7 @@
  * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
  */
 import { HoldfastError } from '../model/errors.ts';
-import { formatGrant, parseGrant, readGrant } from '../model/grant.ts';
+import { formatGrant, parseGrant, validateGrant } from '../model/grant.ts';
 import { formatToken, type Token } from '../model/token.ts';
 
 export interface ShareInit {
@@ -46,7 +46,7 @@ export class Share {
    */
   static resume(text: string, { used }: { readonly used: number }): Share {
     const data = parseGrant(text);
-    const { locks, token, authorityName, holder, ensureHeld } = readGrant(data);
+    const { locks, token, authorityName, holder, ensureHeld } = validateGrant(data);
     ensureHeld?.();
     const { size } = data as { readonly size?: unknown };
     const [lock] = locks ?? [];

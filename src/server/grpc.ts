@@ -126,8 +126,8 @@ class GrpcCall implements Call, Credentials {
     return this.#call.whenAnswersRead();
   }
 
-  countUntilEnd(bytes: number): boolean {
-    return this.#call.countUntilEnd(bytes);
+  tryReserveBytes(bytes: number): boolean {
+    return this.#call.tryReserveBytes(bytes);
   }
 
   get signal(): AbortSignal {

@@ -64,7 +64,7 @@ function send(user: string, method: Method, request: object): Promise<unknown> {
     address: '',
     signal: new AbortController().signal,
     countAnswerBytes: () => {},
-    countUntilEnd: () => true,
+    tryReserveBytes: () => true,
     header: () => undefined,
     connection: { onEnd: () => () => {} },
     queueKey: { group: user, member: {} },

@@ -66,7 +66,7 @@ function callOf(user: string): Call {
     signal: new AbortController().signal,
     connection: {},
     queueKey,
-    countUntilEnd: () => true,
+    tryReserveBytes: () => true,
   };
   return call as unknown as Call;
 }

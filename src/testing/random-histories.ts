@@ -49,6 +49,7 @@ export async function compareWithModel(options: ModelComparisonOptions): Promise
   let steps = 0;
   let failed = false;
   const property = fc.asyncProperty(new HistoryArbitrary(length), async (history) => {
+    // Runs during shrinking are not counted.
     if (!failed) {
       histories++;
       steps += history.length;
@@ -124,11 +125,15 @@ const backOrCompacted = fc.oneof(
 /** -1 is a lease that was never granted, 0 is no lease, and n is the nth granted lease. */
 const lease = fc.integer({ min: -1, max: 5 });
 
+/** Special values of `to` in a range. */
+const SINGLE_KEY = -1;
+const TO_PREFIX_END = KEY_COUNT;
+
 const range: fc.Arbitrary<RangeStep> = fc.record({
   from: key,
   to: fc.oneof(
-    { weight: 4, arbitrary: fc.constant(-1) },
-    { weight: 3, arbitrary: fc.constant(KEY_COUNT) },
+    { weight: 4, arbitrary: fc.constant(SINGLE_KEY) },
+    { weight: 3, arbitrary: fc.constant(TO_PREFIX_END) },
     { weight: 3, arbitrary: key },
   ),
 });
@@ -159,7 +164,7 @@ const put: fc.Arbitrary<PutStep> = fc.record({
   ignoreLease: flag(8),
 });
 
-/** The puts of a burst run in any order, so they omit the options that need an existing key. */
+/** Concurrent puts may be applied in any order, so they omit the options that need an existing key. */
 const plainPut: fc.Arbitrary<PutStep> = put.map((step) => ({
   ...step,
   ignoreValue: false,
@@ -173,7 +178,7 @@ const remove: fc.Arbitrary<DeleteStep> = fc
 /** Checks whether a key exists, like most real transactions. */
 const existence: fc.Arbitrary<CompareStep> = fc.record({
   from: key,
-  to: fc.constant(-1),
+  to: fc.constant(SINGLE_KEY),
   target: fc.constantFrom('version', 'create'),
   result: fc.constantFrom('=', '!='),
   value: fc.constant(0),

@@ -68,6 +68,7 @@ test('a refused edit of several files locks none of them', () => {
 
 test('an edit whose file cannot be locked is refused, but not the end of a session', () => {
   expect(hook({ tool_input: { path: 'a' } }, '--tll', '5m').code).toBe(2);
+  expect(hook({ session_id: 'ada' }, '--tll', '5m').code).toBe(1);
   expect(hook({ session_id: 'ada' }, '--url', 'ftp://locks')).toMatchObject({
     code: 1,
     said: expect.stringContaining('stay locked'),

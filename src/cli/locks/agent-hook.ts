@@ -1,15 +1,15 @@
 /**
  * `holdfast agent-hook`: keeps coding agents that share files from editing the same one.
  *
- * Agents run it before each edit. It takes the lock of the file, or renews it, and detaches it, because the lock must
- * outlive this process. The locks are its only record of earlier edits.
+ * Agents run the hook before each edit. It locks the file, or renews that lock. The lock is detached, so that it outlives
+ * this process. The hook keeps no other state.
  */
 import { realpathSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { systemClock as clock } from '../../base/node/system.ts';
 import type { Client } from '../../client.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LeaseId } from '../../model/transaction.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import type { ClaimStatus } from '../../recipes/line/inspect.ts';
@@ -33,7 +33,7 @@ export const command: Command = {
 
   holdfast agent-hook                                   run by agents; docs/agents.md shows how to configure them
 
-  --ttl DURATION    how long a file stays locked after an edit, at most until its agent ends        (${TTL})
+  --ttl DURATION    how long a file stays locked after an edit, unless the agent ends first         (${TTL})
 ${URL_USAGE}
 
 Reads the event of a hook from standard input, as JSON. Before a tool call, it locks the files that the call names, or refuses the
@@ -50,8 +50,10 @@ call with exit code ${REFUSED} and the reason on standard error. At the end of a
       process.exit(fail(`no answer in ${HOOK_TIMEOUT_MS / 1_000} s`)),
     );
     try {
+      // The event comes first, because it decides the exit code for a wrong option.
+      event = process.stdin.isTTY ? undefined : await readEvent();
       const { values } = parseArgs({ args: [...args], options: CLIENT_OPTIONS });
-      event = await readEvent();
+      if (!event) throw invalidArgument('there is no JSON on standard input.');
       await handle(event, values);
       return 0;
     } catch (error) {
@@ -99,7 +101,7 @@ function toolInputOf({ tool_input, toolArgs }: HookEvent): unknown {
 }
 
 /** Some agents leave the pipe open, so this does not wait for its end. */
-async function readEvent(): Promise<HookEvent> {
+async function readEvent(): Promise<HookEvent | undefined> {
   let input = '';
   for await (const part of process.stdin.setEncoding('utf8')) {
     input += part;
@@ -110,18 +112,18 @@ async function readEvent(): Promise<HookEvent> {
       // The rest has not arrived yet.
     }
   }
-  throw new HoldfastError('invalid-argument', 'there is no JSON on standard input.');
+  return undefined;
 }
 
 /** The holder name is the id of the agent session, or `session/agent` for a subagent. */
 function holderOf({ session_id, sessionId, conversation_id, agent_id }: HookEvent): string {
   const session = session_id ?? sessionId ?? conversation_id;
-  if (!session) throw new HoldfastError('invalid-argument', 'the event has no session_id.');
+  if (!session) throw invalidArgument('the event has no session_id.');
   return agent_id ? `${session}/${agent_id}` : session;
 }
 
-function isSelfOrSubagent(holder: string | undefined, agent: string | undefined): boolean {
-  return `${holder}/`.startsWith(`${agent}/`);
+function isSelfOrSubagent(candidate: string | undefined, parent: string | undefined): boolean {
+  return `${candidate}/`.startsWith(`${parent}/`);
 }
 
 const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
@@ -155,8 +157,8 @@ function lockOf(hf: Client, path: string): Lock {
 }
 
 /**
- * Returns the claim of this agent, or of its parent agent. Errors: `not-acquired` if another agent has
- * the file.
+ * Returns the claim of this agent, or of its parent agent, or `undefined` if the file is free.
+ * Errors: `not-acquired` if another agent has the file.
  */
 async function ownClaimOrThrow(hf: Client, path: string): Promise<ClaimStatus | undefined> {
   const { holder: claim } = await lockOf(hf, path).inspect({ wait: CALL_TIMEOUT });
@@ -223,5 +225,5 @@ async function releaseAll(hf: Client, holder: string): Promise<void> {
 /** Written for a language model, which knows nothing of locks, and may look for a way around a refusal. */
 function refusal(path: string, { holder = 'unknown', ttlLeftMs = 0 }: ClaimStatus): string {
   const until = new Date(clock.wall() + ttlLeftMs).toISOString().slice(11, 16);
-  return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit of that agent extends the time. Do not change the file in another way. Go on with other work and retry this edit later. Read the file again first, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
+  return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit by that agent extends the lock. Do not change the file in another way. Go on with other work and retry this edit later. Read the file again first, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
 }

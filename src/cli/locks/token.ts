@@ -1,6 +1,6 @@
 /** `holdfast token`: prints the fencing token of a lock, for scripts that show it to a guard. */
 import { parseArgs } from 'node:util';
-import { parseGrant, readGrant } from '../../model/grant.ts';
+import { parseGrant, validateGrant } from '../../model/grant.ts';
 import { formatToken, parseToken, type Token, tokenEra } from '../../model/token.ts';
 import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
@@ -32,7 +32,7 @@ one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`,
 };
 
 function tokenIn(grant: string): Token {
-  return parseToken(readGrant(parseGrant(grant)).token);
+  return parseToken(validateGrant(parseGrant(grant)).token);
 }
 
 async function tokensOf(name: string, url: string | undefined): Promise<Token[]> {

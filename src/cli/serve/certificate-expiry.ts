@@ -3,23 +3,23 @@ import { X509Certificate } from 'node:crypto';
 import type { TlsOptions } from 'node:tls';
 
 /** The validity period of a file, and the command-line option that names the file. */
-export interface Validity {
+export interface ValidityPeriod {
   readonly option: string;
   readonly fromMs: number;
   readonly untilMs: number;
 }
 
-export function validitiesOf({ cert, crl }: TlsOptions): readonly Validity[] {
+export function validityPeriods({ cert, crl }: TlsOptions): readonly ValidityPeriod[] {
   const { validFrom, validTo } = new X509Certificate(cert as Buffer);
   const own = { option: '--cert', fromMs: Date.parse(validFrom), untilMs: Date.parse(validTo) };
-  return [own, ...[crl ?? []].flat().flatMap((list) => crlValidity(String(list)))];
+  return [own, ...[crl ?? []].flat().flatMap((list) => crlPeriod(String(list)))];
 }
 
 /**
- * Node.js cannot parse revocation lists, so this searches the DER bytes for `thisUpdate` and `nextUpdate`. No other two
- * timestamps are separated by just a tag byte and a length byte.
+ * Node.js cannot parse revocation lists, so this searches the DER bytes for `thisUpdate` and `nextUpdate`. They are the
+ * only adjacent timestamps in the list. The `..` matches the tag and the length of the second.
  */
-function crlValidity(pem: string): readonly Validity[] {
+function crlPeriod(pem: string): readonly ValidityPeriod[] {
   const [, base64 = ''] = /-----BEGIN X509 CRL-----([^-]*)/.exec(pem) ?? [];
   const der = Buffer.from(base64, 'base64').toString('latin1');
   const [, from, until] = /(\d{12}|\d{14})Z..(\d{12}|\d{14})Z/s.exec(der) ?? [];
@@ -34,8 +34,11 @@ function parseTime(digits: string): number {
 }
 
 /** Returns a warning for each file that has expired, or has less than a tenth of its period left. */
-export function expiryWarnings(validities: readonly Validity[], wallMs: number): readonly string[] {
-  return validities
+export function expiryWarnings(
+  periods: readonly ValidityPeriod[],
+  wallMs: number,
+): readonly string[] {
+  return periods
     .filter(({ fromMs, untilMs }) => untilMs - wallMs < (untilMs - fromMs) / 10)
     .map(({ option, untilMs }) => {
       const verb = wallMs < untilMs ? 'expires' : 'expired';

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptionDependencies } from '../command.ts';
 import { readFile } from '../read-file.ts';
-import { expiryWarnings, validitiesOf } from './certificate-expiry.ts';
+import { expiryWarnings, validityPeriods } from './certificate-expiry.ts';
 
 /** The options of `holdfast serve` that concern TLS. */
 export interface CertificateFiles {
@@ -64,7 +64,7 @@ export function followCertificates(
   if (!used) return () => {};
   let known = fingerprint(used);
   let reported = '';
-  let periods = validitiesOf(used);
+  let periods = validityPeriods(used);
   let warnings: readonly string[] = [];
   const warn = (): void => {
     const found = expiryWarnings(periods, clock.wall());
@@ -78,7 +78,7 @@ export function followCertificates(
       if (found !== known) {
         createSecureContext(tls);
         known = found;
-        periods = validitiesOf(tls);
+        periods = validityPeriods(tls);
         onChange(tls);
       }
       reported = '';

@@ -17,7 +17,7 @@ import {
   type Table,
   type TableReader,
 } from '../../mvcc/table.ts';
-import { commitFailed } from '../../mvcc/write/committer.ts';
+import { storeStoppedError } from '../../mvcc/write/committer.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import type { Pace } from './checkpoint/format.ts';
@@ -272,7 +272,7 @@ export class FileStore implements Store {
     try {
       commit.run(this.#open);
     } catch (error) {
-      this.#stop(commitFailed(error));
+      this.#stop(storeStoppedError(error));
     } finally {
       this.#isEvaluating = false;
     }

@@ -105,7 +105,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
   });
 
   test('agrees with the model on random histories', async () => {
-    const agreement = await compareWithModel({
+    const comparison = await compareWithModel({
       open: async () => {
         const engine = await open({ schema: freshSchema() });
         return { engine, prefix: utf8('m/'), dispose: () => engine.close() };
@@ -115,7 +115,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
       seed: 5,
       shrink: false,
     });
-    expect(agreement.agreed, describeComparison(agreement)).toBe(true);
+    expect(comparison.agreed, describeComparison(comparison)).toBe(true);
   });
 
   test('runs no operator that another role has created', async () => {
@@ -123,7 +123,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     const connectionString = server.url.replace(/postgres$/, 'planted');
     const planted = new pg.Pool({ connectionString, connectionTimeoutMillis: 10_000 });
     await planted.query(PLANT_OPERATORS);
-    const agreement = await compareWithModel({
+    const comparison = await compareWithModel({
       open: async () => {
         const engine = await open({ pool: planted, schema: freshSchema() });
         return { engine, prefix: utf8('m/'), dispose: () => engine.close() };
@@ -134,7 +134,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
       shrink: false,
     });
     await planted.end();
-    expect(agreement.agreed, describeComparison(agreement)).toBe(true);
+    expect(comparison.agreed, describeComparison(comparison)).toBe(true);
   });
 
   test('does not use a schema that another role has created first', async () => {

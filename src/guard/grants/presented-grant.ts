@@ -6,7 +6,7 @@ import {
   type HeldGrant,
   parseGrant,
   type ReadGrant,
-  readGrant,
+  validateGrant,
 } from '../../model/grant.ts';
 import { isSealed } from '../../model/seal.ts';
 
@@ -43,12 +43,12 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const { grant } = withOptions(own.grant);
   const { order = own.order, holder = own.holder, fresh = own.fresh } = added;
   if (typeof grant !== 'string') {
-    const read = readGrant(grant as GrantLike, { order, holder });
+    const read = validateGrant(grant as GrantLike, { order, holder });
     return Object.assign(read, { fresh: fresh ?? (grant as HeldGrant).fresh });
   }
   // A sealed token. Its content counts only after the signature is verified. The options are validated now, with a
   // dummy grant.
-  const checked = readGrant({ lock: '-', token: 1 }, { order, holder });
+  const checked = validateGrant({ lock: '-', token: 1 }, { order, holder });
   return { ...checked, locks: undefined, token: undefined, seal: grant, fresh };
 }
 

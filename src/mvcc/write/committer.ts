@@ -3,8 +3,8 @@
  * durable, the next one is evaluated on the resulting state. If a round cannot take all requests, clients are served
  * round-robin, so that one client with many requests does not delay the others.
  *
- * If slow requests repeat, the client group that sent one is paused for as long as the request took. This keeps the
- * event loop free for other groups.
+ * A request is slow if it takes `SLOW_MS` or longer; single puts are not timed. If one slow request soon follows another,
+ * its client group is paused for as long as it took. This keeps the event loop free for other groups.
  *
  * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals also wait for the
  * commit, because they may depend on a change that is not durable yet. If a round fails, the outcome of its
@@ -31,10 +31,7 @@ const PUTS_PER_CLOCK_READ = 8;
 /** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
 const SLOW_MS = 10;
 const PAUSE_MS_MAX = 250;
-/**
- * A pause requires an earlier slow request, of any group, that ended within this time. A single slow request may be
- * due to a garbage collection.
- */
+/** A single slow request may be a garbage collection. Two within this time, from any groups, cause a pause. */
 const REPEATED_WITHIN_MS = 1_000;
 
 /** The queue key for requests without a client. They share one queue, so they stay in order. */
@@ -65,7 +62,7 @@ interface Round {
 export interface CommitterOptions {
   readonly store: Store;
   readonly state: State;
-  /** The first round raises the revision to this, if it is lower. */
+  /** A lower revision of the store is raised to this one in the first round. */
   readonly revisionMin?: Revision;
   readonly leases: LeaseRegister;
   readonly requestBytesMax?: number;
@@ -73,7 +70,7 @@ export interface CommitterOptions {
   /** Resolves after the event loop has run. */
   readonly yieldToEventLoop: () => Promise<void>;
   /** Called at the start of each round, before its requests are evaluated. */
-  readonly prepare?: (writer: Writer) => void;
+  readonly onRoundStart?: (writer: Writer) => void;
   /** Called when a round is durable, before its requests are answered. */
   readonly publish: (state: State, revisions: readonly RevisionChanges[]) => void;
   /** Called once, when a round has failed. */
@@ -98,7 +95,7 @@ export class Committer {
   /** A scheduled round that has not taken its requests yet. */
   #scheduledRound: Promise<void> | undefined;
   #latestRound: Promise<void> = Promise.resolve();
-  /** When the event loop must run again. `undefined` if there was no round since it last ran. */
+  /** The deadline for yielding to the event loop. Set by the first round after each yield. */
   #turnEndMs: number | undefined;
   #refusal: HoldfastError | undefined;
   #failed = false;
@@ -112,8 +109,8 @@ export class Committer {
 
   /**
    * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a promise, the
-   * answer also waits for that promise. If `work` throws a HoldfastError, it must leave keys and leases unchanged.
-   * Before it throws, `work` may still compact history or set an alarm.
+   * answer also waits for that promise. If `work` throws a HoldfastError, it must not have changed keys or
+   * leases. It may have compacted history or set an alarm.
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,
@@ -122,7 +119,7 @@ export class Committer {
   ): Promise<T> {
     if (this.#refusal) return Promise.reject(this.#refusal);
     if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
-    // Not `deferred`, which would allocate one more object for each request.
+    // Avoids the helper `deferred()`, to save one allocation per request.
     let pending!: Pending;
     const answer = new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
@@ -210,7 +207,7 @@ export class Committer {
     const isBehind = revision < revisionMin;
     const state = isBehind ? { ...this.#state, revision: revisionMin } : this.#state;
     const writer = new Writer(table, state, leases, this.#limit);
-    this.#options.prepare?.(writer);
+    this.#options.onRoundStart?.(writer);
     this.#take(writer, taken);
     if (!this.#backlog.isEmpty) this.#scheduleRound();
     if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));
@@ -293,7 +290,7 @@ export class Committer {
   }
 
   #fail(cause: unknown, taken: readonly Pending[]): void {
-    const failure = commitFailed(cause);
+    const failure = storeStoppedError(cause);
     const refusal = withOutcome(failure, 'rejected');
     const lost = withOutcome(failure, 'unknown');
     const waiting = this.#arrived;
@@ -310,7 +307,7 @@ export class Committer {
   }
 }
 
-/** Gives a request its own group, so that it skips the backlog of its client. Use it for a request that blocks others. */
+/** Lets an urgent request skip the backlog of its client group, by queueing it under another group name. */
 export function aheadOfBacklog(options: CallOptions): CallOptions {
   const { client } = options;
   if (!client) return options;
@@ -318,7 +315,7 @@ export function aheadOfBacklog(options: CallOptions): CallOptions {
 }
 
 /** The error of a store that has stopped. An exception other than a HoldfastError is a fault in the software. */
-export function commitFailed(error: unknown): HoldfastError {
+export function storeStoppedError(error: unknown): HoldfastError {
   if (HoldfastError.is(error)) return error;
   return new HoldfastError(
     'internal',

@@ -24,15 +24,15 @@ export function parseDuration(duration: Duration, what: string): number {
   throw new HoldfastError('invalid-argument', `${what}: expected ${expected}, got ${got}`);
 }
 
-/** Like `parseDuration`, but refuses a bare number between 0 and `bareNumberMin`: the caller probably meant seconds. */
+/** Like `parseDuration`, but refuses a bare number between 0 and `unitRequiredBelowMs`: the caller probably meant seconds. */
 export function parseDurationStrict(
   duration: Duration,
   what: string,
-  bareNumberMin = 1_000,
+  unitRequiredBelowMs = 1_000,
 ): number {
   const ms = parseDuration(duration, what);
-  if (typeof duration === 'string' || ms === 0 || ms >= bareNumberMin) return ms;
-  const text = `${what}: ${ms} means ${ms} ms; write '${ms}s', or '${ms}ms' if you mean that`;
+  if (typeof duration === 'string' || ms === 0 || ms >= unitRequiredBelowMs) return ms;
+  const text = `${what}: ${ms} means ${ms} ms; write '${ms}s' for seconds or '${ms}ms' for milliseconds`;
   throw new HoldfastError('invalid-argument', text);
 }
 

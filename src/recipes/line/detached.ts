@@ -14,7 +14,7 @@ import {
   type GrantRecord,
   ORDERS_PER_HOLDER,
   parseGrant,
-  readGrant,
+  validateGrant,
 } from '../../model/grant.ts';
 import { tokenRevision } from '../../model/token.ts';
 import type { KeyValue, LeaseId } from '../../model/transaction.ts';
@@ -34,7 +34,7 @@ export function parseDetached(text: string): DetachedGrant {
   // Callers often pass the name of the lock by mistake.
   const parsed = /^\{/.test(text) ? (parseGrant(text) as Partial<DetachedGrant>) : {};
   if (typeof parsed.key === 'string' && parsed.order) {
-    readGrant(parsed as DetachedGrant);
+    validateGrant(parsed as DetachedGrant);
     return parsed as DetachedGrant;
   }
   const message =

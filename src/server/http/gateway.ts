@@ -128,7 +128,7 @@ export class Gateway {
       certificate: certificateName(tls),
       countAnswerBytes: (bytes) =>
         exchange.countAnswerBytes(this.#options.budget.sizeOfAnswer(bytes)),
-      countUntilEnd: (bytes) => exchange.countRequestBytes(bytes),
+      tryReserveBytes: (bytes) => exchange.countRequestBytes(bytes),
       header: (name) => exchange.header(name),
     };
   }

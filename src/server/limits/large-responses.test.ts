@@ -1,4 +1,4 @@
-/** Tests large requests and responses: all arrive within the memory budget, also if the client reads slowly. */
+/** Tests that large requests and responses arrive completely, even with a slow reader or a small memory budget. */
 import { once } from 'node:events';
 import {
   type ClientHttp2Session,
@@ -44,7 +44,7 @@ function clientOf(messageBytesMax: number): GrpcClient {
   return client;
 }
 
-/** Writes directly to the engine, because these tests are only about responses. */
+/** Writes values of 1 MiB directly to the engine. */
 async function fill(keys: number): Promise<void> {
   for (let i = 0; i < keys; i++) {
     await engine.txn({ success: [{ type: 'put', key: utf8(`k/${i}`), value: VALUE }] });
@@ -149,7 +149,7 @@ describe('a watch from an early revision', () => {
     const { largest, revisions } = await watchAll(false);
     expect(revisions).toEqual([...revisions].sort((a, b) => a - b));
     expect(new Set(revisions).size).toBe(24);
-    // A watch gathers 16 MiB of past events, and one more value.
+    // A batch of past events ends after 16 MiB, so it can exceed that by one value.
     expect(largest).toBeLessThanOrEqual(17 * MIB);
   });
 
@@ -180,12 +180,12 @@ describe('a watch from an early revision', () => {
     await fill(12);
     const session = connectStalled();
     await once(session, 'connect');
-    const created = encodeFramed(WatchRequest, {
+    const framedRequest = encodeFramed(WatchRequest, {
       createRequest: { key, rangeEnd, startRevision: 1 },
     });
     const received = Array.from({ length: 4 }, () => {
       const stream = call(session, 'Watch/Watch');
-      stream.write(created);
+      stream.write(framedRequest);
       let bytes = 0;
       return new Promise<void>((resolve) => {
         stream.on('data', (chunk: Buffer) => {
@@ -236,7 +236,7 @@ describe('for a client that reads nothing', () => {
     await fill(1);
     const session = connectStalled();
     const first: Read[] = [];
-    // The server holds a little more than 8 MiB of unread responses.
+    // Eight unread responses of just over 1 MiB exceed the limit of 8 MiB, so later requests wait.
     for (let i = 0; i < 8; i++) {
       first.push(startRead(session));
       await first[i]!.headersReceived;
@@ -339,7 +339,7 @@ test('a put is answered while a long range stream on the same connection is unre
 test.each(['cancels its stalled streams', 'closes its connection'])(
   'queued range streams do not all start at once when the client %s',
   async (how) => {
-    const WAITING = 300;
+    const QUEUED_READS = 300;
     await fill(1);
     let reads = 0;
     const { reads: service } = server.backend;
@@ -361,19 +361,19 @@ test.each(['cancels its stalled streams', 'closes its connection'])(
     await once(session, 'connect');
     const unread: ClientHttp2Stream[] = [];
     // Send reads until one of them has to wait.
-    while (reads === unread.length && unread.length < WAITING) {
+    while (reads === unread.length && unread.length < QUEUED_READS) {
       unread.push(read());
       await settle();
     }
-    for (let i = 0; i < WAITING; i++) read();
+    for (let i = 0; i < QUEUED_READS; i++) read();
     await settle();
     const before = reads;
-    expect(before).toBeLessThan(WAITING / 2);
+    expect(before).toBeLessThan(QUEUED_READS / 2);
 
     if (how === 'closes its connection') session.destroy();
     else for (const stream of unread) stream.close(constants.NGHTTP2_CANCEL);
     await pause(1_000);
 
-    expect(reads - before).toBeLessThan(WAITING / 2);
+    expect(reads - before).toBeLessThan(QUEUED_READS / 2);
   },
 );

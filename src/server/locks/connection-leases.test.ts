@@ -42,7 +42,7 @@ beforeEach(async () => {
     },
     queueKey: { group: '', member: {} },
     countAnswerBytes: () => {},
-    countUntilEnd: () => true,
+    tryReserveBytes: () => true,
     header: () => undefined,
   };
 });

@@ -20,7 +20,7 @@ const call: Call = {
   connection: { onEnd: () => () => {} },
   queueKey: { group: '', member: {} },
   countAnswerBytes: () => {},
-  countUntilEnd: () => true,
+  tryReserveBytes: () => true,
   header: () => undefined,
 };
 

@@ -94,7 +94,7 @@ test('each turn of the event loop begins one transaction with many operations', 
     identity: {},
     queueKey: QUEUE_KEY,
     signal,
-    countUntilEnd: () => true,
+    tryReserveBytes: () => true,
   } as unknown as Call;
   const send = (operations: number): unknown => {
     const requestRange = { key: utf8('a') };
@@ -121,7 +121,11 @@ test('a transaction with many operations does not wait if its caller has no logi
   );
   const { path } = KVService.Txn;
   const txn = kvService(backend).find(({ method }) => method.path === path)!;
-  const call = { identity: {}, queueKey: QUEUE_KEY, countUntilEnd: () => true } as unknown as Call;
+  const call = {
+    identity: {},
+    queueKey: QUEUE_KEY,
+    tryReserveBytes: () => true,
+  } as unknown as Call;
   const success = Array.from({ length: 1_000 }, () => ({ requestRange: { key: utf8('a') } }));
   const wanted = encode(KVService.Txn.request, { success });
   const send = (): unknown => txn.run(decode(KVService.Txn.request, wanted) as never, call);

@@ -45,7 +45,7 @@ async function* openWatches(
     signal: abortController.signal,
     queueKey: { group: '', member: {} },
     countAnswerBytes: () => {},
-    countUntilEnd: () => true,
+    tryReserveBytes: () => true,
   } as unknown as Call;
   const { request } = WatchService.Watch;
   const decoded = (init: object): object => decode(request, encode(request, init)) as object;
@@ -65,7 +65,7 @@ async function* openWatches(
   }
 }
 
-/** Returns the largest increase of `count` in one turn of the event loop, measured until it reaches `WATCHES`. */
+/** Waits until `count()` reaches `WATCHES`. Returns its largest increase in one event-loop turn. */
 async function mostInOneTurn(count: () => number): Promise<number> {
   let most = 0;
   for (let before = count(); before < WATCHES; ) {
@@ -136,6 +136,7 @@ test('revoking a permission cancels the watches over several event-loop turns, a
   })();
   while (created < WATCHES) await nextTurn();
   const changing = access.change((state) => users.revokeRole(state, 'ann', 'root'));
+  // Waits on microtasks, so that no event-loop turn passes.
   while (access.state.users.get('ann')!.roles.length > 0) await Promise.resolve();
   const writing = engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
   expect(await mostInOneTurn(() => ended)).toBeLessThan(WATCHES / 4);
@@ -163,13 +164,14 @@ test('a progress response never has a lower revision than an event already sent'
     if (events?.length) newest = revision;
     if (created || events?.length) continue;
     expect(revision).toBeGreaterThanOrEqual(newest);
-    if (watchId === -1 || idsWithProgress.add(watchId).size === WATCHES) break;
+    idsWithProgress.add(watchId);
+    if (watchId === -1 || idsWithProgress.size === WATCHES) break;
   }
   expect(newest).toBeGreaterThan(0);
   await backend.close();
 });
 
-test('the end of a call closes its watches in several turns', async () => {
+test('when a call ends, closing its watches is spread over several event-loop turns', async () => {
   await using engine = await openMemoryEngine({ clock: new ManualClock() });
   const count = 2_500;
   let ended = 0;
