@@ -23,16 +23,11 @@ export interface CopyOptions {
   /** Allow a target that has keys already. Those with the same name are overwritten. */
   readonly intoNonEmpty?: boolean | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** Called after each step. */
-  readonly onProgress?: ((progress: CopyProgress) => void) | undefined;
 }
 
-export interface CopyProgress {
+export interface Copied {
   readonly keys: number;
   readonly leases: number;
-}
-
-export interface Copied extends CopyProgress {
   /** Revision and era of the source. */
   readonly source: Header;
   /** Revision and era of the target after the copy. Its era is above that of the source. */
@@ -43,7 +38,7 @@ const PAGE = 500;
 const ZERO: Bytes = Uint8Array.of(0);
 
 export async function copy(from: Engine, to: Engine, options: CopyOptions = {}): Promise<Copied> {
-  const { signal, onProgress = () => {} } = options;
+  const { signal } = options;
   const call = { signal };
   const before = await to.range({ key: ZERO, end: ZERO, limit: 3, keysOnly: true }, call);
   if (before.kvs.some(isUserData) && !options.intoNonEmpty) {
@@ -56,14 +51,12 @@ export async function copy(from: Engine, to: Engine, options: CopyOptions = {}):
 
   const kvs = await readAll(from, source.revision, signal);
   const leases = await copyLeases(from, to, kvs, signal);
-  onProgress({ keys: 0, leases: leases.size });
   let keys = 0;
   for (const creation of groupByCreation(kvs)) {
     for (const part of splitByLimits(creation, to.capabilities)) {
       await to.txn({ success: part.map((kv) => toPut(kv, leases)) }, call);
       keys += part.length;
     }
-    onProgress({ keys, leases: leases.size });
   }
   await ensureUnchanged(from, source, signal);
   const { header: target } = await to.status(call);
