@@ -13,9 +13,13 @@ const FIRST = [
   /./,
 ];
 
+/** `prove mutants` lists its test files in this variable, in the order in which they should run. */
+const ORDER = process.env.HOLDFAST_TEST_ORDER?.split(',');
+
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const rank = ({ moduleId }: TestSpecification): number =>
+      ORDER?.findIndex((file) => moduleId.endsWith(file)) ??
       FIRST.findIndex((pattern) => pattern.test(moduleId));
     return (await super.sort(files)).sort((a, b) => rank(a) - rank(b));
   }

@@ -1,6 +1,6 @@
 /**
  * Plants small faults in random places of the source code, one at a time, and runs the tests that
- * could notice. Prints each fault that no test notices. A person must judge whether a user could: some
+ * could notice, the nearest first. Prints each fault that no test notices. A person must judge whether a user could: some
  * faults only make the code slower, or change nothing.
  *
  * Options: `--folder src/guard` limits the places, `--count 60` sets the number of faults.
@@ -9,10 +9,12 @@
  */
 import { spawnSync } from 'node:child_process';
 import { cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join, relative } from 'node:path';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { type Random, seededRandom } from '../src/base/random.ts';
+import { readTree } from '../test/source-tree.ts';
 import { changesCode, type Mutation, mutationsOf, plant } from './mutants/mutations.ts';
+import { nearestTests } from './mutants/nearest-tests.ts';
 
 export const experiment: Experiment = {
   about: 'the tests notice small faults in the code',
@@ -20,9 +22,8 @@ export const experiment: Experiment = {
 };
 
 const FOUND_MIN = 0.9;
-const TESTS_SECONDS_MAX = 240;
-/** These tests start the command or load it by name, so `vitest related` does not find them. */
-const COMMAND_TESTS = ['test/help-examples', 'test/command-line'];
+/** Hundreds of test files may reach a fault. Those that have not run within this time do not count. */
+const TESTS_SECONDS_MAX = 200;
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed } = context;
@@ -33,18 +34,20 @@ async function run(context: Context): Promise<Report> {
   const folder = typeof options.folder === 'string' ? options.folder : 'src';
   const mutations = choose(folder, wanted, seededRandom(seed));
   const count = mutations.length;
+  const tree = readTree();
   const unnoticed: Mutation[] = [];
   let isControlClean = true;
   for (const mutation of mutations) {
     const path = join(copy, mutation.file);
     const source = readFileSync(path, 'utf8');
     writeFileSync(path, plant(source, mutation));
-    const failed = failingTests(copy, mutation.file);
+    const failed = failingTests(copy, nearestTests(tree, mutation.file));
     writeFileSync(path, source);
-    if (!failed) unnoticed.push(mutation);
-    // What fails without the fault says nothing about it.
-    else if (vitest(copy, ['run', ...failed])?.length !== 0) isControlClean = false;
-    context.log(`${failed ? 'noticed  ' : 'UNNOTICED'} ${describe(mutation)}`);
+    // A test that also fails without the fault says nothing about it.
+    const isControlFailing = !!failed?.length && failingTests(copy, failed)?.length !== 0;
+    if (isControlFailing) isControlClean = false;
+    if (!failed?.length || isControlFailing) unnoticed.push(mutation);
+    context.log(`${verdict(failed, isControlFailing)}: ${describe(mutation)}`);
   }
   const noticed = count - unnoticed.length;
   return {
@@ -76,33 +79,22 @@ function choose(folder: string, count: number, random: Random): Mutation[] {
   return chosen;
 }
 
-/**
- * Runs the tests in the folder of the file, then all that import it. Returns the first files of tests that
- * fail; `undefined` if none does.
- */
-function failingTests(copy: string, file: string): string[] | undefined {
-  const folder = dirname(file);
-  // A fault can make a loop endless.
-  const nearTests = [folder, ...(file.startsWith('src/cli/') ? COMMAND_TESTS : [])];
-  const near = vitest(copy, ['run', ...nearTests]) ?? nearTests;
-  // Hundreds of files may import this one. Those that have no time do not count.
-  const failed = near.length > 0 ? near : (vitest(copy, ['related', file, '--run']) ?? []);
-  return failed.length > 0 ? failed : undefined;
-}
-
-/** Returns the files of tests that failed; `undefined` if the time was not enough. */
-function vitest(copy: string, args: readonly string[]): string[] | undefined {
+/** Runs the files in order until one fails. Returns those that failed, or `undefined` if the time was not enough. */
+function failingTests(copy: string, files: readonly string[]): string[] | undefined {
   const report = join(copy, 'report.json');
   rmSync(report, { force: true });
   const options = ['--passWithNoTests', '--bail=1', '--reporter=json', `--outputFile=${report}`];
-  const program = [process.execPath, 'node_modules/vitest/vitest.mjs', ...args, ...options];
+  const program = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...files, ...options];
   // At the end of a PID namespace, the servers that the tests have started end, too.
   const isolated = ['--pid', '--fork', '--kill-child', '--mount-proc', ...program];
   const command = ['--signal=KILL', `${TESTS_SECONDS_MAX}`, 'unshare', ...isolated];
-  const { status } = spawnSync('timeout', command, { cwd: copy, stdio: 'ignore' });
+  const env = { ...process.env, HOLDFAST_TEST_ORDER: files.join() };
+  const { status } = spawnSync('timeout', command, { cwd: copy, env, stdio: 'ignore' });
   if (status !== 0 && status !== 1) return undefined;
   const { testResults } = JSON.parse(readFileSync(report, 'utf8')) as VitestReport;
-  return testResults.filter(({ status }) => status === 'failed').map(({ name }) => name);
+  return testResults
+    .filter(({ status }) => status === 'failed')
+    .map(({ name }) => relative(copy, name));
 }
 
 interface VitestReport {
@@ -111,4 +103,10 @@ interface VitestReport {
 
 function describe({ file, line, before, after }: Mutation): string {
   return `${file}:${line}\n    - ${before.trim()}\n    + ${after.trim()}`;
+}
+
+function verdict(failed: readonly string[] | undefined, isControlFailing: boolean): string {
+  if (!failed) return `UNNOTICED within ${TESTS_SECONDS_MAX} s`;
+  if (failed.length === 0) return 'UNNOTICED';
+  return isControlFailing ? `UNDECIDED, ${failed} fails without it, too` : `noticed by ${failed}`;
 }

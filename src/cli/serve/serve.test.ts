@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { freePort, installed } from '../../../test/servers/daemon.ts';
 import * as processes from '../../../test/servers/holdfast.ts';
 import { text, utf8 } from '../../base/bytes.ts';
@@ -56,6 +56,18 @@ async function onTerminal(command: readonly string[], until: RegExp): Promise<st
 }
 
 describe('holdfast serve', () => {
+  test.each([
+    ['off', '--insecure'],
+    ['maybe', 'the setting for --insecure is true or false, not maybe'],
+  ])('HOLDFAST_INSECURE=%s does not open the server to other machines', async (value, message) => {
+    vi.stubEnv('HOLDFAST_INSECURE', value);
+    // An address for documentation, on which no server can listen.
+    const run = holdfast('serve', '--engine', 'memory:', '--listen', '192.0.2.1:0');
+    vi.unstubAllEnvs();
+    expect(await run.ended).not.toBe(0);
+    expect(run.stderr()).toContain(message);
+  });
+
   test.skipIf(!installed('script'))('shows the address of the console on a terminal', async () => {
     const command = [process.execPath, processes.MAIN, 'serve'];
     const options = ['--engine', 'memory:', '--listen', '0'];
