@@ -2,7 +2,7 @@
  * Routes in the fragment of the address: `#/line/orders%2F42%2F?below=orders%2F`. They hold all that
  * selects a view, so that a link to it can be shared.
  */
-import { decodeComponent } from '../src/base/decode-component.ts';
+import { decodeComponent } from '../src/base/url.ts';
 
 export const PAGES = [
   'overview',

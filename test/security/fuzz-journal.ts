@@ -141,27 +141,27 @@ export type Recovery = typeof recovery;
 /** Faults that the fuzzer must find: the file, the text, and its replacement. */
 export const FAULTY_READERS: Readonly<Record<string, readonly [string, string, string]>> = {
   'skips the checksum of a batch': [
-    'journal-format.ts',
+    'format.ts',
     '|| crc32(file.subarray(at + 4, end)) !== sum',
     '|| sum < 0',
   ],
   'skips the checksum of a head': [
-    'journal-format.ts',
+    'format.ts',
     '!== headSum(file, at)) return false;',
     '< 0) return false;',
   ],
   'takes a changed batch for a torn one': [
-    'journal-format.ts',
+    'format.ts',
     '> getUint32(file, at + BLANKS_AT);',
     '>= getUint32(file, at + BLANKS_AT);',
   ],
   'looks for no later batch': [
-    'journal-format.ts',
+    'format.ts',
     '=== salt && decodeBatch(file, next)',
     '=== salt && next < 0',
   ],
   'refuses a batch that a crash tore': [
-    'journal-format.ts',
+    'format.ts',
     '  if (!hasHead) return true;',
     '  if (!hasHead) return false;',
   ],
@@ -189,7 +189,7 @@ export async function plantInReader(scratch: string, name: string): Promise<Reco
   for (const one of ['base', 'model', 'engine/file']) {
     await cp(resolve('src', one), join(home, one), { recursive: true });
   }
-  const path = join(home, 'engine/file', file);
+  const path = join(home, 'engine/file/journal', file);
   const source = await readFile(path, 'utf8');
   const at = source.indexOf(from);
   if (at < 0) throw new Error(`the fault is outdated; the source does not contain: ${from}`);

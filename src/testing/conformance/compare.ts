@@ -135,6 +135,8 @@ const COMPARES = [
       expectEqual(await holding(store, store.where(['a', 'd']), version), []);
       const zero = { target: 'version', value: 0 } as const;
       await expectHolds(store, store.where(['a', 'd']), zero, 'greater');
+      // The end of the range is not part of it.
+      await expectHolds(store, store.where(['a', 'b']), version, 'equal');
     },
   },
   {
