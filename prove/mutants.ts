@@ -8,7 +8,7 @@
  * Control: the same tests must pass without a fault.
  */
 import { spawnSync } from 'node:child_process';
-import { cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { type Random, seededRandom } from '../src/base/random.ts';
@@ -28,6 +28,8 @@ const TESTS_SECONDS_MAX = 200;
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed } = context;
   const wanted = Number(options.count ?? (long ? 60 : 4));
+  // Some tests run programs as another user.
+  chmodSync(scratch, 0o755);
   const copy = join(scratch, 'copy');
   for (const name of trackedFiles('.')) cpSync(name, join(copy, name), { recursive: true });
   symlinkSync(join(process.cwd(), 'node_modules'), join(copy, 'node_modules'));

@@ -12,6 +12,7 @@ import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { ChainCheck, type Verdict } from '../../src/model/audit/chain.ts';
 import type { AuditEntry } from '../../src/model/audit/entry.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
+import * as users from '../../src/server/access/users.ts';
 import { isAuditedMethod } from '../../src/server/audit/audited-methods.ts';
 import { AUDIT_KEY, AuditLog } from '../../src/server/audit/log.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
@@ -446,3 +447,19 @@ function losingAnswers(engine: Engine, each: number): Engine {
   };
   return changedIn(engine, { txn });
 }
+
+test('an operator who loses the role while the log is busy does not rotate the seal keys', async () => {
+  await fixture.withAccessControl();
+  const { access, audit } = fixture.server.backend;
+  await access.change((state) => users.grantRole(state, 'ann', 'root'));
+  const ann = await fixture.as('ann');
+  const log = audit.log!;
+  const write = log.inSameTransaction.bind(log);
+  log.inSameTransaction = async (act, work) => {
+    log.inSameTransaction = write;
+    await access.change((state) => users.revokeRole(state, 'ann', 'root'));
+    return await write(act, work);
+  };
+  const said = await refusedCall(ann, AuthorityService.RotateSealKeys, {});
+  expect(said?.message).toContain('permission denied');
+});

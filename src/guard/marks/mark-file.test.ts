@@ -11,7 +11,9 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { systemClock } from '../../base/node/system.ts';
 import { MarkFile } from './mark-file.ts';
+import { MarkTable } from './mark-table.ts';
 
 test('a new file that cannot replace the old one is closed and removed', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
@@ -76,6 +78,27 @@ test('a file is read before the lock is taken, and afterwards only what is new',
   await expect.poll(() => openFiles().filter((path) => path.startsWith(root))).toEqual([]);
   rmSync(root, { recursive: true });
 });
+
+test.runIf(existsSync('/proc/self/fd'))(
+  'a table reads its file while another process holds the lock',
+  async () => {
+    const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
+    const holder = MarkTable.open(root, systemClock);
+    const timesOpen = (): number =>
+      openFiles().filter((path) => path === join(root, 'marks')).length;
+    await holder.transact((table) => table.put('a', 1));
+    const waiter = MarkTable.open(root, systemClock);
+    const { waiting } = await holder.transact(async () => {
+      const before = timesOpen();
+      const waiting = waiter.transact((table) => table.get('a'));
+      await expect.poll(timesOpen, { timeout: 10_000 }).toBeGreaterThan(before);
+      return { waiting };
+    });
+    expect(await waiting).toBe(1);
+    for (const table of [holder, waiter]) await table.close();
+    rmSync(root, { recursive: true });
+  },
+);
 
 function openFiles(): string[] {
   const folder = '/proc/self/fd';
