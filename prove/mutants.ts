@@ -81,22 +81,35 @@ function choose(folder: string, count: number, random: Random): Mutation[] {
   return chosen;
 }
 
-/** Runs the files in order until one fails. Returns those that failed, or `undefined` if the time was not enough. */
+/** Runs the files in order until one fails. Returns those that failed, or `undefined` if none failed in time. */
 function failingTests(copy: string, files: readonly string[]): string[] | undefined {
   const report = join(copy, 'report.json');
   rmSync(report, { force: true });
-  const options = ['--passWithNoTests', '--bail=1', '--reporter=json', `--outputFile=${report}`];
+  const progress = join(copy, 'progress.txt');
+  writeFileSync(progress, '');
+  const reporters = ['--reporter=json', '--reporter=./scripts/progress-reporter.mjs'];
+  const options = ['--passWithNoTests', '--bail=1', ...reporters, `--outputFile.json=${report}`];
   const program = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...files, ...options];
   // At the end of a PID namespace, the servers that the tests have started end, too.
   const isolated = ['--pid', '--fork', '--kill-child', '--mount-proc', ...program];
   const command = ['--signal=KILL', `${TESTS_SECONDS_MAX}`, 'unshare', ...isolated];
-  const env = { ...process.env, HOLDFAST_TEST_ORDER: files.join() };
+  const env = {
+    ...process.env,
+    HOLDFAST_TEST_ORDER: files.join(),
+    HOLDFAST_TEST_PROGRESS: progress,
+  };
   const { status } = spawnSync('timeout', command, { cwd: copy, env, stdio: 'ignore' });
-  if (status !== 0 && status !== 1) return undefined;
+  if (status !== 0 && status !== 1) return failuresSoFar(progress);
   const { testResults } = JSON.parse(readFileSync(report, 'utf8')) as VitestReport;
   return testResults
     .filter(({ status }) => status === 'failed')
     .map(({ name }) => relative(copy, name));
+}
+
+/** A fault that makes a test hang can also make its clean-up hang, so that the run ends without a report. */
+function failuresSoFar(progress: string): string[] | undefined {
+  const files = readFileSync(progress, 'utf8').match(/(?<=^failed: )\S+/gm);
+  return files ? [...new Set(files)] : undefined;
 }
 
 interface VitestReport {
