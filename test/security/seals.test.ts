@@ -3,7 +3,7 @@
  * that knows only the public keys of the server admits valid seals and nothing else.
  */
 import { createServer, type Server } from 'node:http';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { text, utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { type Client, connect } from '../../src/client.ts';
@@ -322,6 +322,12 @@ describe('the server seals only what is true', () => {
       ['a/1', 'a/1'],
       ['a/2', 'a/2'],
     ]);
+    await several.release();
+    const seal = vi.spyOn(hf.engine.sealer!, 'seal');
+    await expect(several.sealedTokens({ refresh: true })).rejects.toMatchObject({
+      code: 'grant-lost',
+    });
+    expect(seal).not.toHaveBeenCalled();
     const delayed = await hf.lock('a/delayed', { lockDelay: '5s' }).acquire();
     expect((await delayed.sealedToken()).token).toBe(delayed.token);
   });

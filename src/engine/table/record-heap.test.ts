@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type Bytes, text, utf8 } from '../../base/bytes.ts';
-import { addToList, RecordHeap, type RecordList } from './record-heap.ts';
+import { addToList, CHUNK_BYTES, RecordHeap, type RecordList } from './record-heap.ts';
 
 /** A record with an empty key and an empty value. */
 const EMPTY_RECORD: Bytes = new Uint8Array(8);
@@ -79,4 +79,14 @@ test('records of more than half a chunk leave no memory unused', () => {
   for (let i = 0; i < 100; i++) heap.add(utf8('k'), new Uint8Array(133_000));
   expect(heap.allocatedBytes).toBe(heap.usedBytes);
   expect(heap.evacuateSparsest()).toEqual([]);
+});
+
+test('evacuation skips chunks that are free already', () => {
+  const heap = new RecordHeap();
+  const value = new Uint8Array(CHUNK_BYTES / 16);
+  const addresses = Array.from({ length: 1_000 }, () => heap.add(utf8('k'), value));
+  // The first chunks become empty, and the others keep one or two records each.
+  const kept = addresses.filter((_, i) => i >= 100 && i % 14 === 0);
+  for (const address of addresses) if (!kept.includes(address)) heap.remove(address);
+  expect(heap.evacuateSparsest().filter((address) => kept.includes(address))).toHaveLength(1);
 });

@@ -74,3 +74,15 @@ test('deadlines that end together expire in different turns', async () => {
   for (const [response] of await responses) expect(response[':status']).toBe(504);
   expect(most).toBeLessThan(STREAMS / 4);
 });
+
+test('an open stream counts at least 14 KiB towards the memory budget, until its client leaves', async () => {
+  await using engine = await openMemoryEngine();
+  const server = await serve({ engine, listen: { port: 0 } });
+  onTestFinished(() => server.close());
+  const { clientMemory } = server.backend;
+  const body = '{"create_request":{"key":"YQ=="}}';
+  const response = await fetch(`${server.url}/v3/watch`, { method: 'POST', body });
+  expect(clientMemory.heldBytes).toBeGreaterThanOrEqual(14 * 1_024);
+  await response.body!.cancel();
+  await expect.poll(() => clientMemory.heldBytes, { timeout: 20_000 }).toBe(0);
+});
