@@ -1,6 +1,6 @@
 /**
  * Tests the package as a user installs it. It is packed, installed into an empty project, imported
- * and required; the first program of the README and a schedule with a command run; and its types resolve under both common
+ * and required; the first program of the README and a schedule with a command run; its server shows the console; and its types resolve under both common
  * module resolutions.
  */
 import { spawnSync } from 'node:child_process';
@@ -24,6 +24,7 @@ export function checkConsumer() {
       ['require.cjs'],
       ['readme.mjs'],
       ['job.mjs'],
+      ['console.mjs'],
       [COMMAND, 'run', 'nightly', '--url', './locks', '--', process.execPath, '-e', ''],
       [COMMAND, 'witness', 'deal', 'one.policy', '--save', 'shares'],
       ...RESOLUTIONS.map(typeCheck),
@@ -96,6 +97,22 @@ function writeProject(folder, entries) {
     `while (!report) [report] = await hf.schedules.history('s');`,
     `await hf.close();`,
     `if (report.state !== 'done') throw new Error(report.why);`,
+  );
+  file(
+    'console.mjs',
+    `import { spawn } from 'node:child_process';`,
+    `import { createInterface } from 'node:readline';`,
+    `const args = ['${COMMAND}', 'serve', '--engine', 'memory:', '--listen', '127.0.0.1:0'];`,
+    `const server = spawn(process.execPath, args);`,
+    `process.on('exit', () => server.kill('SIGKILL'));`,
+    `for await (const line of createInterface(server.stderr)) {`,
+    `  const [url] = /http:..127.0.0.1:[0-9]+/.exec(line) ?? [];`,
+    `  if (!url) continue;`,
+    `  const page = await fetch(url + '/console/');`,
+    `  if (page.ok) process.exit(0);`,
+    `  throw new Error(await page.text());`,
+    `}`,
+    `throw new Error('the server did not start');`,
   );
   // Its threads run a library that the build contains as text.
   file(

@@ -10,11 +10,11 @@ import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
 import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import type { Backend } from '../backend.ts';
+import { consolePages } from '../console.ts';
 import type { StoreMetrics } from '../metrics/store.ts';
 import { sealKeysPage } from '../sealing/page.ts';
 import type { Readiness } from '../services/health.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
-import { consolePages } from './console.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
 import { type Gateway, queueKeyOf } from './gateway.ts';
 

@@ -3,7 +3,7 @@
  * the JSON gateway, with the permissions of the user who is logged in.
  */
 import { readFile } from 'node:fs/promises';
-import { type Page, page } from './exchange.ts';
+import { type Page, page } from './http/exchange.ts';
 
 const FILES: Readonly<Record<string, readonly [file: string, type: string]>> = {
   '/console/': ['index.html', 'text/html; charset=utf-8'],
@@ -46,9 +46,9 @@ function redirect(location: string): Page {
 
 async function readPage(file: string, type: string): Promise<Page> {
   try {
-    // This relative path works from `src/` and from `dist/`. A CommonJS bundle has no `import.meta.url`, and so no
-    // console.
-    const body = await readFile(new URL(`../../../dist/console/${file}`, import.meta.url), 'utf8');
+    // This file and its build in `dist/parts/` must be equally deep, so that the path works from both. A CommonJS
+    // bundle has no `import.meta.url`, and so no console.
+    const body = await readFile(new URL(`../../dist/console/${file}`, import.meta.url), 'utf8');
     const read = { status: 200, fields: { ...SECURITY_HEADERS, 'content-type': type }, body };
     pages.set(file, read);
     return read;
