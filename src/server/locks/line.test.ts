@@ -88,12 +88,12 @@ test('Unlock deletes a claim of the lease that its key names, and no other key',
   const put = (key: string) =>
     engine.txn({ success: [{ type: 'put', key: utf8(key), lease: HOLDER }] });
   const unlock = (key: string) => clientOf().unary(LockService.Unlock, { key: utf8(key) });
-  for (const key of ['line/7', 'line/7-1', 'line/8', 'line/data', '7']) await put(key);
-  for (const key of ['line/7', 'line/7-1', 'line/8']) await unlock(key);
-  for (const key of ['line/data', '7']) {
+  for (const key of ['line/7', 'line/7-result', 'line/8', 'line/data', '7']) await put(key);
+  for (const key of ['line/7', 'line/8']) await unlock(key);
+  for (const key of ['line/7-result', 'line/data', '7']) {
     await expect(unlock(key)).rejects.toThrow('not the key of a lock');
   }
-  expect(await line()).toEqual(['8', 'data']);
+  expect(await line()).toEqual(['7-result', '8', 'data']);
 });
 
 describe('a client that leaves while it waits', () => {

@@ -10,7 +10,7 @@
  */
 
 import { linkAbort } from '../../base/abort.ts';
-import { type Bytes, concatBytes, EMPTY, utf8 } from '../../base/bytes.ts';
+import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
@@ -24,7 +24,6 @@ import type {
   Revision,
   TxnRequest,
 } from '../../model/transaction.ts';
-import { leaseOfClaim } from '../../recipes/authority/keys.ts';
 import type { ScheduledEngine } from '../limits/reads.ts';
 import { unlessAborted } from '../unless-aborted.ts';
 
@@ -67,10 +66,13 @@ export function linePrefix(name: Bytes): Bytes {
   return concatBytes(name, SLASH);
 }
 
-/** The lease that the key of a claim names, or undefined if it is not the key of a claim. */
+/**
+ * The lease that the key of a claim names, or undefined if it is not the key of a claim. Unlike the recipes, this
+ * accepts no suffix after the lease, because Unlock must not delete data such as `jobs/7-result`.
+ */
 export function leaseOf(key: Bytes): LeaseId | undefined {
-  const prefix = key.subarray(0, key.lastIndexOf(SLASH[0]!) + 1);
-  return prefix.length > 0 ? leaseOfClaim(prefix, key) : undefined;
+  const [, hex] = /\/([0-9a-f]{1,16})$/.exec(text(key)) ?? [];
+  return hex === undefined ? undefined : BigInt(`0x${hex}`);
 }
 
 /** Joins the line, waits until the claim is first, and returns it. */
