@@ -7,7 +7,7 @@ import { SOURCE_FLAGS } from './scripts/source.mjs';
  * `console`, for whose end it would wait (`test/support/network-lock.ts`).
  */
 const FIRST = [
-  /(console|cli.run)\.test\.ts$/,
+  /(console|locks.run)\.test\.ts$/,
   /(durability|recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)\.test\.ts$/,
   /(hosts|etcd.channel)\.test\.ts$/,
   /./,

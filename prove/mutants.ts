@@ -1,7 +1,8 @@
 /**
  * Plants small faults in random places of the source code, one at a time, and runs the tests that
  * could notice, the nearest first. Prints each fault that no test notices. A person must judge whether a user could: some
- * faults only make the code slower, or change nothing.
+ * faults only make the code slower, or change nothing. A fault that causes an endless loop is printed as unnoticed,
+ * because no test can report it.
  *
  * Options: `--folder src/guard` limits the places, `--count 60` sets the number of faults.
  *
@@ -83,6 +84,7 @@ function choose(folder: string, count: number, random: Random): Mutation[] {
 
 /** Runs the files in order until one fails. Returns those that failed, or `undefined` if none failed in time. */
 function failingTests(copy: string, files: readonly string[]): string[] | undefined {
+  if (files.length === 0) return [];
   const report = join(copy, 'report.json');
   rmSync(report, { force: true });
   const progress = join(copy, 'progress.txt');
@@ -123,5 +125,7 @@ function describe({ file, line, before, after }: Mutation): string {
 function verdict(failed: readonly string[] | undefined, isControlFailing: boolean): string {
   if (!failed) return `UNNOTICED within ${TESTS_SECONDS_MAX} s`;
   if (failed.length === 0) return 'UNNOTICED';
-  return isControlFailing ? `UNDECIDED, ${failed} fails without it, too` : `noticed by ${failed}`;
+  return isControlFailing
+    ? `UNDECIDED, ${failed} does not pass without it either`
+    : `noticed by ${failed}`;
 }

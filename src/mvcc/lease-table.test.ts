@@ -104,3 +104,13 @@ test('ids that a client has chosen for their hash take no longer than others', (
   const usualMs = fillMs(ids.map((id) => id / 3n));
   expect(fillMs(ids)).toBeLessThan(10 * usualMs + 100);
 });
+
+test('a lease still expires after many others were removed before their deadlines', () => {
+  const leases = new LeaseTable();
+  const kept = leases.add(1n, 500, 500, 0, true);
+  for (let id = 2n; id < 10_000n; id++) {
+    leases.add(id, 500, 500, 0, true);
+    leases.remove(id);
+  }
+  expect(leases.due(500, 10).ended).toEqual([kept]);
+});

@@ -33,7 +33,7 @@ export interface Call {
    * Counts memory that is held until the call ends. A negative number releases it earlier. Returns
    * false if the connection holds too much.
    */
-  tryReserveBytes(bytes: number): boolean;
+  countBytesUntilEnd(bytes: number): boolean;
   /** Returns gRPC metadata or an HTTP header, by its name in lower case. */
   header(name: string): string | undefined;
   /** Common name of the verified client certificate; empty without one. */

@@ -126,8 +126,8 @@ class GrpcCall implements Call, Credentials {
     return this.#call.whenAnswersRead();
   }
 
-  tryReserveBytes(bytes: number): boolean {
-    return this.#call.tryReserveBytes(bytes);
+  countBytesUntilEnd(bytes: number): boolean {
+    return this.#call.countBytesUntilEnd(bytes);
   }
 
   get signal(): AbortSignal {

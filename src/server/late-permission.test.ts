@@ -64,7 +64,7 @@ function send(user: string, method: Method, request: object): Promise<unknown> {
     address: '',
     signal: new AbortController().signal,
     countAnswerBytes: () => {},
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
     header: () => undefined,
     connection: { onEnd: () => () => {} },
     queueKey: { group: user, member: {} },

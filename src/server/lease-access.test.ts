@@ -66,7 +66,7 @@ function callOf(user: string): Call {
     signal: new AbortController().signal,
     connection: {},
     queueKey,
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
   };
   return call as unknown as Call;
 }

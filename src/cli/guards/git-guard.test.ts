@@ -161,3 +161,10 @@ test('keeps a hook that exists, and refuses hooks that other worktrees do not ha
   git(['config', 'core.hooksPath', '.husky']);
   expect(holdfast('guard', 'git', 'main').said).toContain('make it an absolute path');
 });
+
+test('a lock with an unknown placeholder is refused, and no branch is guarded', () => {
+  const { code, said } = holdfast('guard', 'git', 'main', '--lock', 'git/{branch}');
+  expect(code).not.toBe(0);
+  expect(said).toContain('{branch} in "git/{branch}" is not known; write {name}');
+  expect(git(['config', 'holdfast.main.lock']).out).toBe('');
+});

@@ -87,7 +87,7 @@ export interface Evaluated {
 /** The result of looking up a key. */
 interface Entry {
   readonly key: Bytes;
-  /** The key in the table; see `layout.ts`. */
+  /** The key in the table; see `../layout.ts`. */
   readonly stored: Bytes;
   /** `undefined` if the key does not exist. */
   readonly record: Bytes | undefined;

@@ -128,7 +128,7 @@ export class Gateway {
       certificate: certificateName(tls),
       countAnswerBytes: (bytes) =>
         exchange.countAnswerBytes(this.#options.budget.sizeOfAnswer(bytes)),
-      tryReserveBytes: (bytes) => exchange.countRequestBytes(bytes),
+      countBytesUntilEnd: (bytes) => exchange.countRequestBytes(bytes),
       header: (name) => exchange.header(name),
     };
   }

@@ -110,7 +110,7 @@ class Client {
       identity: {},
       queueKey: this.queueKey,
       signal: this.gone.signal,
-      tryReserveBytes: () => true,
+      countBytesUntilEnd: () => true,
       countAnswerBytes: (bytes: number) => {
         this.heldBytes = Math.max(this.heldBytes, bytes);
         this.onHold();

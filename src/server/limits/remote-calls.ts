@@ -58,9 +58,9 @@ export class RemoteCalls {
     const runInTurn = async (request: never, call: Call): Promise<object> => {
       const messages = countMessages(request);
       const bytes = messages * MESSAGE_BYTES;
-      if (!call.tryReserveBytes(bytes)) throw refusal('too many requests');
+      if (!call.countBytesUntilEnd(bytes)) throw refusal('too many requests');
       const task = async (): Promise<object> => {
-        call.tryReserveBytes(-bytes);
+        call.countBytesUntilEnd(-bytes);
         return await handler.run(request, call);
       };
       // No weight is needed for a shared directory, because its owner schedules clients fairly itself.

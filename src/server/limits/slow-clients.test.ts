@@ -53,7 +53,7 @@ function callOf(user: string, parts: Partial<Call> = {}): Call {
     queueKey: { group: user, member: connection },
     header: () => undefined,
     countAnswerBytes: () => {},
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
     ...parts,
   };
 }

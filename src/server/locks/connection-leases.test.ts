@@ -42,7 +42,7 @@ beforeEach(async () => {
     },
     queueKey: { group: '', member: {} },
     countAnswerBytes: () => {},
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
     header: () => undefined,
   };
 });

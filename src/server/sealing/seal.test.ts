@@ -20,7 +20,7 @@ const call: Call = {
   connection: { onEnd: () => () => {} },
   queueKey: { group: '', member: {} },
   countAnswerBytes: () => {},
-  tryReserveBytes: () => true,
+  countBytesUntilEnd: () => true,
   header: () => undefined,
 };
 

@@ -74,7 +74,7 @@ export function authService(backend: Backend): Handler[] {
       return { ...(await header()), enabled, authRevision: revision };
     }),
     unary(AuthService.Authenticate, async ({ name, password }, call) => {
-      if (!call.tryReserveBytes(LOGIN_BYTES)) throw refusal('too many requests');
+      if (!call.countBytesUntilEnd(LOGIN_BYTES)) throw refusal('too many requests');
       const { address, connection, signal } = call;
       const hasEarlierToken = hasLoggedInBefore(backend, name, call);
       const attempt = { name, password, address, connection, signal, hasEarlierToken };

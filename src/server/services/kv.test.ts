@@ -94,7 +94,7 @@ test('each turn of the event loop begins one transaction with many operations', 
     identity: {},
     queueKey: QUEUE_KEY,
     signal,
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
   } as unknown as Call;
   const send = (operations: number): unknown => {
     const requestRange = { key: utf8('a') };
@@ -124,7 +124,7 @@ test('a transaction with many operations does not wait if its caller has no logi
   const call = {
     identity: {},
     queueKey: QUEUE_KEY,
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
   } as unknown as Call;
   const success = Array.from({ length: 1_000 }, () => ({ requestRange: { key: utf8('a') } }));
   const wanted = encode(KVService.Txn.request, { success });

@@ -100,7 +100,7 @@ function txn(
   const operations = countOperations(request);
   if (operations <= OPERATIONS_AT_ONCE) return backend.txn(request, call);
   backend.authorizer.requireUser(call.identity);
-  if (!call.tryReserveBytes(operations * OPERATION_BYTES)) throw refusal('too many requests');
+  if (!call.countBytesUntilEnd(operations * OPERATION_BYTES)) throw refusal('too many requests');
   return timeSlicer.turn(call.queueKey, endOf(call)).then(() => {
     if (call.signal.aborted) throw abortError(call.signal, 'rejected');
     return backend.txn(request, call);
@@ -147,13 +147,13 @@ async function* rangeStream(
 }
 
 /**
- * Counts the result with `tryReserveBytes` if there is room. Counted as an unread response, it would block the client's
+ * Counts the result with `countBytesUntilEnd` if there is room. Counted as an unread response, it would block the client's
  * other calls.
  */
 function countWhileStreaming(backend: Backend, call: Call, kvs: readonly KeyValue[]): void {
   const bytes = backend.clientMemory.sizeOfAnswer(kvs.reduce((sum, pair) => sum + sizeOf(pair), 0));
-  const hasRoom = call.tryReserveBytes(bytes);
-  if (!hasRoom) call.tryReserveBytes(-bytes);
+  const hasRoom = call.countBytesUntilEnd(bytes);
+  if (!hasRoom) call.countBytesUntilEnd(-bytes);
   call.countAnswerBytes(hasRoom ? 0 : bytes);
 }
 

@@ -105,13 +105,13 @@ function countHeldValues(call: Call): (bytes: number) => void {
   return (bytes) => {
     const growth = bytes - counted;
     counted = bytes;
-    const hasRoom = call.tryReserveBytes(VALUE_COPIES * growth);
+    const hasRoom = call.countBytesUntilEnd(VALUE_COPIES * growth);
     if (!hasRoom && growth > 0) throw refusal('too many requests');
   };
 }
 
 function reserveMemory(call: Call, name: Uint8Array): void {
-  const hasRoom = call.tryReserveBytes(WAITING_BYTES + NAME_COPIES * name.length);
+  const hasRoom = call.countBytesUntilEnd(WAITING_BYTES + NAME_COPIES * name.length);
   if (!hasRoom) throw refusal('too many requests');
 }
 

@@ -45,7 +45,7 @@ async function* openWatches(
     signal: abortController.signal,
     queueKey: { group: '', member: {} },
     countAnswerBytes: () => {},
-    tryReserveBytes: () => true,
+    countBytesUntilEnd: () => true,
   } as unknown as Call;
   const { request } = WatchService.Watch;
   const decoded = (init: object): object => decode(request, encode(request, init)) as object;

@@ -220,7 +220,7 @@ class WatchStream {
     const { key, rangeEnd, fragment, progressNotify: notify } = request;
     const range = watchToModel(request);
     const bytes = WATCH_BYTES + KEY_COPIES * (key.length + rangeEnd.length);
-    const hasRoom = this.#call.tryReserveBytes(bytes);
+    const hasRoom = this.#call.countBytesUntilEnd(bytes);
     const view = this.#backend.view(this.#call);
     let watch: ListenableWatch | undefined;
     let header: Header;
@@ -231,7 +231,7 @@ class WatchStream {
       // Authorize again, because `recheck` does not see this watch until it is in `#running`.
       this.#authorize(view, range);
     } catch (error) {
-      this.#call.tryReserveBytes(-bytes);
+      this.#call.countBytesUntilEnd(-bytes);
       void watch?.close();
       return this.#refuse(reasonOf(error));
     }
@@ -357,7 +357,7 @@ class WatchStream {
   #remove(running: RunningWatch): boolean {
     if (!this.#running.delete(running.id)) return false;
     this.#behind.delete(running);
-    this.#call.tryReserveBytes(-running.bytes);
+    this.#call.countBytesUntilEnd(-running.bytes);
     return true;
   }
 

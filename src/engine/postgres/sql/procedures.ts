@@ -6,7 +6,7 @@
  * prepared statements, which do not work with a pooler in transaction mode.
  *
  * The names end with the number of the format (`schema.ts`). A later format adds its own functions, so that
- * processes of two versions can share a schema during an upgrade. `encode.ts` builds the requests and
+ * processes of two versions can share a schema during an upgrade. `../encode.ts` builds the requests and
  * explains their short field names. Bytes are sent as hex digits, and 64-bit numbers as text.
  */
 import { SEARCH_PATH } from '../../../base/schema-owner.ts';

@@ -182,10 +182,10 @@ export abstract class ServerCall implements Expiring {
    * Counts memory that is held until the call ends. A negative number releases it earlier. Returns
    * false if the connection holds too much.
    */
-  tryReserveBytes(bytes: number): boolean {
+  countBytesUntilEnd(bytes: number): boolean {
     if (this.#isOver) return false;
     this.#lastingBytes += bytes;
-    this.session.tryReserveBytes(bytes);
+    this.session.countBytesUntilEnd(bytes);
     return this.session.budget.allowsLasting(this.session);
   }
 
@@ -251,7 +251,7 @@ export abstract class ServerCall implements Expiring {
   protected finish(code: number): void {
     if (this.#isOver) return;
     if (this.#answerBytes > 0) this.countAnswerBytes(0);
-    if (this.#lastingBytes > 0) this.tryReserveBytes(-this.#lastingBytes);
+    if (this.#lastingBytes > 0) this.countBytesUntilEnd(-this.#lastingBytes);
     this.#isOver = true;
     this.#cancelCredit?.();
     if (this.stream.held > 0) this.stream.credit(this.stream.held);
@@ -412,7 +412,7 @@ export class UnaryCall extends ServerCall {
       const request = decode(method.request, bytes, this.owner.fieldsMax) as never;
       this.#release();
       // The decoded request has copies of the bytes, and the handler may keep it until the call ends.
-      this.tryReserveBytes(bytes.length);
+      this.countBytesUntilEnd(bytes.length);
       // Check before the handler runs. After that, the client would mistake an executed call for a refused one.
       if (!this.session.hasRoom(0)) throw tooMuchUnfinished();
       this.#settle(handle(request, this), bytes, cache);

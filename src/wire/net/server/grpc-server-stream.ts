@@ -94,7 +94,7 @@ export class StreamCall extends ServerCall {
     if (this.#isStarted) return;
     this.#isStarted = true;
     try {
-      if (!this.tryReserveBytes(CALL_BYTES)) throw tooMuchUnfinished();
+      if (!this.countBytesUntilEnd(CALL_BYTES)) throw tooMuchUnfinished();
       this.#handle(this)?.then(
         () => this.end(),
         (error: unknown) => this.fail(error),

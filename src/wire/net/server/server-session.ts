@@ -248,7 +248,7 @@ export class ServerSession implements CountedConnection {
   }
 
   /** Counts memory that is held until the end of a call, such as a watch. */
-  tryReserveBytes(bytes: number): void {
+  countBytesUntilEnd(bytes: number): void {
     this.#lastingBytes += bytes;
     // The budget is updated with each flush, and a call that begins to wait sends nothing.
     if (bytes > 0) this.#driver.scheduleFlush();

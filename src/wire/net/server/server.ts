@@ -5,7 +5,7 @@
  *   const server = await listen({ port: 0, accept: (session) => handler });
  *   server.port; await server.drain(5_000); await server.close();
  *
- * `accept` returns the `StreamHandler` of a connection (see `wire/http2/connection.ts`). One handler
+ * `accept` returns the `StreamHandler` of a connection (see `wire/http2/stream.ts`). One handler
  * may serve all connections. The server limits the number of connections, in total and per address,
  * and it closes connections that exceed the times of `SessionTimes`.
  */
