@@ -193,7 +193,7 @@ test.each([
   [['0 3 * * *', '--time-zone', 'Mars', '--', 'true'], /there is no time zone "Mars"/],
   [['0 3 * * *', '--overlap', 'maybe', '--', 'true'], /overlap: expected one of/],
   [['0 3 * * *', '--', './job.sh --all'], /was not found: write the program and its arguments sep/],
-  [['--file', 'package.json'], /"name" needs "cron", an expression, and "command"/],
+  [['--file', 'package.json'], /"name" needs "cron" \(a string\) and "command"/],
   [['--file', 'no-file', '--retries', '2'], /--retries does not apply to --file/],
   [['--file', 'no-file'], /no-file: ENOENT.*Expected, for example/],
 ])('`holdfast cron %j` says what is wrong', async (args, message) => {
@@ -205,7 +205,7 @@ test.each([
 });
 
 test.each([
-  ['{}', 'no object with schedules'],
+  ['{}', 'maps names to schedules'],
   ['{"a": {"schedule": "0 3 * * *", "command": ["true"]}}', '"a" needs "cron"'],
 ])('`holdfast cron` refuses a file with %s', async (text, message) => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));

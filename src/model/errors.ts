@@ -37,7 +37,7 @@ export const ERROR_CODES = {
   'store-not-found': 'There is no store at this place.',
   'file-not-found': 'There is no such file in the guarded directory.',
   'not-a-store': 'The place holds something that is not a Holdfast store.',
-  'store-truncated': 'The store is shorter than it must be.',
+  'store-truncated': 'A file of the store, or a backup, is missing or truncated.',
   'store-too-new': 'The store was written by a newer version.',
   'store-too-large': 'The store holds more than its memory quota allows.',
   'filesystem-unsuitable': 'This file system lacks a guarantee that the store needs.',
@@ -52,13 +52,13 @@ export const ERROR_CODES = {
   'no-leader': 'There is no leader.',
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
   'job-failed': 'The job of a schedule has failed, or was cancelled.',
-  conflict: 'Other writers were faster in every attempt; try again later.',
+  conflict: 'The request conflicts with the change of another writer; the message says more.',
   taken: 'The name already belongs to another client.',
   stale: 'The token is older than the mark; a newer holder has acted.',
   'token-invalid': 'The value is not a valid token or grant.',
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
   'token-unsealed': 'This guard requires a sealed token, and the seal is missing or invalid.',
-  'proof-invalid': 'A signature, certificate or proof of a log does not hold.',
+  'proof-invalid': 'A signature, certificate or log proof failed verification.',
   'resource-unsuitable':
     'The resource lacks a guarantee that the guard needs, such as atomic writes.',
   internal: 'A fault in the software; please report it.',
@@ -154,8 +154,8 @@ export class HoldfastError extends Error {
   }
 }
 
-// These are not static methods, because bundlers rename a class that refers to itself, and uncaught errors
-// would show that name.
+// `is` and `from` delegate to these functions, so that the class never names itself. Bundlers would otherwise rename
+// the class, and uncaught errors would show the new name.
 
 function isHoldfastError(error: unknown, code?: ErrorCode): error is HoldfastError {
   const candidate = error as Partial<HoldfastError> | undefined;
@@ -178,7 +178,7 @@ function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
   return new HoldfastError(aborted ? 'cancelled' : 'internal', message, { outcome, cause: error });
 }
 
-/** The error of an aborted call: the reason of the signal if that is a HoldfastError. */
+/** Returns the signal's reason if it is a HoldfastError; otherwise `deadline-exceeded` for a timeout, or `cancelled`. */
 export function abortError(signal: AbortSignal, outcome: Outcome): HoldfastError {
   const { reason } = signal;
   if (HoldfastError.is(reason)) return withOutcome(reason, outcome);

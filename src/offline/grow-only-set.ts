@@ -51,7 +51,10 @@ export class GrowOnlySet implements Iterable<string> {
 
 export function checkElement(element: string): string {
   if (typeof element === 'string') return element;
-  throw new HoldfastError('invalid-argument', `the elements of a set are texts, got ${element}`);
+  throw new HoldfastError(
+    'invalid-argument',
+    `the elements of a set must be strings, got ${element}`,
+  );
 }
 
 export function isStringArray(value: unknown): value is readonly string[] {
@@ -67,5 +70,5 @@ export function parseJson(text: string): unknown {
 }
 
 export function corruptSetError(): HoldfastError {
-  return new HoldfastError('corrupt', 'this is not the text of such a set');
+  return new HoldfastError('corrupt', 'cannot parse the set: expected the output of String(set)');
 }

@@ -189,8 +189,8 @@ it('a set that only grows is the same after merges in any order', () => {
 
 it('text that is no set is refused', () => {
   for (const text of ['', '7', 'null', '{}', '[1]', '{"actor":"a","seen":[["a"]]}']) {
-    expect(() => GrowOnlySet.parse(text), text).toThrow('not the text of such a set');
-    expect(() => ObservedRemoveSet.parse(text), text).toThrow('not the text of such a set');
+    expect(() => GrowOnlySet.parse(text), text).toThrow('cannot parse the set');
+    expect(() => ObservedRemoveSet.parse(text), text).toThrow('cannot parse the set');
   }
-  expect(() => new GrowOnlySet().add(undefined as never)).toThrow('are texts');
+  expect(() => new GrowOnlySet().add(undefined as never)).toThrow('must be strings');
 });

@@ -3,10 +3,12 @@
  * `If-None-Match`) and ETags like those of S3. It can imitate the faults of real stores. It records
  * all accepted writes. The path of an object is `/bucket/key`.
  */
+
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { buffer } from 'node:stream/consumers';
 import { sleep } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 
@@ -50,7 +52,7 @@ export class ObjectServer {
     const store = new ObjectServer(server);
     server.on('request', async (request, response) => {
       try {
-        const body = await read(request);
+        const body = await buffer(request);
         const { status, object, cut } = await store.#answer(request, body);
         if (cut) return void response.destroy();
         response.writeHead(status, object ? { etag: object.etag } : {});
@@ -122,10 +124,4 @@ export class ObjectServer {
     }
     return { status: 200, object };
   }
-}
-
-async function read(request: IncomingMessage): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of request) chunks.push(chunk as Buffer);
-  return Buffer.concat(chunks);
 }

@@ -50,7 +50,7 @@ call with exit code ${REFUSED} and the reason on standard error. At the end of a
       process.exit(fail(`no answer in ${HOOK_TIMEOUT_MS / 1_000} s`)),
     );
     try {
-      // The event comes first, because it decides the exit code for a wrong option.
+      // The event is read before the options, because `fail` needs it to choose the exit code.
       event = process.stdin.isTTY ? undefined : await readEvent();
       const { values } = parseArgs({ args: [...args], options: CLIENT_OPTIONS });
       if (!event) throw invalidArgument('there is no JSON on standard input.');
@@ -174,7 +174,7 @@ async function lockFile(hf: Client, path: string, ttl: string): Promise<void> {
       if (await renew(hf, claim.lease)) return;
       continue;
     }
-    // An agent passes its files on to its subagents.
+    // The parent agent holds the file. Its lock is released, so that this subagent can take it.
     if (claim) await release(hf, claim.lease);
     const grant = await tryAcquire(lockOf(hf, path));
     if (!grant) continue;

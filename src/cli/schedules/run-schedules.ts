@@ -1,4 +1,4 @@
-/** Runs commands at the moments of cron expressions, once for all machines that run the same line or file. */
+/** Runs commands on cron schedules. If several machines use the same arguments or file, only one runs each tick. */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { systemClock } from '../../base/node/system.ts';
@@ -32,7 +32,7 @@ const OPTIONS = {
   metrics: { type: 'string' },
 } as const;
 
-/** Commands are killed after 7 s, then their ticks are recorded, and Docker kills this process after 10 s. */
+/** Longer than the 7 s after which commands are killed, to record their ticks. Shorter than Docker's 10 s for a stop. */
 const STOP_WAIT = '8.5s';
 
 /** The options of a schedule that is given on the command line. */
@@ -69,7 +69,7 @@ export async function runSchedules(
   );
   const stopping = new AbortController();
   const ending = terminated().then(() => stopping.abort());
-  // Ignores SIGHUP again, because Node.js resets the disposition that `nohup` has set.
+  // Node.js undoes `nohup` when it starts, so SIGHUP is ignored here unless the command runs in a terminal.
   if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
   const metrics = holdfastMetrics();
   if (values.metrics !== undefined) {
@@ -164,7 +164,7 @@ function readEntries(file: string, unused: number): Readonly<Record<string, Entr
   }
   const isObject = typeof entries === 'object' && entries !== null && !Array.isArray(entries);
   if (!isObject || Object.keys(entries).length === 0) {
-    return refuse('this is no object with schedules by name');
+    return refuse('expected a JSON object that maps names to schedules, with at least one entry');
   }
   for (const [name, entry] of Object.entries(entries)) {
     const { cron, command } = entry ?? {};
@@ -173,7 +173,7 @@ function readEntries(file: string, unused: number): Readonly<Record<string, Entr
       command.length > 0 &&
       command.every((one) => typeof one === 'string');
     if (typeof cron === 'string' && isCommand) continue;
-    refuse(`"${name}" needs "cron", an expression, and "command", a list of texts`);
+    refuse(`"${name}" needs "cron" (a string) and "command" (a non-empty array of strings)`);
   }
   return entries;
 }

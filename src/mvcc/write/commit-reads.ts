@@ -2,8 +2,9 @@
  * Reads ranges in transactions that also write. Short ranges are read during the evaluation of the commit,
  * while all other requests wait. Long ranges are read after it, from a snapshot.
  *
- * A large read must be scheduled through `CallOptions.inTurn`, which accounts for its time and memory. Whether a read is
- * large follows from what it does read, because an estimate can be evaded with orders and filters.
+ * There are two budgets. A request that exceeds the small one is a "large read": it is undone, and runs again when
+ * `CallOptions.inTurn` has scheduled it. A request that exceeds the `ReadLimit` is refused. Both count the bytes actually
+ * read, because a client could defeat an estimate with sort options and filters.
  */
 import type { Bytes } from '../../base/bytes.ts';
 import { interval, isSingle } from '../../model/range.ts';
@@ -21,15 +22,15 @@ import { finishSync, STEP_BYTES, type Steps } from '../steps.ts';
 import type { Snapshot, Table, TableReader } from '../table.ts';
 
 /** Thrown for a transaction that reads so much that it must be scheduled through `inTurn` first. */
-export const LARGE_READ: Error = new Error('the transaction reads much');
+export const LARGE_READ: Error = new Error('a large read must be scheduled through inTurn');
 
 /** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;
-/** Charged to the read limit for each key read while other requests wait. Allows 64 Ki keys, or about 80 ms. */
-const WAITED_PAIR_BYTES = 768;
+/** The extra cost of each key that is read while other requests wait. Allows 64 Ki keys, or about 80 ms. */
+const BLOCKING_COST_PER_KEY = 768;
 /**
- * The minimum charge for a read of an earlier revision that takes more than one step. Each such read rolls back its own
- * table, so this allows only five of them.
+ * The minimum charge for a read of an earlier revision that takes more than one step. Each such read must rebuild the
+ * table at its revision. This charge limits a transaction to five of them.
  */
 const ROLLBACK_BYTES = 16 * 1024 * 1024;
 
@@ -37,12 +38,12 @@ export class CommitReads {
   readonly #table: Table;
   readonly #limit = new ReadLimit();
   /** Bytes left before the current request counts as a large read. */
-  #room = 0;
+  #bytesUntilLarge = 0;
   /** Measures the last long read, which has not been charged to the limit yet. */
-  #uncounted: (() => number) | undefined;
-  /** Reads of earlier revisions. They begin before the request changes anything. */
+  #measureLastLongRead: (() => number) | undefined;
+  /** The results of reads that name a revision. They are started before the first write of the transaction. */
   readonly #past = new Map<RangeOperation, RangeOperationResult>();
-  /** The long reads of the current request. The results of `range` are complete when they have run. */
+  /** The caller must run these long reads. They fill in the empty results that `range` has returned. */
   unfinished: Steps<void>[] = [];
 
   constructor(table: Table) {
@@ -51,17 +52,17 @@ export class CommitReads {
 
   /** Starts the next request. */
   begin(allowsLargeRead: boolean): void {
-    this.#room = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
+    this.#bytesUntilLarge = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
     this.#limit.reset();
-    this.#uncounted = undefined;
+    this.#measureLastLongRead = undefined;
     if (this.#past.size > 0) this.#past.clear();
     if (this.unfinished.length > 0) this.unfinished = [];
   }
 
   /** Counts bytes that the current request has read. Throws `LARGE_READ` if they are too many. */
   charge(bytes: number): void {
-    this.#room -= bytes;
-    if (this.#room < 0) throw LARGE_READ;
+    this.#bytesUntilLarge -= bytes;
+    if (this.#bytesUntilLarge < 0) throw LARGE_READ;
   }
 
   /** Cancels the long reads of a refused request. */
@@ -75,7 +76,9 @@ export class CommitReads {
     if ((request.revision ?? 0) <= 0) return;
     this.#countLong();
     const past = this.#readLater(request, true);
-    this.#limit.add(STEP_BYTES + resultBytes(request, past) + WAITED_PAIR_BYTES * past.kvs.length);
+    this.#limit.add(
+      STEP_BYTES + resultBytes(request, past) + BLOCKING_COST_PER_KEY * past.kvs.length,
+    );
     this.#past.set(request, past);
   }
 
@@ -87,25 +90,25 @@ export class CommitReads {
     if (!short) return this.#readLater(request, false);
     const bytes = resultBytes(request, short.value);
     this.charge(RANGE_BYTES + bytes);
-    this.#limit.add(bytes + WAITED_PAIR_BYTES * short.value.kvs.length);
+    this.#limit.add(bytes + BLOCKING_COST_PER_KEY * short.value.kvs.length);
     return short.value;
   }
 
   #readLater(request: RangeOperation, isPast: boolean): RangeOperationResult {
-    if (Number.isFinite(this.#room)) throw LARGE_READ;
+    if (Number.isFinite(this.#bytesUntilLarge)) throw LARGE_READ;
     const result: RangeOperationResult = { type: 'range', kvs: [], more: false, count: 0 };
     const steps = readLater(this.#table.snapshot(), request, isPast, result);
     if (steps.next().done) return result;
     this.unfinished.push(steps);
-    this.#uncounted = () =>
+    this.#measureLastLongRead = () =>
       isPast ? this.#bytesOfPast(request) : estimateRangeBytes(this.#table, request);
     return result;
   }
 
-  /** Charges a long read only when another read follows, because a single range may return any amount. */
+  /** Charges the previous long read. A transaction with one range has no limit, so this waits for a second read. */
   #countLong(): void {
-    const bytes = this.#uncounted?.() ?? 0;
-    this.#uncounted = undefined;
+    const bytes = this.#measureLastLongRead?.() ?? 0;
+    this.#measureLastLongRead = undefined;
     this.#limit.add(bytes);
   }
 
@@ -122,7 +125,7 @@ function* readLater(
   result: RangeOperationResult,
 ): Steps<void> {
   try {
-    // For the present revision, `range` has already tried a first step, which was not enough.
+    // `range` has found that this read needs more than one step, so all of it is deferred.
     if (!isPast) yield;
     const table = isPast ? yield* new PastTable(snapshot, request.revision!).open() : snapshot;
     Object.assign(result, yield* readRange(table, request));

@@ -35,7 +35,7 @@ export async function applyOnceWithin(
       interruption,
       (session) => applyOnceOnSession(session, request, interruption),
     );
-    // The comparison may have failed because the lost request was applied.
+    // The first try may have been applied, and so made the comparison of this one fail. The outcome is still unknown.
     if (unknownOutcomeError && !result.applied && !request.idempotent) throw unknownOutcomeError;
     return result;
   } catch (error) {

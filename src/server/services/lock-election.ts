@@ -1,6 +1,6 @@
 /**
- * The Lock and Election services. As in etcd, their errors have the gRPC code `unknown`, and
- * clients recognise them by the text.
+ * The Lock and Election services. As in etcd, the errors of their unary methods have the gRPC code `unknown`,
+ * and clients recognise them by the text. Only `unavailable` keeps its code.
  */
 import { HoldfastError } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
@@ -96,7 +96,7 @@ export function electionService(backend: Backend): Handler[] {
 const WAITING_BYTES = 12_288;
 /** Copies of the name in memory: in keys and ranges, here and in the engine. */
 const NAME_COPIES = 8;
-/** A value as it was received, decoded, and encoded for the client. */
+/** The copies of each value in memory: received, decoded, and encoded for the client. */
 const VALUE_COPIES = 3;
 
 /** Returns a function that updates the memory that is charged for an observer's values. */
@@ -157,7 +157,7 @@ function withPlainErrors<M extends Method>(
 
 interface Claimant {
   readonly name: Uint8Array;
-  /** 0: `leases` grants one. */
+  /** 0 if the client has sent no lease; `leases` then grants one. */
   readonly lease: LeaseId;
   readonly leases: ConnectionLeases;
   readonly call: Call;

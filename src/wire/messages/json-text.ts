@@ -1,5 +1,5 @@
 /**
- * A JSON parser for untrusted input.
+ * A JSON parser for untrusted input, and `JsonObjects`, which splits a stream into its objects.
  *
  * `JSON.parse` is not suitable: it rounds 64-bit numbers, can create objects with a key
  * `__proto__`, and does not limit the depth. Here numbers keep their text, and objects are Maps.
@@ -216,7 +216,7 @@ export class JsonObjects {
   #depth = 0;
   #inString = false;
   #escaped = false;
-  /** Received bytes behind the last complete object, white space included. */
+  /** Bytes received since the last complete object, white space included. */
   bytesSinceObject = 0;
 
   /** `bytesMax`: the longest object. */
