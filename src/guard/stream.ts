@@ -375,8 +375,10 @@ export class StreamGuard {
     return new Promise((resolve, reject) => {
       if (this.#failure) return reject(this.#failure);
       this.#device.write(chunk, (error) => {
-        // A socket that is destroyed cancels its pending write, and reports no error for it.
-        if (error || this.#device.destroyed) reject(error ?? deviceClosed());
+        // A socket that is destroyed cancels its pending write, which Node.js 20 does not report as an error.
+        const isCancelled = (error as NodeJS.ErrnoException | null)?.code === 'ECANCELED';
+        if (error && !isCancelled) reject(error);
+        else if (isCancelled || this.#device.destroyed) reject(deviceClosed());
         else resolve();
       });
     });

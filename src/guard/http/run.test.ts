@@ -224,7 +224,19 @@ describe('after a client has left during a change', () => {
   });
 
   it.each<[string, Handle]>([
-    ['a stream', (save, response) => pipeline(Readable.from(steps(save)), response)],
+    [
+      'a stream',
+      // Not `Readable.from`: since Node.js 22, `pipeline` waits for the end of its generator.
+      (save, response) => {
+        const source = new Readable({ read: () => {} });
+        source.push('saving');
+        save().then(
+          () => source.push(null),
+          (error) => source.destroy(error),
+        );
+        return pipeline(source, response);
+      },
+    ],
     [
       'a transform',
       (save, response) => {

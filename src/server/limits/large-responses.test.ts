@@ -68,7 +68,8 @@ function barrier(session: ClientHttp2Session): Promise<void> {
 }
 
 function connectRaw(port = server.port, settings: Settings = {}): ClientHttp2Session {
-  const session = connectHttp2(`http://127.0.0.1:${port}`, { settings });
+  // With its default of 10 MB, Node.js resets streams while it has more than that to send.
+  const session = connectHttp2(`http://127.0.0.1:${port}`, { settings, maxSessionMemory: 200 });
   cleanups.push(() => session.destroy());
   return session;
 }
