@@ -90,7 +90,7 @@ function failingTests(copy: string, files: readonly string[]): string[] | undefi
   const progress = join(copy, 'progress.txt');
   writeFileSync(progress, '');
   const reporters = ['--reporter=json', '--reporter=./scripts/progress-reporter.mjs'];
-  const options = ['--passWithNoTests', '--bail=1', ...reporters, `--outputFile.json=${report}`];
+  const options = ['--bail=1', ...reporters, `--outputFile.json=${report}`];
   const program = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...files, ...options];
   // At the end of a PID namespace, the servers that the tests have started end, too.
   const isolated = ['--pid', '--fork', '--kill-child', '--mount-proc', ...program];

@@ -70,7 +70,7 @@ export interface HeldGrant extends GrantData {
 export type GrantLike = HeldGrant | SealedToken;
 
 /** The result of `validateGrant`. `locks` and `token` are `undefined` if only the seal contains them. */
-export interface ReadGrant
+export interface ValidatedGrant
   extends Omit<HeldGrant, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld' | 'fresh'> {
   readonly ensureHeld?: (() => void) | undefined;
   readonly locks: readonly string[] | undefined;
@@ -109,7 +109,7 @@ export function parseGrant(
 export function validateGrant(
   grant: GrantLike,
   more: Pick<GrantData, 'order' | 'holder'> = {},
-): ReadGrant {
+): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
   const { token, authorityName, mode } = grant as HeldGrant;

@@ -3,7 +3,6 @@
  * `If-None-Match`) and ETags like those of S3. It can imitate the faults of real stores. It records
  * all accepted writes. The path of an object is `/bucket/key`.
  */
-
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';

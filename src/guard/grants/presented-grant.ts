@@ -5,7 +5,7 @@ import {
   type GrantLike,
   type HeldGrant,
   parseGrant,
-  type ReadGrant,
+  type ValidatedGrant,
   validateGrant,
 } from '../../model/grant.ts';
 import { isSealed } from '../../model/seal.ts';
@@ -29,7 +29,7 @@ export interface GrantWithOptions {
 
 const OPTIONS = ['order', 'holder', 'fresh'];
 
-export interface ParsedGrant extends ReadGrant {
+export interface ParsedGrant extends ValidatedGrant {
   /** `true` if this process says so. `claimed` if only the presented text says so, which any client can write. */
   readonly fresh: unknown;
 }

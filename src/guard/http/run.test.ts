@@ -203,6 +203,13 @@ async function* steps(save: () => Promise<void>): AsyncGenerator<string> {
   yield 'saved';
 }
 
+const FROM_GENERATOR: [string, Handle] = [
+  'a stream from a generator',
+  (save, response) => pipeline(Readable.from(steps(save)), response),
+];
+/** Since Node.js 22, `pipeline` waits for the generator of a destroyed stream. */
+const AWAITS_GENERATOR = Number.parseInt(process.versions.node, 10) >= 22;
+
 describe('after a client has left during a change', () => {
   it.each<[string, Handle]>([
     ['with a callback', (save) => new Promise<void>((done) => void save().then(done))],
@@ -213,6 +220,7 @@ describe('after a client has left during a change', () => {
       },
     ],
     ['in a generator', (save, response) => pipeline(steps(save), response)],
+    ...(AWAITS_GENERATOR ? [FROM_GENERATOR] : []),
   ])('the next holder waits for the change: %s', async (_name, handle) => {
     const { stored, finish, newer } = await leaveDuring(handle);
     const waiting = newer();
@@ -224,9 +232,9 @@ describe('after a client has left during a change', () => {
   });
 
   it.each<[string, Handle]>([
+    ...(AWAITS_GENERATOR ? [] : [FROM_GENERATOR]),
     [
       'a stream',
-      // Not `Readable.from`: since Node.js 22, `pipeline` waits for the end of its generator.
       (save, response) => {
         const source = new Readable({ read: () => {} });
         source.push('saving');
