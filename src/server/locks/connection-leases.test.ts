@@ -8,13 +8,13 @@ import { ManualClock } from '../../base/clock.ts';
 import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { eventually, turn } from '../../testing/waiting.ts';
-import { LockService } from '../../wire/messages/methods.ts';
+import { ElectionService, LockService } from '../../wire/messages/methods.ts';
 import { StoredTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { UserLeases } from '../limits/user-leases.ts';
-import { lockService } from '../services/lock-election.ts';
+import { lockAndElectionServices } from '../services/lock-election.ts';
 
 let clock: ManualClock;
 let engine: EmbeddedEngine;
@@ -49,18 +49,21 @@ beforeEach(async () => {
 
 afterEach(() => engine.close());
 
-/** Calls the Lock service of a new server on the same engine. */
+/** Calls the Lock and Election services of a new server on the same engine. */
 function locks(): {
   lock(by?: Call, name?: string): Promise<Uint8Array>;
   unlock(key: Uint8Array): Promise<unknown>;
+  campaign(): Promise<unknown>;
 } {
-  const handlers = lockService(backend);
+  const handlers = lockAndElectionServices(backend);
   const run = async (method: object, request: object, by: Call): Promise<{ key: Uint8Array }> =>
     handlers.find((handler) => handler.method === method)!.run(request as never, by) as never;
   return {
     lock: async (by = call, name = 'job') =>
       (await run(LockService.Lock, { name: utf8(name), lease: 0n }, by)).key,
     unlock: (key) => run(LockService.Unlock, { key }, call),
+    campaign: () =>
+      run(ElectionService.Campaign, { name: utf8('leader'), lease: 0n, value: utf8('a') }, call),
   };
 }
 
@@ -88,10 +91,11 @@ describe('the lease of a call that names none', () => {
   });
 
   test('is refused to a client that has too many, until one has ended', async () => {
-    const { lock, unlock } = locks();
+    const { lock, unlock, campaign } = locks();
     const keys: Uint8Array[] = [];
     for (let i = 0; i < 4_096; i++) keys.push(await lock(call, `job-${i}`));
     await expect(lock()).rejects.toThrow('grant a lease');
+    await expect(campaign()).rejects.toThrow('grant a lease');
     await lock({ ...call, queueKey: { group: 'another client', member: {} } }, 'other');
     await unlock(keys[0]!);
     await eventually(async () => (await leases()) === 4_096, 'the end of the lease');

@@ -9,7 +9,7 @@ import { clusterService } from './cluster.ts';
 import { healthService, type Readiness } from './health.ts';
 import { kvService } from './kv.ts';
 import { leaseService } from './lease.ts';
-import { electionService, lockService } from './lock-election.ts';
+import { lockAndElectionServices } from './lock-election.ts';
 import { maintenanceService } from './maintenance.ts';
 import type { Handler } from './service.ts';
 import { watchService } from './watch.ts';
@@ -22,8 +22,7 @@ export function services(backend: Backend, readiness: Readiness): ReadonlyMap<st
     ...clusterService(backend),
     ...maintenanceService(backend),
     ...authService(backend),
-    ...lockService(backend),
-    ...electionService(backend),
+    ...lockAndElectionServices(backend),
     ...healthService(readiness, backend.shutdown),
     ...authorityService(backend),
     ...auditService(backend),

@@ -12,7 +12,7 @@ import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { kvService } from './kv.ts';
-import { electionService } from './lock-election.ts';
+import { lockAndElectionServices } from './lock-election.ts';
 
 const QUEUE_KEY = { group: '', member: {} };
 
@@ -64,7 +64,7 @@ test('a long read of the present does not wait for one of an earlier revision', 
 
 test('reads of the Election service wait in the same queue as others', async () => {
   const { path } = ElectionService.Leader;
-  const leader = electionService(backend).find(({ method }) => method.path === path)!;
+  const leader = lockAndElectionServices(backend).find(({ method }) => method.path === path)!;
   const { signal } = new AbortController();
   const call = {
     identity: {},

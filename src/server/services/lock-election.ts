@@ -19,8 +19,13 @@ import * as elections from '../locks/elections.ts';
 import { leaseOf, linePrefix } from '../locks/line.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
 
-export function lockService(backend: Backend): Handler[] {
+export function lockAndElectionServices(backend: Backend): Handler[] {
+  // One instance, so that a client's locks and campaigns count against the same limit.
   const leases = new ConnectionLeases(backend);
+  return [...lockService(backend, leases), ...electionService(backend, leases)];
+}
+
+function lockService(backend: Backend, leases: ConnectionLeases): Handler[] {
   return [
     withPlainErrors(LockService.Lock, async ({ name, lease }, call) => {
       const { key, header } = await waitInLine(backend, { name, lease, leases, call }, (id, wait) =>
@@ -37,8 +42,7 @@ export function lockService(backend: Backend): Handler[] {
   ];
 }
 
-export function electionService(backend: Backend): Handler[] {
-  const leases = new ConnectionLeases(backend);
+function electionService(backend: Backend, leases: ConnectionLeases): Handler[] {
   const authorizeLeader = (
     own: WireLeaderKey | undefined,
     call: Call,
