@@ -30,8 +30,8 @@ import { Barrier } from './recipes/barrier.ts';
 import {
   type ClientContext,
   retryLogger,
-  withLimits,
   withSession,
+  withWaitOptions,
 } from './recipes/call/context.ts';
 import { type Duration, parseDuration, parseDurationStrict } from './recipes/call/duration.ts';
 import { Interruption, type WaitOptions, withTimeout } from './recipes/call/interruption.ts';
@@ -335,8 +335,13 @@ export class Client implements AsyncDisposable {
 
   /** Returns the session of this client with the default TTL, or a new one after a loss. */
   session(options: WaitOptions = {}): Promise<Session> {
-    return withLimits(this.#context, options, (interruption) =>
-      withSession(this.#context, { ignoreHealth: true }, interruption, async (session) => session),
+    return withWaitOptions(this.#context, options, (interruption) =>
+      withSession(
+        this.#context,
+        { runsWhileUnhealthy: true },
+        interruption,
+        async (session) => session,
+      ),
     );
   }
 
@@ -403,7 +408,7 @@ export class Client implements AsyncDisposable {
 
   /** Concurrent calls share one request. After a failure, the next call tries again. */
   #openWithinClient(ttlMs: number): Promise<Session> {
-    return withLimits(this.#context, {}, async (interruption) => {
+    return withWaitOptions(this.#context, {}, async (interruption) => {
       interruption.throwIfInterrupted();
       if (this.#closing) return await interruption.race(new Promise<never>(() => {}));
       const opening = this.#openSession(ttlMs);

@@ -24,7 +24,7 @@ const DRIFT = 0.1;
 const DIRECTORY_WAIT = '10m';
 
 /** For commands that run as services. After a power cut, their machine may start before the server. */
-export const SERVICE_WAIT = '3650d';
+export const WAIT_FOREVER = '3650d';
 
 export interface ClientValues {
   readonly url?: string | undefined;
@@ -73,7 +73,7 @@ export function warnIfLocal({ url = process.env.HOLDFAST_URL }: ClientValues): v
 }
 
 /** Lets the commands that this process starts use the same locks, also in another working directory. */
-export function passUrlOn({ url = process.env.HOLDFAST_URL }: ClientValues): void {
+export function exportUrlToChildren({ url = process.env.HOLDFAST_URL }: ClientValues): void {
   if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : url;
 }
 

@@ -7,7 +7,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 
 /** Starts the server, and returns its address. Errors: `unavailable`. */
-export async function listening(
+export async function listenAt(
   server: Server,
   where = '127.0.0.1:0',
   option = 'listen',

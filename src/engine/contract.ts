@@ -42,7 +42,7 @@ export type OnGrowth = (bytes: number) => void;
 export type OnRetry = (error: HoldfastError) => void;
 
 /** Runs a long read when its turn has come. */
-export type InTurn = <T>(read: (onGrowth: OnGrowth) => Promise<T>) => Promise<T>;
+export type ScheduleRead = <T>(read: (onGrowth: OnGrowth) => Promise<T>) => Promise<T>;
 
 export interface CallOptions {
   /** An abort ends the wait. A write in progress may still happen (`outcome: 'unknown'`). */
@@ -61,7 +61,7 @@ export interface CallOptions {
    * Lets a server schedule long reads. An embedded engine calls it when it finds that a request reads much, before
    * the request takes memory or changes anything. Other engines ignore it. Without it, the read begins at once.
    */
-  readonly inTurn?: InTurn | undefined;
+  readonly scheduleRead?: ScheduleRead | undefined;
 }
 
 /** The keys of leases at the moment of a write. */

@@ -211,7 +211,7 @@ export class RedisGuard {
     ];
     const marks = [grant.resource, permitOf, grant.lockMark ?? grant.resource];
     const keys = [...marks.map((name) => this.#markKey(name)), ...userKeys];
-    const answer = await this.#inTurn(String(keys[0]), async (run, lowestOpen) => {
+    const answer = await this.#runNumbered(String(keys[0]), async (run, lowestOpen) => {
       ensureCanWrite(grant);
       return await evaluate(this.#send, keys, words(run, lowestOpen));
     });
@@ -253,7 +253,7 @@ export class RedisGuard {
    * Numbers the run, and waits while too many earlier runs are open. This limits the size of the mark, which remembers
    * every run since the oldest unanswered one.
    */
-  async #inTurn<T>(
+  async #runNumbered<T>(
     mark: string,
     run: (number: number, lowestOpen: number) => Promise<T>,
   ): Promise<T> {

@@ -53,7 +53,7 @@ export const ERROR_CODES = {
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
   'job-failed': 'The job of a schedule has failed, or was cancelled.',
   conflict: 'The request conflicts with the change of another writer; the message says more.',
-  taken: 'The name already belongs to another client.',
+  taken: 'The name is already in use.',
   stale: 'The token is older than the mark; a newer holder has acted.',
   'token-invalid': 'The value is not a valid token or grant.',
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
@@ -106,6 +106,7 @@ export type SealFault =
 export type LossReason =
   | 'expired'
   | 'revoked'
+  /** The claim was deleted while its session was alive, for example by a forced release. */
   | 'broken'
   | 'unreachable'
   | 'suspended'
@@ -148,14 +149,17 @@ export class HoldfastError extends Error {
     return isHoldfastError(error, code);
   }
 
-  /** Converts any thrown value to a HoldfastError. Aborts become `cancelled`, other errors `internal`. */
+  /**
+   * Returns a HoldfastError unchanged. Converts any other value to one with this outcome: aborts become `cancelled`, and
+   * the rest `internal`.
+   */
   static from(error: unknown, outcome: Outcome = 'unknown'): HoldfastError {
     return isHoldfastError(error) ? error : fromForeign(error, outcome);
   }
 }
 
-// `is` and `from` delegate to these functions, so that the class never names itself. Bundlers would otherwise rename
-// the class, and uncaught errors would show the new name.
+// Keep these functions outside the class. Bundlers rename a class whose body uses its own name, and stack traces
+// would then show `_HoldfastError`.
 
 function isHoldfastError(error: unknown, code?: ErrorCode): error is HoldfastError {
   const candidate = error as Partial<HoldfastError> | undefined;

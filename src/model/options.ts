@@ -39,12 +39,12 @@ export type OptionNames<T> = {
 export function checkOptions<T extends object>(options: T, ofType: OptionNames<T>): void {
   const names = ofType as Readonly<Record<string, OptionCheck>>;
   if (typeof options !== 'object' || options === null) {
-    throw refusal(`expected an object with options, got ${String(options)}`, names);
+    throw invalidOptions(`expected an object with options, got ${String(options)}`, names);
   }
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue;
     if (!Object.hasOwn(names, name)) {
-      throw refusal(`there is no option ${JSON.stringify(name)}`, names);
+      throw invalidOptions(`there is no option ${JSON.stringify(name)}`, names);
     }
     const check = names[name]!;
     // A negative number and NaN have no meaning in any option.
@@ -55,7 +55,10 @@ export function checkOptions<T extends object>(options: T, ofType: OptionNames<T
   }
 }
 
-function refusal(problem: string, names: Readonly<Record<string, OptionCheck>>): HoldfastError {
+function invalidOptions(
+  problem: string,
+  names: Readonly<Record<string, OptionCheck>>,
+): HoldfastError {
   const known = Object.keys(names).join(', ');
   return new HoldfastError('invalid-argument', `${problem}; the options are: ${known}`);
 }

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { collidingIds, measureCpuMs } from '../../test/support/collisions.ts';
 import { LeaseTable } from './lease-table.ts';
-import { finishSync } from './steps.ts';
+import { tryInOneStep } from './steps.ts';
 
 test('a lease is due at its deadline and not a moment before', () => {
   const leases = new LeaseTable();
@@ -78,9 +78,9 @@ test('leases end in order of their deadlines, a limited number at a time', () =>
 test('a lease is listed when its grant is durable', () => {
   const leases = new LeaseTable();
   const lease = leases.add(1n, 500, 500, 0, false);
-  expect(finishSync(leases.ids())).toMatchObject({ value: [] });
+  expect(tryInOneStep(leases.ids())).toMatchObject({ value: [] });
   lease.durable = true;
-  expect(finishSync(leases.ids())).toMatchObject({ value: [1n] });
+  expect(tryInOneStep(leases.ids())).toMatchObject({ value: [1n] });
 });
 
 test('many leases are sorted in steps', () => {

@@ -173,7 +173,7 @@ export class LocalEngine {
 
   /** Subjects a call to the concurrency limit for reads of earlier revisions. */
   #limited<T extends CallOptions>(call: T): T {
-    return { ...call, inTurn: withinLimit(this.#pastReads, call) };
+    return { ...call, scheduleRead: withinLimit(this.#pastReads, call) };
   }
 
   /** Returns `undefined` if the answer would block the event loop for too long. */
@@ -205,17 +205,17 @@ export class LocalEngine {
     }
   }
 
-  /** `onGrowth` is set on the second attempt of a large read, after `inTurn` has admitted it. */
+  /** `onGrowth` is set on the second attempt of a large read, after `scheduleRead` has admitted it. */
   #submit(write: WriteTxn, onGrowth?: OnGrowth): Promise<TxnResult> {
     const { call, counts } = write;
-    const { inTurn, onEvaluated } = call;
+    const { scheduleRead, onEvaluated } = call;
     const run = (writer: Writer): TxnResult | Promise<TxnResult> => {
       const sinceMs = onEvaluated ? this.#options.clock.now() : 0;
       try {
         return this.#write(write, writer, onGrowth);
       } catch (error) {
         if (error !== LARGE_READ) throw error;
-        return mayBeUnused(inTurn!((own) => this.#submit(write, own)));
+        return mayBeUnused(scheduleRead!((own) => this.#submit(write, own)));
       } finally {
         onEvaluated?.(this.#options.clock.now() - sinceMs);
       }
@@ -227,14 +227,14 @@ export class LocalEngine {
     );
   }
 
-  /** Throws `LARGE_READ` if the transaction must be scheduled through `inTurn` first. */
+  /** Throws `LARGE_READ` if the transaction must be scheduled through `scheduleRead` first. */
   #write(
     { request, counts, call }: WriteTxn,
     writer: Writer,
     onGrowth: OnGrowth | undefined,
   ): TxnResult | Promise<TxnResult> {
     if (counts.puts > 0) this.#requireSpace(writer, request);
-    const allowsLargeRead = !call.inTurn || onGrowth !== undefined;
+    const allowsLargeRead = !call.scheduleRead || onGrowth !== undefined;
     const { succeeded, results, revision, unfinished } = writer.txn(request, allowsLargeRead);
     const result = { header: { revision, era: writer.era }, succeeded, results };
     return unfinished.length === 0 ? result : this.#complete(unfinished, result, onGrowth);

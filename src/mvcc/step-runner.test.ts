@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { systemClock } from '../base/node/system.ts';
-import type { InTurn } from '../engine/contract.ts';
+import type { ScheduleRead } from '../engine/contract.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -135,11 +135,12 @@ test('a write that has its turn among the large reads does not wait behind the o
   while (!stored.settled) await endTurn();
   let [answered, answeredBefore] = [0, 0];
   const eve = clientOf('eve');
-  const inTurn: InTurn = (read) => read(() => {}).finally(() => (answeredBefore = answered));
+  const scheduleRead: ScheduleRead = (read) =>
+    read(() => {}).finally(() => (answeredBefore = answered));
   const reads = Array.from({ length: 8 }, () => ({ type: 'range', key }) as const);
   const large = engine.txn(
     { success: [{ type: 'put', key: utf8('a') }, ...reads] },
-    { ...eve, inTurn },
+    { ...eve, scheduleRead },
   );
   const small = { success: [{ type: 'delete', key: utf8('a') } as const] };
   const flood = Array.from({ length: READS }, () => engine.txn(small, eve).then(() => answered++));

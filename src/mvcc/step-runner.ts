@@ -7,7 +7,7 @@
 import { type QueueKey, RoundRobin } from '../base/collections/round-robin.ts';
 import type { OnGrowth } from '../engine/contract.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
-import { finishSync, type Steps } from './steps.ts';
+import { type Steps, tryInOneStep } from './steps.ts';
 
 const SLICE_MS = 0.5;
 /** If the last slice ended longer ago than this, the next one starts without waiting for the event loop. */
@@ -56,7 +56,7 @@ export class StepRunner {
     if (this.#syncMs >= SLICE_MS) return undefined;
     const sinceMs = this.#options.now();
     try {
-      return finishSync(steps);
+      return tryInOneStep(steps);
     } finally {
       const now = this.#options.now();
       this.#syncMs += now - sinceMs;

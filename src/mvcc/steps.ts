@@ -23,7 +23,7 @@ export interface StepOptions {
 }
 
 /** Runs the first step. Returns the result if that was enough; otherwise the computation is cancelled. */
-export function finishSync<T>(steps: Steps<T>): { readonly value: T } | undefined {
+export function tryInOneStep<T>(steps: Steps<T>): { readonly value: T } | undefined {
   const first = steps.next();
   if (first.done) return first;
   // Runs the `finally` blocks. The value is not used.

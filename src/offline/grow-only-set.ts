@@ -13,7 +13,7 @@ export class GrowOnlySet implements Iterable<string> {
 
   /** Reads the text of `String(set)`. Errors: `corrupt`. */
   static parse(text: string): GrowOnlySet {
-    const elements = parseJson(text);
+    const elements = parseSavedSet(text);
     if (isStringArray(elements)) return new GrowOnlySet(elements);
     throw corruptSetError();
   }
@@ -61,7 +61,7 @@ export function isStringArray(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.every((one) => typeof one === 'string');
 }
 
-export function parseJson(text: string): unknown {
+export function parseSavedSet(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {

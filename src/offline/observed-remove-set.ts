@@ -25,7 +25,7 @@ import {
   corruptSetError,
   GrowOnlySet,
   isStringArray,
-  parseJson,
+  parseSavedSet,
 } from './grow-only-set.ts';
 
 /** For each actor, the highest addition number that a copy has seen. */
@@ -57,7 +57,7 @@ export class ObservedRemoveSet implements Iterable<string> {
    * Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
    */
   static parse(text: string, options?: ObservedRemoveSetOptions): ObservedRemoveSet {
-    const saved = parseJson(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
+    const saved = parseSavedSet(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
     const { actor, seen, elements, revoked } = saved ?? {};
     const isValid =
       typeof actor === 'string' &&

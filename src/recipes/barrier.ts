@@ -4,7 +4,7 @@ import { HoldfastError } from '../model/errors.ts';
 import type { Operation } from '../model/transaction.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
 import { applyOnce } from './call/apply-once.ts';
-import { type ClientContext, withLimits } from './call/context.ts';
+import { type ClientContext, withWaitOptions } from './call/context.ts';
 import { follow, type RangeUpdate } from './call/follow.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 
@@ -32,7 +32,7 @@ export class Barrier {
 
   /** Waits while the barrier is closed. */
   wait(options: WaitOptions = {}): Promise<void> {
-    return withLimits(this.#context, options, (interruption) => this.#wait(interruption));
+    return withWaitOptions(this.#context, options, (interruption) => this.#wait(interruption));
   }
 
   async #wait(interruption: Interruption): Promise<void> {

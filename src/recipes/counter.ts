@@ -4,7 +4,7 @@ import { deferred } from '../base/deferred.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
-import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
+import { type ClientContext, readWithRetry, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { type Transaction, transactWithin } from './transact.ts';
 
@@ -45,7 +45,7 @@ export class Counter {
       transaction.put(this.#key, String(value));
       return value;
     };
-    return withLimits(context, options, (interruption) =>
+    return withWaitOptions(context, options, (interruption) =>
       serialize(context, this.name, interruption, () =>
         transactWithin(context, write, interruption),
       ),

@@ -19,8 +19,8 @@ import {
   type FollowOptions,
   followWhileOpen,
   instrumented,
-  withLimits,
   withSession,
+  withWaitOptions,
 } from './call/context.ts';
 import { applyUpdate } from './call/follow.ts';
 import {
@@ -86,7 +86,7 @@ export class Election {
       withSession(context, {}, interruption, (session) => lead(session, interruption));
     const event = { recipe: 'election', name: this.name } as const;
     return instrumented(context, event, () =>
-      withLimits(context, options, campaign, CAMPAIGN_OPTIONS),
+      withWaitOptions(context, options, campaign, CAMPAIGN_OPTIONS),
     );
   }
 
@@ -173,7 +173,7 @@ export class Election {
   async leader(options: WaitOptions = {}): Promise<Leader | undefined> {
     const { authority } = this.#context;
     const prefix = linePrefix(authority.namespace, this.name);
-    return await withLimits(this.#context, options, async (interruption) => {
+    return await withWaitOptions(this.#context, options, async (interruption) => {
       for (;;) {
         const read = () => readLine(authority, prefix);
         const { kvs } = await retryUntilAnswered(authority, read, interruption);
@@ -202,7 +202,7 @@ export class Election {
       let leader: Leader | undefined;
       // Skips a leader whose claim is gone by now. The next update shows its successor.
       try {
-        leader = await withLimits(
+        leader = await withWaitOptions(
           context,
           { signal: options.signal },
           async (interruption) => first && (await this.#leader(first, interruption)),

@@ -17,8 +17,8 @@ import {
   type FollowOptions,
   followWhileOpen,
   readWithRetry,
-  withLimits,
   withSession,
+  withWaitOptions,
 } from './call/context.ts';
 import type { RangeUpdate } from './call/follow.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
@@ -65,7 +65,7 @@ export class Group {
     const { value = '' } = options;
     const join = (interruption: Interruption): Promise<Membership> =>
       withSession(context, {}, interruption, (session) => this.#join(session, value, interruption));
-    return withLimits(context, options, join, JOIN_OPTIONS);
+    return withWaitOptions(context, options, join, JOIN_OPTIONS);
   }
 
   async #join(session: Session, value: string, interruption: Interruption): Promise<Membership> {

@@ -9,7 +9,7 @@ import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { ANSWER_MS_MAX } from './authority/authority.ts';
 import { linePrefix } from './authority/keys.ts';
-import { type ClientContext, instrumented, withLimits, withSession } from './call/context.ts';
+import { type ClientContext, instrumented, withSession, withWaitOptions } from './call/context.ts';
 import { type Duration, parseDurationStrict } from './call/duration.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
@@ -103,7 +103,9 @@ export class Lock {
     // This takes several requests, so it has more time than `tryAcquire`.
     const limits = { signal: options.signal, wait: ANSWER_MS_MAX };
     try {
-      await withLimits(this.#context, {}, () => grant.detach({ ttl: `${ttlMs}ms`, ...limits }));
+      await withWaitOptions(this.#context, {}, () =>
+        grant.detach({ ttl: `${ttlMs}ms`, ...limits }),
+      );
     } catch (error) {
       // Some errors of `detach` leave the grant held, and the caller cannot release it.
       if (grant.held) void grant.release().catch(() => {});

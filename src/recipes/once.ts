@@ -10,7 +10,7 @@ import type { KeyValue, OperationResult } from '../model/transaction.ts';
 import { readWithEra } from './authority/authority.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
 import { applyOnce, applyOnceWithin } from './call/apply-once.ts';
-import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
+import { type ClientContext, readWithRetry, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { jsonable } from './call/jsonable.ts';
 import type { ApplyRequest } from './session/apply.ts';
@@ -34,7 +34,7 @@ export class Once {
   /** Claims the name for `by`. Throws `taken` if it belongs to another claimant. */
   async claim(by: string, options: WaitOptions = {}): Promise<UniqueClaim> {
     checkClaimant(by);
-    return await withLimits(this.#context, options, (interruption) =>
+    return await withWaitOptions(this.#context, options, (interruption) =>
       this.#claim(by, interruption),
     );
   }

@@ -4,7 +4,7 @@ import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { tokenEra } from '../model/token.ts';
 import type { KeyValue, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
-import { type ClientContext, withLimits, withSession } from './call/context.ts';
+import { type ClientContext, withSession, withWaitOptions } from './call/context.ts';
 import type { Duration } from './call/duration.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
@@ -85,7 +85,7 @@ async function withDetached<T>(
   }
   let hasBegun = false;
   const mayRetry = (): boolean => isRepeatable || !hasBegun;
-  return await withLimits(
+  return await withWaitOptions(
     context,
     options,
     (interruption) =>

@@ -15,7 +15,7 @@ import type { KeyValue, Operation, Revision } from '../model/transaction.ts';
 import { checkAmount, Share } from '../offline/share.ts';
 import { parseRecord } from './authority/authority.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
-import { type ClientContext, readWithRetry, withLimits, withSession } from './call/context.ts';
+import { type ClientContext, readWithRetry, withSession, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { type Commit, commitWithin, type Transaction, transactWithin } from './transact.ts';
 
@@ -70,7 +70,7 @@ export class Stock {
   async share(size: number, options: WaitOptions = {}): Promise<Share> {
     checkAmount(size);
     const id = toHex(this.#context.authority.random.bytes(8));
-    return await withLimits(this.#context, options, async (interruption) => {
+    return await withWaitOptions(this.#context, options, async (interruption) => {
       const authorityName = await this.#authorityName(interruption);
       try {
         const opening = commitWithin(
@@ -92,7 +92,7 @@ export class Stock {
    */
   async refill(share: Share, amount: number, options: WaitOptions = {}): Promise<number> {
     checkAmount(amount);
-    return await withLimits(this.#context, options, (interruption) =>
+    return await withWaitOptions(this.#context, options, (interruption) =>
       this.#refill(share, amount, interruption),
     );
   }
@@ -119,7 +119,7 @@ export class Stock {
     countUsed: (fence: Share) => number | Promise<number>,
     options: WaitOptions = {},
   ): Promise<number> {
-    return await withLimits(this.#context, options, async (interruption) => {
+    return await withWaitOptions(this.#context, options, async (interruption) => {
       const fence = await this.#fence(id, interruption);
       if (!fence) return 0;
       const counting = interruption.race((async () => countUsed(fence.share))());
@@ -167,7 +167,7 @@ export class Stock {
   }
 
   #transact<T>(options: WaitOptions, work: (transaction: Transaction) => Promise<T>): Promise<T> {
-    return withLimits(this.#context, options, (interruption) =>
+    return withWaitOptions(this.#context, options, (interruption) =>
       transactWithin(this.#context, work, interruption),
     );
   }
@@ -192,7 +192,7 @@ export class Stock {
    */
   async #returnLater(id: string): Promise<void> {
     const work = (transaction: Transaction): Promise<void> => this.#return(transaction, id, 0);
-    await withLimits(this.#context, {}, async (interruption) => {
+    await withWaitOptions(this.#context, {}, async (interruption) => {
       for (let attempt = 0; ; attempt++) {
         try {
           return await transactWithin(this.#context, work, interruption);
@@ -204,7 +204,7 @@ export class Stock {
   }
 
   #authorityName(interruption: Interruption): Promise<string | undefined> {
-    return withSession(this.#context, { ignoreHealth: true }, interruption, (session) =>
+    return withSession(this.#context, { runsWhileUnhealthy: true }, interruption, (session) =>
       Promise.resolve(session.authorityName),
     );
   }

@@ -18,7 +18,7 @@ import type {
 import { retryUntilAnswered } from './authority/authority.ts';
 import { toBytes } from './authority/keys.ts';
 import { applyOnce, applyOnceWithin } from './call/apply-once.ts';
-import { type ClientContext, readWithRetry, withLimits } from './call/context.ts';
+import { type ClientContext, readWithRetry, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant } from './grant.ts';
 import { checkWork } from './line/call-grants.ts';
@@ -45,7 +45,7 @@ export function transact<T>(
   work: (transaction: Transaction) => T | Promise<T>,
   options: WaitOptions = {},
 ): Promise<T> {
-  return withLimits(context, options, (interruption) =>
+  return withWaitOptions(context, options, (interruption) =>
     transactWithin(context, work, interruption),
   );
 }

@@ -16,7 +16,7 @@ import {
   type ClientContext,
   checkFollowOptions,
   type FollowOptions,
-  withLimits,
+  withWaitOptions,
 } from './call/context.ts';
 import { applyUpdate, follow, isOlder } from './call/follow.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
@@ -80,7 +80,7 @@ export class View implements AsyncDisposable {
 
   /** Resolves when the copy has reached `revision`. Default: when it has been read once. */
   async waitFor(revision: Revision = 1, options: WaitOptions = {}): Promise<void> {
-    await withLimits(this.#context, options, (interruption) =>
+    await withWaitOptions(this.#context, options, (interruption) =>
       this.#waitUntil(() => this.revision >= revision, interruption),
     );
   }
@@ -103,7 +103,7 @@ export class View implements AsyncDisposable {
     const { authority } = this.#context;
     const range = { ...prefixRange(this.#prefix), countOnly: true };
     const read = (): Promise<RangeResult> => authority.engine.range(range);
-    await withLimits(this.#context, options, async (interruption) => {
+    await withWaitOptions(this.#context, options, async (interruption) => {
       const { header } = await retryUntilAnswered(authority, read, interruption);
       await this.#waitUntil(() => !isOlder(this.#header, header), interruption);
     });

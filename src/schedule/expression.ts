@@ -51,7 +51,7 @@ export function newestMoments(expression: Expression, untilMs: number, count: nu
  * Returns the first moment after `nowMs`. Errors: `invalid-argument` if the expression or the time zone is invalid, or
  * if no future time matches.
  */
-export function checkExpression(expression: Expression, nowMs: number): number {
+export function firstTickAfter(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
   if (typeof cron !== 'string')
     throw invalidArgument(`expected a cron expression, got ${String(cron)}`);

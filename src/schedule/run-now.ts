@@ -1,6 +1,6 @@
 /** Runs a schedule now, and waits for the end of the tick, in whichever process it runs. */
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
+import { type ClientContext, followWhileOpen, withWaitOptions } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { describeClaim } from '../recipes/line/claim.ts';
 import { Lock } from '../recipes/lock.ts';
@@ -29,7 +29,7 @@ export function runNow(
   options: WaitOptions = {},
   hooks?: RunHooks,
 ): Promise<TickReport> {
-  return withLimits(context, options, async (interruption) => {
+  return withWaitOptions(context, options, async (interruption) => {
     const { clock } = context.authority;
     const signal = interruption.toSignal();
     await hooks?.prepare({ signal });

@@ -11,7 +11,7 @@ import { sleep } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import type { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { type ClientContext, withLimits } from '../recipes/call/context.ts';
+import { type ClientContext, withWaitOptions } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { Grant } from '../recipes/grant.ts';
 import { isInWorkOf, runWithGrant } from '../recipes/line/call-grants.ts';
@@ -189,7 +189,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   async backfill(from: Date, until: Date, options: WaitOptions = {}): Promise<Date[]> {
-    return await withLimits(this.#context, options, async (interruption) => {
+    return await withWaitOptions(this.#context, options, async (interruption) => {
       const limits = { signal: interruption.toSignal() };
       await this.#store(limits);
       return await addBackfillTicks(this.#context, this.name, { from, until }, limits);

@@ -1,6 +1,6 @@
 /** What `client.schedule` returns. `runner.ts` implements it. */
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { type ClientContext, withLimits } from '../recipes/call/context.ts';
+import { type ClientContext, withWaitOptions } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { TickReport } from './state.ts';
 
@@ -30,7 +30,7 @@ export function waitForStop(
   options: WaitOptions | undefined,
 ): Promise<void> {
   if (options === undefined || context.closing()) return stopping;
-  return withLimits(context, options, async (interruption) => {
+  return withWaitOptions(context, options, async (interruption) => {
     try {
       await interruption.race(stopping);
     } catch (error) {

@@ -11,14 +11,14 @@ import { checkOptions, type OptionNames } from '../model/options.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName } from '../recipes/authority/keys.ts';
-import { type ClientContext, followWhileOpen, withLimits } from '../recipes/call/context.ts';
+import { type ClientContext, followWhileOpen, withWaitOptions } from '../recipes/call/context.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../recipes/call/duration.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
 import { processName } from './definition.ts';
-import { checkExpression } from './expression.ts';
+import { firstTickAfter } from './expression.ts';
 import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
 import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
@@ -108,10 +108,11 @@ export class Scheduler {
     const { authority, closing } = this.#context;
     if (closing()) throw new HoldfastError('closed', 'the client has been closed');
     checkName(name, authority.namespace);
-    if (typeof job !== 'function') throw refusal('expected the job, a function, as last argument');
+    if (typeof job !== 'function')
+      throw invalidSchedule('expected the job, a function, as last argument');
     const former = this.#schedules.get(name);
     if (former?.isStopped === false) {
-      throw refusal(`this client already has a schedule "${name}": stop it first`);
+      throw invalidSchedule(`this client already has a schedule "${name}": stop it first`);
     }
     const settings = readSettings(name, cron, options);
     // Each of these ticks has its own lock, whose name is longer.
@@ -139,7 +140,7 @@ export class Scheduler {
     const unstored = own.filter((schedule) => schedule?.mustBeStored);
     if (unstored.length === 0) return options;
     const startMs = clock.now();
-    await withLimits(this.#context, options, async (interruption) => {
+    await withWaitOptions(this.#context, options, async (interruption) => {
       const signal = interruption.toSignal();
       for (const schedule of unstored) await schedule!.ensureStored({ signal });
     });
@@ -151,7 +152,7 @@ export class Scheduler {
   #checkMoments(name: string, settings: Settings): void {
     const { authority, log } = this.#context;
     const nowMs = authority.clock.wall();
-    checkExpression(settings, nowMs);
+    firstTickAfter(settings, nowMs);
     const day = findDayWithoutRun(settings, nowMs);
     if (!day) return;
     const text = `schedule "${name}" does not run on ${day}, because the clocks skip its hour: write the minutes as numbers, such as "0 2 * * *", to run at the change`;
@@ -311,15 +312,17 @@ export class Scheduler {
   }
 }
 
-/** Errors: `invalid-argument`. `checkExpression` checks the expression. */
+/** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */
 export function readSettings(name: string, cron: string, options: ScheduleOptions): Settings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
   const { retries = 0, backOff = '10s', timeLimit, jitter = 0 } = options;
-  if (!MISSED.includes(missed)) throw refusal(`missed: expected one of ${MISSED.join(', ')}`);
-  if (!OVERLAP.includes(overlap)) throw refusal(`overlap: expected one of ${OVERLAP.join(', ')}`);
+  if (!MISSED.includes(missed))
+    throw invalidSchedule(`missed: expected one of ${MISSED.join(', ')}`);
+  if (!OVERLAP.includes(overlap))
+    throw invalidSchedule(`overlap: expected one of ${OVERLAP.join(', ')}`);
   if (!Number.isInteger(missedMax) || missedMax < 1 || missedMax > OPEN_MAX) {
-    throw refusal(`missedMax: expected a whole number from 1 to ${OPEN_MAX}`);
+    throw invalidSchedule(`missedMax: expected a whole number from 1 to ${OPEN_MAX}`);
   }
   const part = crc32c(utf8(name)) / 2 ** 32;
   return {
@@ -338,9 +341,9 @@ export function readSettings(name: string, cron: string, options: ScheduleOption
 function parseTimeLimit(timeLimit: Duration): number {
   const ms = parseDurationStrict(timeLimit, 'timeLimit');
   if (ms > 0) return ms;
-  throw refusal('`timeLimit` of 0 would end each job at once: leave it out for no limit');
+  throw invalidSchedule('`timeLimit` of 0 would end each job at once: leave it out for no limit');
 }
 
-function refusal(message: string): HoldfastError {
+function invalidSchedule(message: string): HoldfastError {
   return new HoldfastError('invalid-argument', `schedule: ${message}`);
 }

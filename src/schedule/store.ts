@@ -5,7 +5,7 @@ import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { parseRecord, retryUntilAnswered } from '../recipes/authority/authority.ts';
 import { reservedKey } from '../recipes/authority/keys.ts';
-import { type ClientContext, readWithRetry, withLimits } from '../recipes/call/context.ts';
+import { type ClientContext, readWithRetry, withWaitOptions } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { Grant } from '../recipes/grant.ts';
 import { type Transaction, transact } from '../recipes/transact.ts';
@@ -261,7 +261,7 @@ async function deleteInSteps(context: ClientContext, key: Bytes, end: Bytes): Pr
     const { kvs } = await readWithRetry(context, () => engine.range(page));
     const next = kvs[DELETE_BATCH_SIZE];
     const success = [{ type: 'delete', key, end: next?.key ?? end } as const];
-    await withLimits(context, {}, (interruption) =>
+    await withWaitOptions(context, {}, (interruption) =>
       retryUntilAnswered(context.authority, () => engine.txn({ success }), interruption),
     );
     hasMore = next !== undefined;

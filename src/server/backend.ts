@@ -11,13 +11,13 @@ import { refuseServerAsEngine } from '../model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
+import { rpcError } from '../wire/messages/status.ts';
 import { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
 import { Authorizer, type Requirement, requiredAccess } from './access/authorizer.ts';
 import { LeaseAccess } from './access/lease-access.ts';
 import { LeaseOwners } from './access/lease-owners.ts';
 import { LoginThrottle } from './access/login-throttle.ts';
 import { PasswordHasher } from './access/passwords.ts';
-import { refusal } from './access/refusal.ts';
 import { AccessStore } from './access/store.ts';
 import type { Tokens } from './access/tokens.ts';
 import { NO_ACCESS_CONTROL } from './access/users.ts';
@@ -197,7 +197,7 @@ export class Backend {
   ): void {
     if (this.isStillAuthorized(call, view, requirements)) return;
     this.authorizer.requireUser(call.identity);
-    throw refusal('permission denied');
+    throw rpcError('permissionDenied');
   }
 
   /** Whether `authorizeAgain` would succeed. */
@@ -270,7 +270,7 @@ export class Backend {
    * Authorizes a long-lived call. The signal aborts when the call ends, when its permission is
    * revoked, and when `view` would return another engine. Call `unlink` in `finally`.
    */
-  whileAllowed(call: Call, requirements: readonly Requirement[]): LinkedAbort {
+  authorizeAndWatch(call: Call, requirements: readonly Requirement[]): LinkedAbort {
     this.authorizer.authorize(call.identity, requirements);
     const view = this.view(call);
     const linked = linkAbort(call.signal);

@@ -6,8 +6,8 @@ import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { AuthService, HealthService } from '../wire/messages/methods.ts';
+import { rpcError } from '../wire/messages/status.ts';
 import type { Authorizer, Identity } from './access/authorizer.ts';
-import { refusal } from './access/refusal.ts';
 import type { Tokens } from './access/tokens.ts';
 
 const ANONYMOUS: Identity = { user: undefined };
@@ -77,7 +77,7 @@ function identityOfToken(
 ): Identity {
   const token = /^bearer /i.test(sent) ? sent.slice('bearer '.length) : sent;
   const found = tokens.check(token);
-  if (!found) throw refusal('invalid auth token');
+  if (!found) throw rpcError('invalidAuthToken');
   return authorizer.identify(found);
 }
 

@@ -298,7 +298,7 @@ function mutateText(sound: string, random: Random): string {
 function cutObjects(random: Random, wire: Wire, body: string): void {
   const bytes = utf8(body);
   const read = (size: () => number): string => {
-    const objects = new wire.JsonObjects(100_000);
+    const objects = new wire.JsonObjectSplitter(100_000);
     const out: string[] = [];
     try {
       for (let at = 0; at < bytes.length; ) {

@@ -4,7 +4,7 @@
  */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
-import type { Engine, InTurn } from '../../src/engine/contract.ts';
+import type { Engine, ScheduleRead } from '../../src/engine/contract.ts';
 import type { EmbeddedEngine } from '../../src/engine/embedded.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 
@@ -77,11 +77,11 @@ describe('a transaction of many ranges', () => {
     memory = await openMemoryEngine();
     const txn: Engine['txn'] = (request, call) => {
       begun++;
-      const inTurn: InTurn = (read) => {
+      const scheduleRead: ScheduleRead = (read) => {
         waited++;
-        return call!.inTurn!(read);
+        return call!.scheduleRead!(read);
       };
-      return memory.txn(request, call?.inTurn ? { ...call, inTurn } : call);
+      return memory.txn(request, call?.scheduleRead ? { ...call, scheduleRead } : call);
     };
     fixture = await (await ServerFixture.open({ engine: { ...memory, txn } })).withAccessControl();
     [begun, waited] = [0, 0];

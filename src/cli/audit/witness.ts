@@ -19,7 +19,7 @@ import { dealShares } from '../../witness/threshold.ts';
 import { Witness } from '../../witness/witness.ts';
 import { type Command, checkOptionDependencies } from '../command.ts';
 import { sealKeysFrom } from '../guards/seal-keys.ts';
-import { listening } from '../metrics-server.ts';
+import { listenAt } from '../metrics-server.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
 import { tlsFrom } from '../serve/certificates.ts';
@@ -82,7 +82,7 @@ a witness that forgets may sign twice.
     const share = values.share === undefined ? undefined : `${readFile(values.share)}`;
     const witness = await Witness.open(engine, { name, sealKeys, share, clock: systemClock });
     const server = witnessServer(witness, { logs, tls });
-    const address = await listening(server, values.listen);
+    const address = await listenAt(server, values.listen);
     const url = values.url ?? `${tls ? 'https' : 'http'}://${address}`;
     const { key } = witness;
     console.log('the line for the policy file:');

@@ -15,7 +15,7 @@ import { StreamGuard } from '../../guard/stream.ts';
 import { type GuardHooks, holdfastMetrics } from '../../metrics.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type Command, checkOptionDependencies, runVerb } from '../command.ts';
-import { listening, metricsServer } from '../metrics-server.ts';
+import { listenAt, metricsServer } from '../metrics-server.ts';
 import { openDevice } from './device.ts';
 import { globPattern } from './glob.ts';
 import { sealKeysFrom } from './seal-keys.ts';
@@ -123,8 +123,8 @@ async function guardUntilSignal(
   const page = values.metrics === undefined ? undefined : metricsServer(metrics);
   let failure: unknown;
   try {
-    if (page) console.log(`metrics on ${await listening(page, values.metrics, 'metrics')}`);
-    console.log(`guarding on ${await listening(server, values.listen)}`);
+    if (page) console.log(`metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
+    console.log(`guarding on ${await listenAt(server, values.listen)}`);
     const ends = SIGNALS.map((signal) => once(process, signal));
     const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);
     if (HoldfastError.is(reason)) failure = reason;

@@ -129,7 +129,7 @@ function isSelfOrSubagent(candidate: string | undefined, parent: string | undefi
 const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
 const PATCH_LINE = /^\*\*\* (?:(?:Add|Update|Delete) File|Move to): (.+)$/gm;
 
-/** The files of a tool call: the fields that name them, and those in a patch. */
+/** Returns the paths in the arguments of a tool call. Strings in other than path fields are searched for patch headers. */
 export function pathsIn(input: unknown, field = ''): string[] {
   if (typeof input === 'string') {
     if (PATH_FIELD.test(field)) return [input];
@@ -163,7 +163,7 @@ function lockOf(hf: Client, path: string): Lock {
 async function ownClaimOrThrow(hf: Client, path: string): Promise<ClaimStatus | undefined> {
   const { holder: claim } = await lockOf(hf, path).inspect({ wait: CALL_TIMEOUT });
   if (!claim || isSelfOrSubagent(hf.identity.holder, claim.holder)) return claim;
-  throw new HoldfastError('not-acquired', refusal(path, claim));
+  throw new HoldfastError('not-acquired', heldByOtherText(path, claim));
 }
 
 /** Errors: `not-acquired` if another agent has the file. */
@@ -223,7 +223,7 @@ async function releaseAll(hf: Client, holder: string): Promise<void> {
 }
 
 /** Written for a language model, which knows nothing of locks, and may look for a way around a refusal. */
-function refusal(path: string, { holder = 'unknown', ttlLeftMs = 0 }: ClaimStatus): string {
+function heldByOtherText(path: string, { holder = 'unknown', ttlLeftMs = 0 }: ClaimStatus): string {
   const until = new Date(clock.wall() + ttlLeftMs).toISOString().slice(11, 16);
   return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit by that agent extends the lock. Do not change the file in another way. Go on with other work and retry this edit later. Read the file again first, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
 }

@@ -4,11 +4,11 @@ import type { Leadership } from '../../recipes/election.ts';
 import {
   CLIENT_OPTIONS,
   CLIENT_USAGE,
+  exportUrlToChildren,
   openClient,
-  passUrlOn,
-  SERVICE_WAIT,
   singleArgument,
   splitCommand,
+  WAIT_FOREVER,
   warnIfLocal,
 } from '../client-options.ts';
 import type { Command } from '../command.ts';
@@ -65,8 +65,8 @@ export const command: Command = {
     };
     const signal = runner.stopping;
     try {
-      await using hf = await openClient(values, { engine: { signal }, wait: SERVICE_WAIT });
-      passUrlOn(values);
+      await using hf = await openClient(values, { engine: { signal }, wait: WAIT_FOREVER });
+      exportUrlToChildren(values);
       warnIfLocal(values);
       await refuseOwnLock(hf, name);
       while (!hasEnded && !signal.aborted) await hf.election(name).lead(work, { value, signal });

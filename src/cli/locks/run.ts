@@ -4,8 +4,8 @@ import type { Grant } from '../../recipes/grant.ts';
 import {
   CLIENT_OPTIONS,
   CLIENT_USAGE,
+  exportUrlToChildren,
   openClient,
-  passUrlOn,
   singleArgument,
   splitCommand,
 } from '../client-options.ts';
@@ -39,7 +39,7 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
     using runner = new CommandRunner(program);
     try {
       await using hf = await openClient(values, { engine: { signal: runner.stopping } });
-      passUrlOn(values);
+      exportUrlToChildren(values);
       // On a very busy machine, the lock may be lost before the command has started.
       while (runner.exitCode === undefined) {
         const grant = await acquire(hf, name, values, runner.stopping);

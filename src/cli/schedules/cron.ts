@@ -108,11 +108,11 @@ ${URL_USAGE}`,
     const countOfDates = verb === 'backfill' ? 2 : 0;
     if (!action || (verb === 'ls') !== (name === '') || dates.length !== countOfDates) {
       const verbs = 'ls, or history, run, pause, resume or rm with the name of a schedule';
-      throw refusal(
+      throw usageError(
         `expected an expression and "--" with a command, ${verbs}, or backfill with the name and two dates`,
       );
     }
-    if (!/^[1-9]\d*$/.test(values.limit)) throw refusal('--limit takes a whole number from 1');
+    if (!/^[1-9]\d*$/.test(values.limit)) throw usageError('--limit takes a whole number from 1');
     await using hf = await openToRead(values, { namespace: values.namespace });
     const { text, json } = await action(hf, name, { limit: Number(values.limit), dates });
     if (values.json) console.log(JSON.stringify(json));
@@ -125,7 +125,7 @@ ${URL_USAGE}`,
   },
 };
 
-function refusal(message: string): HoldfastError {
+function usageError(message: string): HoldfastError {
   return new HoldfastError('invalid-argument', `${message}: see holdfast cron --help`);
 }
 
@@ -136,7 +136,7 @@ function parseDate(text: string): Date {
   // `Date` takes 31 February for a day in March.
   const day = text.slice(0, 10);
   if (isClear && date.toJSON() && new Date(day).toJSON().startsWith(day)) return date;
-  throw refusal(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
+  throw usageError(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
 }
 
 /** A date without a time includes its whole day. */

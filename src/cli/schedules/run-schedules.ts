@@ -1,20 +1,20 @@
-/** Runs commands on cron schedules. If several machines use the same arguments or file, only one runs each tick. */
+/** Runs commands on cron schedules. If several machines run the same schedule, only one of them runs each tick. */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { systemClock } from '../../base/node/system.ts';
 import { holdfastMetrics } from '../../metrics.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkExpression } from '../../schedule/expression.ts';
+import { firstTickAfter } from '../../schedule/expression.ts';
 import { readSettings, type ScheduleOptions } from '../../schedule/scheduler.ts';
 import type { Job } from '../../schedule/tick.ts';
 import {
   CLIENT_OPTIONS,
+  exportUrlToChildren,
   openClient,
-  passUrlOn,
-  SERVICE_WAIT,
+  WAIT_FOREVER,
   warnIfLocal,
 } from '../client-options.ts';
-import { listening, metricsServer } from '../metrics-server.ts';
+import { listenAt, metricsServer } from '../metrics-server.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
 import { terminated } from '../signals.ts';
@@ -32,7 +32,10 @@ const OPTIONS = {
   metrics: { type: 'string' },
 } as const;
 
-/** Longer than the 7 s after which commands are killed, to record their ticks. Shorter than Docker's 10 s for a stop. */
+/**
+ * How long a shutdown waits for running ticks. Their commands are killed after 7 s, and the results must then be
+ * recorded. Docker kills this process after 10 s.
+ */
 const STOP_WAIT = '8.5s';
 
 /** The options of a schedule that is given on the command line. */
@@ -55,9 +58,9 @@ export async function runSchedules(
     allowPositionals: true,
   });
   const { file, namespace } = values;
-  const unused = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
-  if (file !== undefined && unused) {
-    const text = `--${unused} does not apply to --file: write the options of each schedule in ${file}`;
+  const entryOption = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
+  if (file !== undefined && entryOption) {
+    const text = `--${entryOption} does not apply to --file: write the options of each schedule in ${file}`;
     throw new HoldfastError('invalid-argument', text);
   }
   const entries =
@@ -65,25 +68,25 @@ export async function runSchedules(
       ? entryOf(values, positionals, command)
       : readEntries(file, positionals.length + command.length);
   const nextMs = Math.min(
-    ...Object.entries(entries).map(([name, entry]) => checkEntry(name, entry)),
+    ...Object.entries(entries).map(([name, entry]) => checkedNextTickMs(name, entry)),
   );
   const stopping = new AbortController();
   const ending = terminated().then(() => stopping.abort());
-  // Node.js undoes `nohup` when it starts, so SIGHUP is ignored here unless the command runs in a terminal.
+  // `nohup` has no effect on Node.js, which resets SIGHUP when it starts. So ignore the signal, except in a terminal.
   if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
   const metrics = holdfastMetrics();
   if (values.metrics !== undefined) {
     const page = metricsServer(metrics).unref();
-    console.error(`holdfast: metrics on ${await listening(page, values.metrics, 'metrics')}`);
+    console.error(`holdfast: metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
   }
   const { observer } = metrics;
   const engine = { signal: stopping.signal };
-  const opening = openClient(values, { namespace, observer, engine, wait: SERVICE_WAIT });
+  const opening = openClient(values, { namespace, observer, engine, wait: WAIT_FOREVER });
   await using hf = await opening.catch((error) =>
     stopping.signal.aborted ? undefined : Promise.reject(error),
   );
   if (!hf) return 0;
-  passUrlOn(values);
+  exportUrlToChildren(values);
   warnIfLocal(values);
   const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
   const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
@@ -134,9 +137,9 @@ function entryOf(
   }
   const timeZone = values['time-zone'];
   const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
-  // A name cannot end with a slash.
-  const line = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
-  const { name = line, retries, missed, overlap } = values;
+  // Trailing slashes are removed, because names of schedules must not end with one.
+  const defaultName = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
+  const { name = defaultName, retries, missed, overlap } = values;
   const options = {
     timeZone,
     timeLimit: values['time-limit'],
@@ -147,7 +150,7 @@ function entryOf(
   return { [name]: { cron, command, ...options } };
 }
 
-function readEntries(file: string, unused: number): Readonly<Record<string, Entry>> {
+function readEntries(file: string, argumentCount: number): Readonly<Record<string, Entry>> {
   const refuse = (why: string): never => {
     const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
     throw new HoldfastError(
@@ -155,7 +158,7 @@ function readEntries(file: string, unused: number): Readonly<Record<string, Entr
       `${file}: ${why}. Expected, for example, ${example}`,
     );
   };
-  if (unused > 0) refuse('with --file, the expressions and commands are in the file');
+  if (argumentCount > 0) refuse('with --file, the expressions and commands are in the file');
   let entries: Readonly<Record<string, Entry>>;
   try {
     entries = JSON.parse(readFileSync(file, 'utf8'));
@@ -178,11 +181,11 @@ function readEntries(file: string, unused: number): Readonly<Record<string, Entr
   return entries;
 }
 
-/** Returns the next moment of the entry. Runs before a connection is opened, so that a mistake is reported early. */
-function checkEntry(name: string, { cron, command, ...options }: Entry): number {
+/** Needs no connection, so a mistake in the entry is reported even while the server is down. */
+function checkedNextTickMs(name: string, { cron, command, ...options }: Entry): number {
   try {
     checkCommand(command[0]!);
-    return checkExpression(readSettings(name, cron, options), systemClock.wall());
+    return firstTickAfter(readSettings(name, cron, options), systemClock.wall());
   } catch (error) {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
     throw new HoldfastError('invalid-argument', `${name}: ${error.message}`);

@@ -4,7 +4,7 @@ import type { Bytes } from '../../base/bytes.ts';
 import { OrderedTable } from '../../engine/table/ordered-table.ts';
 import type { RangeRequest } from '../../model/transaction.ts';
 import { encodeVersion, liveKey } from '../layout.ts';
-import { finishSync, STEP_BYTES, type Steps } from '../steps.ts';
+import { STEP_BYTES, type Steps, tryInOneStep } from '../steps.ts';
 import type { TableReader } from '../table.ts';
 import { readRange } from './read.ts';
 
@@ -48,7 +48,7 @@ test('the first few by a number are those of the whole range sorted, ties in key
           maxCreateRevision,
           ...(sortOrder && { sortOrder }),
         };
-        const found = finishSync(readRange(tableOf(kvs), request))!.value;
+        const found = tryInOneStep(readRange(tableOf(kvs), request))!.value;
         const sign = sortOrder === 'descend' ? -1 : 1;
         const number = (kv: Stored): number =>
           sortTarget === 'create' ? kv.createRevision : kv.modRevision;

@@ -50,7 +50,7 @@ export function readRevision(request: RangeRequest, state: State): Revision {
  * Like `readRevision`, within a transaction. As in etcd, a revision below 0 then counts as compacted, and not as the
  * newest. The exception is -1 before the first compaction, because that is etcd's compact revision until then.
  */
-export function readRevisionInTxn(request: RangeRequest, state: State): Revision {
+export function checkedRevisionInTxn(request: RangeRequest, state: State): Revision {
   const { revision = 0 } = request;
   const oldest = state.compactRevision || -1;
   if (revision < 0 && revision < oldest) throw compactedError(revision, state);

@@ -4,7 +4,7 @@
  */
 import type { Bytes } from '../../base/bytes.ts';
 import type { QueueKey } from '../../base/collections/round-robin.ts';
-import type { CallOptions, InTurn, StoreHash } from '../../engine/contract.ts';
+import type { CallOptions, ScheduleRead, StoreHash } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { LeaseKeysRequest } from '../../model/lease.ts';
 import { interval, isSingle, prefixRange } from '../../model/range.ts';
@@ -33,10 +33,10 @@ import {
   type State,
 } from '../layout.ts';
 import type { StepRunner } from '../step-runner.ts';
-import { countGrowth, finishSync, STEP_HEADERS, type Steps, scanInSteps } from '../steps.ts';
+import { countGrowth, STEP_HEADERS, type Steps, scanInSteps, tryInOneStep } from '../steps.ts';
 import type { Store, TableReader } from '../table.ts';
 import { type PastTables, versionAt } from './past.ts';
-import { readKey, readRange, readRevision, readRevisionInTxn } from './read.ts';
+import { checkedRevisionInTxn, readKey, readRange, readRevision } from './read.ts';
 import { PAIR_BYTES } from './read-limit.ts';
 import { readTxn } from './read-txn.ts';
 
@@ -49,17 +49,17 @@ const EVERY_KEY = prefixRange(new Uint8Array(0));
 type Read<T> = (table: TableReader, state: State) => Steps<T>;
 
 /** For callers that do not schedule long reads. */
-const AT_ONCE: InTurn = (read) => read(() => {});
+const AT_ONCE: ScheduleRead = (read) => read(() => {});
 
 /**
- * Combines a concurrency limit with the caller's own scheduling (`inTurn`). `inTurn` applies first, so that a read that
+ * Combines a concurrency limit with the caller's own scheduling (`scheduleRead`). `scheduleRead` applies first, so that a read that
  * waits for it does not occupy a slot of the limit.
  */
 export function withinLimit(
   limit: ConcurrencyLimit,
-  { inTurn = AT_ONCE, signal }: CallOptions,
-): InTurn {
-  return (read) => inTurn((onGrowth) => limit.run(() => read(onGrowth), signal));
+  { scheduleRead = AT_ONCE, signal }: CallOptions,
+): ScheduleRead {
+  return (read) => scheduleRead((onGrowth) => limit.run(() => read(onGrowth), signal));
 }
 
 export class Reader {
@@ -92,7 +92,7 @@ export class Reader {
     if (!isSingle(request) && this.#isLong(request, revision, state)) return undefined;
     const steps = this.#range(committed, state, request);
     // Counting takes microseconds.
-    const result = request.countOnly ? finishSync(steps) : this.#runner.runSync(steps);
+    const result = request.countOnly ? tryInOneStep(steps) : this.#runner.runSync(steps);
     return result && answerOf(state, result.value);
   }
 
@@ -129,7 +129,7 @@ export class Reader {
       }
       return keys;
     };
-    return this.#run(read, { ...call, inTurn: withinLimit(this.#keyLists, call) });
+    return this.#run(read, { ...call, scheduleRead: withinLimit(this.#keyLists, call) });
   }
 
   hash(revision: Revision, call: CallOptions): Promise<StoreHash> {
@@ -153,12 +153,12 @@ export class Reader {
   // biome-ignore lint/correctness/useYield: it has one step.
   *#tryFirstStep<T>(read: Read<T>, call: CallOptions): Steps<{ readonly value: T } | undefined> {
     call.authorize?.();
-    return finishSync(this.#onCommitted(read));
+    return tryInOneStep(this.#onCommitted(read));
   }
 
   /** All long reads begin here, except those of transactions that write. */
-  #runInSlices<T>(read: Read<T>, { inTurn = AT_ONCE, signal }: CallOptions): Promise<T> {
-    return inTurn((onGrowth) => this.#runner.run(this.#onSnapshot(read), signal, onGrowth));
+  #runInSlices<T>(read: Read<T>, { scheduleRead = AT_ONCE, signal }: CallOptions): Promise<T> {
+    return scheduleRead((onGrowth) => this.#runner.run(this.#onSnapshot(read), signal, onGrowth));
   }
 
   *#onSnapshot<T>(read: Read<T>): Steps<T> {
@@ -205,7 +205,7 @@ export class Reader {
   *#readTxn(table: TableReader, state: State, request: TxnRequest): Steps<TxnResult> {
     // Single keys use the rolled-back table, too, so that many of them at one revision need only one rollback.
     const read = (range: RangeRequest) =>
-      this.#rangeAt(readRevisionInTxn(range, state), table, state, range);
+      this.#rangeAt(checkedRevisionInTxn(range, state), table, state, range);
     return { header: headerOf(state), ...(yield* readTxn(table, request, read)) };
   }
 

@@ -2,9 +2,11 @@
  * Reads ranges in transactions that also write. Short ranges are read during the evaluation of the commit,
  * while all other requests wait. Long ranges are read after it, from a snapshot.
  *
- * There are two budgets. A request that exceeds the small one is a "large read": it is undone, and runs again when
- * `CallOptions.inTurn` has scheduled it. A request that exceeds the `ReadLimit` is refused. Both count the bytes actually
- * read, because a client could defeat an estimate with sort options and filters.
+ * Two limits apply to the bytes that a request reads:
+ * - Above `STEP_BYTES`, it is a large read. It is undone, and runs again when `CallOptions.scheduleRead` lets it.
+ * - Above the `ReadLimit`, it is refused.
+ *
+ * The bytes are counted while reading, because a client could defeat an estimate with sort options and filters.
  */
 import type { Bytes } from '../../base/bytes.ts';
 import { interval, isSingle } from '../../model/range.ts';
@@ -16,23 +18,23 @@ import {
 } from '../../model/transaction.ts';
 import { dataBytes, liveEnd, liveKey, type State } from '../layout.ts';
 import { PastTable } from '../read/past.ts';
-import { readRange, readRevisionInTxn } from '../read/read.ts';
+import { checkedRevisionInTxn, readRange } from '../read/read.ts';
 import { bytesOfPair, PAIR_BYTES, ReadLimit, VISIT_BYTES } from '../read/read-limit.ts';
-import { finishSync, STEP_BYTES, type Steps } from '../steps.ts';
+import { STEP_BYTES, type Steps, tryInOneStep } from '../steps.ts';
 import type { Snapshot, Table, TableReader } from '../table.ts';
 
-/** Thrown for a transaction that reads so much that it must be scheduled through `inTurn` first. */
-export const LARGE_READ: Error = new Error('a large read must be scheduled through inTurn');
+/** Thrown for a transaction that reads so much that it must be scheduled through `scheduleRead` first. */
+export const LARGE_READ: Error = new Error('a large read must be scheduled through scheduleRead');
 
 /** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;
-/** The extra cost of each key that is read while other requests wait. Allows 64 Ki keys, or about 80 ms. */
+/** Extra bytes charged for each key that is read while other requests wait. The limit then allows 65,536 keys (80 ms). */
 const BLOCKING_COST_PER_KEY = 768;
 /**
  * The minimum charge for a read of an earlier revision that takes more than one step. Each such read must rebuild the
  * table at its revision. This charge limits a transaction to five of them.
  */
-const ROLLBACK_BYTES = 16 * 1024 * 1024;
+const PAST_READ_BYTES_MIN = 16 * 1024 * 1024;
 
 export class CommitReads {
   readonly #table: Table;
@@ -55,6 +57,7 @@ export class CommitReads {
     this.#bytesUntilLarge = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
     this.#limit.reset();
     this.#measureLastLongRead = undefined;
+    // Most requests use neither, and resetting them would allocate memory for each request.
     if (this.#past.size > 0) this.#past.clear();
     if (this.unfinished.length > 0) this.unfinished = [];
   }
@@ -70,11 +73,14 @@ export class CommitReads {
     for (const steps of this.unfinished) steps.return();
   }
 
-  /** Starts a read with an explicit revision early; `range` returns it. Errors: those of `readRevisionInTxn`. */
+  /**
+   * If the read names a revision, starts it before the transaction writes. `range` later returns its result.
+   * Errors: those of `checkedRevisionInTxn`.
+   */
   prepare(request: RangeOperation, state: State): void {
-    readRevisionInTxn(request, state);
+    checkedRevisionInTxn(request, state);
     if ((request.revision ?? 0) <= 0) return;
-    this.#countLong();
+    this.#chargePreviousLongRead();
     const past = this.#readLater(request, true);
     this.#limit.add(
       STEP_BYTES + resultBytes(request, past) + BLOCKING_COST_PER_KEY * past.kvs.length,
@@ -85,8 +91,8 @@ export class CommitReads {
   range(request: RangeOperation): RangeOperationResult {
     const past = this.#past.get(request);
     if (past) return past;
-    this.#countLong();
-    const short = finishSync(readRange(this.#table, request));
+    this.#chargePreviousLongRead();
+    const short = tryInOneStep(readRange(this.#table, request));
     if (!short) return this.#readLater(request, false);
     const bytes = resultBytes(request, short.value);
     this.charge(RANGE_BYTES + bytes);
@@ -105,8 +111,8 @@ export class CommitReads {
     return result;
   }
 
-  /** Charges the previous long read. A transaction with one range has no limit, so this waits for a second read. */
-  #countLong(): void {
+  /** A long read is charged only when another read follows, because a transaction with one range has no limit. */
+  #chargePreviousLongRead(): void {
     const bytes = this.#measureLastLongRead?.() ?? 0;
     this.#measureLastLongRead = undefined;
     this.#limit.add(bytes);
@@ -114,7 +120,9 @@ export class CommitReads {
 
   /** For an earlier revision, the log may have to be read completely. */
   #bytesOfPast(request: RangeOperation): number {
-    return isSingle(request) ? ROLLBACK_BYTES : Math.max(ROLLBACK_BYTES, dataBytes(this.#table));
+    return isSingle(request)
+      ? PAST_READ_BYTES_MIN
+      : Math.max(PAST_READ_BYTES_MIN, dataBytes(this.#table));
   }
 }
 

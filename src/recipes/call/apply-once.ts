@@ -4,7 +4,7 @@ import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { isSingle } from '../../model/range.ts';
 import { type ApplyRequest, type ApplyResult, applyOnceOnSession } from '../session/apply.ts';
-import { type ClientContext, withLimits, withSession } from './context.ts';
+import { type ClientContext, withSession, withWaitOptions } from './context.ts';
 import type { Interruption, WaitOptions } from './interruption.ts';
 
 export function applyOnce(
@@ -12,7 +12,7 @@ export function applyOnce(
   request: ApplyRequest,
   options: WaitOptions = {},
 ): Promise<ApplyResult> {
-  return withLimits(context, options, (interruption) =>
+  return withWaitOptions(context, options, (interruption) =>
     applyOnceWithin(context, request, interruption),
   );
 }
@@ -31,16 +31,16 @@ export async function applyOnceWithin(
   try {
     const result = await withSession(
       context,
-      { mayRetry, ignoreHealth: true },
+      { mayRetry, runsWhileUnhealthy: true },
       interruption,
       (session) => applyOnceOnSession(session, request, interruption),
     );
-    // The first try may have been applied, and so made the comparison of this one fail. The outcome is still unknown.
+    // The comparison may have failed because our own earlier attempt was applied. So the outcome is still unknown.
     if (unknownOutcomeError && !result.applied && !request.idempotent) throw unknownOutcomeError;
     return result;
   } catch (error) {
     if (!unknownOutcomeError) throw error;
-    // `compacted` would tell the caller to start again, although the lost request may have been applied.
+    // Callers retry after `compacted`. They must not, because the earlier attempt may have been applied.
     throw HoldfastError.is(error, 'compacted') && !request.idempotent
       ? unknownOutcomeError
       : withOutcome(error, 'unknown');

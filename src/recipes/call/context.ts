@@ -60,7 +60,7 @@ export function instrumented<G extends Grant | undefined>(
  * Runs one call, which ends with its time limit, with its signal, or when the client closes. `names` lists all options
  * that the call accepts.
  */
-export async function withLimits<T>(
+export async function withWaitOptions<T>(
   { authority, beginCall, closing }: ClientContext,
   options: WaitOptions,
   work: (interruption: Interruption) => Promise<T>,
@@ -124,7 +124,7 @@ export function readWithRetry<T extends object>(
   send: () => Promise<T>,
   options: WaitOptions = {},
 ): Promise<T> {
-  return withLimits(context, options, (interruption) =>
+  return withWaitOptions(context, options, (interruption) =>
     retryUntilAnswered(context.authority, send, interruption),
   );
 }
@@ -139,7 +139,7 @@ export interface SessionRetry {
    * Lets the work run while the process is unhealthy. By default the work waits, so that the process does not take back
    * a grant that it has just lost.
    */
-  readonly ignoreHealth?: boolean;
+  readonly runsWhileUnhealthy?: boolean;
 }
 
 /**
@@ -148,7 +148,7 @@ export interface SessionRetry {
  */
 export async function withSession<T>(
   { authority, session: getSession, log }: ClientContext,
-  { ttl, onLost, mayRetry, ignoreHealth }: SessionRetry,
+  { ttl, onLost, mayRetry, runsWhileUnhealthy }: SessionRetry,
   interruption: Interruption | undefined,
   work: (session: Session) => Promise<T>,
 ): Promise<T> {
@@ -166,7 +166,7 @@ export async function withSession<T>(
       const found = getSession(ttl);
       session = found instanceof Promise ? await (interruption?.race(found) ?? found) : found;
       session.activeCalls++;
-      if (session.isUnhealthy && !ignoreHealth) {
+      if (session.isUnhealthy && !runsWhileUnhealthy) {
         throw new HoldfastError('unavailable', 'the health check of this process fails');
       }
       return await work(session);

@@ -10,7 +10,7 @@ import type { Compare, KeyValue, Operation, Revision } from '../../model/transac
 import { type Authority, retryUntilAnswered } from '../authority/authority.ts';
 import { forcedReleaseKey } from '../authority/keys.ts';
 import { applyOnceWithin } from '../call/apply-once.ts';
-import { type ClientContext, withLimits } from '../call/context.ts';
+import { type ClientContext, withWaitOptions } from '../call/context.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from '../call/interruption.ts';
 import { jsonable } from '../call/jsonable.ts';
 import type { Session } from '../session/session.ts';
@@ -53,7 +53,7 @@ export async function inspectLine(
   options: WaitOptions = {},
 ): Promise<LineReport> {
   const { authority } = context;
-  return await withLimits(context, options, async (interruption) => {
+  return await withWaitOptions(context, options, async (interruption) => {
     const line = await retryUntilAnswered(
       authority,
       () => readLine(authority, prefix),
@@ -164,7 +164,7 @@ export function forceRelease(
   }
   const release = (interruption: Interruption): Promise<boolean> =>
     releaseFirst(context, prefix, options, interruption);
-  return withLimits(context, options, release, FORCE_RELEASE_OPTIONS);
+  return withWaitOptions(context, options, release, FORCE_RELEASE_OPTIONS);
 }
 
 async function releaseFirst(

@@ -20,7 +20,7 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { claimKey } from '../authority/keys.ts';
-import { type ClientContext, type SessionRetry, withLimits } from '../call/context.ts';
+import { type ClientContext, type SessionRetry, withWaitOptions } from '../call/context.ts';
 import type { Duration } from '../call/duration.ts';
 import {
   Interruption,
@@ -90,7 +90,7 @@ export function withAcquireLimits<T>(
 ): Promise<T> {
   if (!mayWait && options?.wait !== undefined) return Promise.reject(tryWithWaitError());
   const limits = mayWait ? options : { ...options, wait: TRY_TIMEOUT_MS };
-  return withLimits(context, limits, work, ACQUIRE_OPTIONS);
+  return withWaitOptions(context, limits, work, ACQUIRE_OPTIONS);
 }
 
 function tryWithWaitError(): HoldfastError {

@@ -21,9 +21,9 @@ import {
 import type { LeaseId, PlainOperation, TxnRequest } from '../../model/transaction.ts';
 import { countLongestPath, flattenTxn } from '../../model/txn-contents.ts';
 import { parseAttemptKey } from '../../recipes/authority/keys.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
 import { covers, gaps, grantedIntervals, overlaps, type Right } from './permission.ts';
-import { refusal } from './refusal.ts';
 import type { Bearer } from './tokens.ts';
 import { type AccessState, permissionsOf, ROOT, tenantOf, type User } from './users.ts';
 
@@ -59,7 +59,7 @@ export function requiredAccess(request: TxnRequest, operationsMax: number): Requ
   for (const operation of operations) addAccess(operation, requirements, leases);
   // Each lease is looked up, and nested transactions could name thousands.
   if (Math.max(countLongestPath(request), leases.size) > operationsMax) {
-    throw refusal('too many operations in txn request');
+    throw rpcError('tooManyOps');
   }
   return { requirements, leases: [...leases.values()] };
 }
@@ -106,7 +106,7 @@ export class Authorizer {
   /** Returns the identity for a token. Refuses tokens of an earlier password or a deleted user. */
   identify({ user, revision }: Bearer): Identity {
     const identity = { user, revision };
-    if (!userOf(this.#state(), identity)) throw refusal('invalid auth token');
+    if (!userOf(this.#state(), identity)) throw rpcError('invalidAuthToken');
     return identity;
   }
 
@@ -117,9 +117,9 @@ export class Authorizer {
   requireUser(identity: Identity): User | undefined {
     const state = this.#state();
     if (!state.enabled) return undefined;
-    if (identity.user === undefined) throw refusal('user name is empty');
+    if (identity.user === undefined) throw rpcError('userEmpty');
     const user = userOf(state, identity);
-    if (!user) throw refusal('invalid auth token');
+    if (!user) throw rpcError('invalidAuthToken');
     return user;
   }
 
@@ -131,7 +131,7 @@ export class Authorizer {
 
   authorize(identity: Identity, requirements: readonly Requirement[]): void {
     this.requireUser(identity);
-    if (!this.isAuthorized(identity, requirements)) throw refusal('permission denied');
+    if (!this.isAuthorized(identity, requirements)) throw rpcError('permissionDenied');
   }
 
   /** Whether `authorize` would succeed. Faster for many refusals, because errors are slow to create. */
@@ -154,7 +154,7 @@ export class Authorizer {
   authorizeGrant(identity: Identity): void {
     const user = this.requireUser(identity);
     if (!user || isRoot(user) || this.#intervalsOf(user, 'write').length > 0) return;
-    throw refusal('permission denied');
+    throw rpcError('permissionDenied');
   }
 
   /** Whether the lease was granted to the caller. False if its owner was not looked up. */
@@ -228,14 +228,14 @@ export class Authorizer {
       if (this.#isGranted(user, requirement)) continue;
       const isOwn =
         this.#leaseOfAttempts(user, requirement) === lease && this.owns(identity, lease);
-      if (!isOwn) throw refusal('permission denied');
+      if (!isOwn) throw rpcError('permissionDenied');
     }
   }
 
   /** Refuses all callers but operators: users with the root role that belong to no tenant. */
   requireOperator(identity: Identity): void {
     const user = this.requireUser(identity);
-    if (user && !isOperator(user)) throw refusal('permission denied');
+    if (user && !isOperator(user)) throw rpcError('permissionDenied');
   }
 
   /** Whether the caller is an operator. False for all callers while access control is off. */
@@ -248,12 +248,12 @@ export class Authorizer {
   /** Users may see themselves and their roles; operators see all. */
   authorizeShowUser(identity: Identity, name: string): void {
     const user = this.requireUser(identity);
-    if (user && !isOperator(user) && user.name !== name) throw refusal('permission denied');
+    if (user && !isOperator(user) && user.name !== name) throw rpcError('permissionDenied');
   }
 
   authorizeShowRole(identity: Identity, role: string): void {
     const user = this.requireUser(identity);
-    if (user && !isOperator(user) && !user.roles.includes(role)) throw refusal('permission denied');
+    if (user && !isOperator(user) && !user.roles.includes(role)) throw rpcError('permissionDenied');
   }
 
   tenantOf(identity: Identity): string | undefined {

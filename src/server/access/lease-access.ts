@@ -12,6 +12,7 @@ import { isServerKey } from '../../model/own-keys.ts';
 import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../../model/range.ts';
 import type { LeaseId } from '../../model/transaction.ts';
 import { forcedReleaseKey } from '../../recipes/authority/keys.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import type { Call } from '../call.ts';
 import type { RemoteCalls } from '../limits/remote-calls.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
@@ -19,7 +20,6 @@ import { leaseNotFound } from '../tenants/tenants.ts';
 import { type Authorizer, type Requirement, rangesAfterAttempts } from './authorizer.ts';
 import type { LeaseOwners } from './lease-owners.ts';
 import type { Right } from './permission.ts';
-import { refusal } from './refusal.ts';
 import type { AccessStore } from './store.ts';
 import { tenantOf } from './users.ts';
 
@@ -61,13 +61,13 @@ export class LeaseAccess {
     const { authorizer, engine, remoteCalls, view } = this.#options;
     const leases = authorizer.leasesToLookUp(call.identity, requirements);
     if (leases.length === 0) return undefined;
-    if (leases.length > engine.capabilities.operationsMax) throw refusal('permission denied');
+    if (leases.length > engine.capabilities.operationsMax) throw rpcError('permissionDenied');
     return remoteCalls.run('lookup of a lease', call, async () => {
       for (const id of leases) {
         await this.#lookUpAndAuthorize(id, 'show', call);
         if (authorizer.owns(call.identity, id)) continue;
         await view(call).leaseInfo(id);
-        throw refusal('permission denied');
+        throw rpcError('permissionDenied');
       }
     });
   }

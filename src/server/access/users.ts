@@ -3,8 +3,8 @@
  * error messages are etcd's.
  */
 import { interval, isEmptyInterval, type KeyRange } from '../../model/range.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import { type Permission, sameRange } from './permission.ts';
-import { refusal } from './refusal.ts';
 
 export const ROOT = 'root';
 
@@ -52,8 +52,8 @@ function next(state: AccessState, change: Change): AccessState {
 export function enable(state: AccessState): AccessState {
   if (state.enabled) return state;
   const root = state.users.get(ROOT);
-  if (!root) throw refusal('root user does not exist');
-  if (!root.roles.includes(ROOT)) throw refusal('root user does not have root role');
+  if (!root) throw rpcError('rootUserNotExist');
+  if (!root.roles.includes(ROOT)) throw rpcError('rootRoleNotExist');
   // Also ends streams whose tokens were checked before.
   const tokensSince = state.revision + 1;
   const users = new Map([...state.users].map(([name, user]) => [name, { ...user, tokensSince }]));
@@ -67,13 +67,13 @@ export function disable(state: AccessState): AccessState {
 export type NewUser = Pick<User, 'name' | 'passwordHash'>;
 
 export function addUser(state: AccessState, user: NewUser): AccessState {
-  if (user.name === '') throw refusal('user name is empty');
-  if (state.users.has(user.name)) throw refusal('user name already exists');
+  if (user.name === '') throw rpcError('userEmpty');
+  if (state.users.has(user.name)) throw rpcError('userExists');
   return withUser(state, { ...user, roles: [], tokensSince: state.revision + 1 });
 }
 
 export function deleteUser(state: AccessState, name: string): AccessState {
-  if (state.enabled && name === ROOT) throw refusal('invalid auth management');
+  if (state.enabled && name === ROOT) throw rpcError('invalidAuthManagement');
   findUser(state, name);
   const users = new Map(state.users);
   users.delete(name);
@@ -91,26 +91,26 @@ export function changePassword(
 
 export function grantRole(state: AccessState, name: string, role: string): AccessState {
   const user = findUser(state, name);
-  if (role !== ROOT && !state.roles.has(role)) throw refusal('role name not found');
+  if (role !== ROOT && !state.roles.has(role)) throw rpcError('roleNotFound');
   if (user.roles.includes(role)) return state;
   return withUser(state, { ...user, roles: [...user.roles, role].sort() });
 }
 
 export function revokeRole(state: AccessState, name: string, role: string): AccessState {
-  if (state.enabled && name === ROOT && role === ROOT) throw refusal('invalid auth management');
+  if (state.enabled && name === ROOT && role === ROOT) throw rpcError('invalidAuthManagement');
   const user = findUser(state, name);
-  if (!user.roles.includes(role)) throw refusal('role is not granted to the user');
+  if (!user.roles.includes(role)) throw rpcError('roleNotGranted');
   return withUser(state, { ...user, roles: user.roles.filter((granted) => granted !== role) });
 }
 
 export function addRole(state: AccessState, name: string): AccessState {
-  if (name === '') throw refusal('role name is empty');
-  if (state.roles.has(name)) throw refusal('role name already exists');
+  if (name === '') throw rpcError('roleEmpty');
+  if (state.roles.has(name)) throw rpcError('roleExists');
   return withRole(state, { name, permissions: [] });
 }
 
 export function deleteRole(state: AccessState, name: string): AccessState {
-  if (state.enabled && name === ROOT) throw refusal('invalid auth management');
+  if (state.enabled && name === ROOT) throw rpcError('invalidAuthManagement');
   findRole(state, name);
   const roles = new Map(state.roles);
   roles.delete(name);
@@ -127,9 +127,9 @@ export function grantPermission(
   name: string,
   permission: Permission | undefined,
 ): AccessState {
-  if (!permission) throw refusal('permission not given');
+  if (!permission) throw rpcError('permissionNotGiven');
   if (permission.key.length === 0 || isEmptyInterval(interval(permission))) {
-    throw refusal('invalid auth management');
+    throw rpcError('invalidAuthManagement');
   }
   const role = findRole(state, name);
   const others = role.permissions.filter((granted) => !sameRange(granted, permission));
@@ -140,20 +140,20 @@ export function revokePermission(state: AccessState, name: string, range: KeyRan
   const role = findRole(state, name);
   const left = role.permissions.filter((granted) => !sameRange(granted, range));
   if (left.length === role.permissions.length) {
-    throw refusal('permission is not granted to the role');
+    throw rpcError('permissionNotGranted');
   }
   return withRole(state, { name, permissions: left });
 }
 
 export function findUser(state: AccessState, name: string): User {
   const user = state.users.get(name);
-  if (!user) throw refusal('user name not found');
+  if (!user) throw rpcError('userNotFound');
   return user;
 }
 
 export function findRole(state: AccessState, name: string): Role {
   const role = state.roles.get(name);
-  if (!role) throw refusal('role name not found');
+  if (!role) throw rpcError('roleNotFound');
   return role;
 }
 

@@ -25,15 +25,15 @@ import {
   toJson,
 } from '../../wire/messages/index.ts';
 import { toJsonParts } from '../../wire/messages/json.ts';
-import { JsonObjects, jsonText } from '../../wire/messages/json-text.ts';
+import { decodeJsonBytes, JsonObjectSplitter } from '../../wire/messages/json-text.ts';
 import { isLong, memoryOfLists } from '../../wire/messages/parts.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import { DeadlineTimer } from '../../wire/net/deadline-timer.ts';
 import { groupOf, queueKeyIn } from '../../wire/net/limits/client-group.ts';
 import type { ClientMemoryBudget } from '../../wire/net/limits/client-memory-budget.ts';
 import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../../wire/net/server/grpc-server-call.ts';
 import { STREAM_FIELDS_MAX } from '../../wire/net/server/grpc-server-stream.ts';
-import { refusal } from '../access/refusal.ts';
 import type { Call } from '../call.ts';
 import { type Callers, certificateName } from '../callers.ts';
 import type { Handler, StreamHandler, UnaryHandler } from '../services/service.ts';
@@ -198,17 +198,17 @@ export class Gateway {
         gathered.keep(part);
         // JSON is larger than the encoded message. Base64 alone adds a third.
         if (gathered.length > this.#options.messageBytesMax * 2) {
-          throw refusal('request is too large');
+          throw rpcError('requestTooLarge');
         }
         if (gathered.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
-        if (!exchange.countRequestBytes(part.length)) throw refusal('too many requests');
+        if (!exchange.countRequestBytes(part.length)) throw rpcError('tooManyRequests');
         await exchange.turn(part.length);
       }
     } finally {
       // Only the arrival is limited. The call itself may wait for a lock.
       cancel();
     }
-    const text = jsonText(gathered.take());
+    const text = decodeJsonBytes(gathered.take());
     // One character beyond Latin-1 doubles the memory of a string.
     exchange.countRequestBytes(text.length);
     return text;
@@ -258,7 +258,7 @@ export class Gateway {
   }
 
   async *#objects(method: Method, exchange: Exchange, call: Call): AsyncGenerator<object> {
-    const objects = new JsonObjects(this.#options.messageBytesMax * 2);
+    const objects = new JsonObjectSplitter(this.#options.messageBytesMax * 2);
     let cancel = (): void => {};
     let isArriving = false;
     let held = 0;
@@ -269,7 +269,7 @@ export class Gateway {
         // Wait for a turn before scanning, because hundreds of connections may deliver their first chunk in one turn.
         if (part.length > SHORT_REQUEST_BYTES) {
           held += part.length;
-          if (!exchange.countRequestBytes(part.length)) throw refusal('too many requests');
+          if (!exchange.countRequestBytes(part.length)) throw rpcError('tooManyRequests');
           await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
           if (exchange.isOver) return;
         }
@@ -292,7 +292,7 @@ export class Gateway {
         }
         const hasRoom = exchange.countRequestBytes(pending + takenBytes - held);
         held = pending + takenBytes;
-        if (!hasRoom) throw refusal('too many requests');
+        if (!hasRoom) throw rpcError('tooManyRequests');
         if (objects.bytesSinceObject > SHORT_REQUEST_BYTES) {
           this.#options.callers.requireUser(call.identity);
         }

@@ -9,7 +9,7 @@
 import { abortable, onAbort } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import type { QueueKey } from '../../base/collections/round-robin.ts';
-import type { Engine, InTurn, OnGrowth } from '../../engine/contract.ts';
+import type { Engine, OnGrowth, ScheduleRead } from '../../engine/contract.ts';
 import { abortError } from '../../model/errors.ts';
 import { isSingle } from '../../model/range.ts';
 import type { RangeRequest, RangeResult } from '../../model/transaction.ts';
@@ -112,8 +112,8 @@ export class LongReads {
     const over = signal ?? call.signal;
     const read = async (onGrowth?: OnGrowth): Promise<RangeResult> => {
       this.#options.authorize?.(request, call, engine);
-      const inTurn: InTurn | undefined = onGrowth && ((begin) => begin(onGrowth));
-      return engine.range(request, { signal: over, inTurn });
+      const scheduleRead: ScheduleRead | undefined = onGrowth && ((begin) => begin(onGrowth));
+      return engine.range(request, { signal: over, scheduleRead });
     };
     if (isSingle(request) && !(request.revision && synchronous)) return read();
     const size = sizeOfRange(request, engine);
@@ -125,11 +125,11 @@ export class LongReads {
    * Lets an engine schedule a read that turns out to be long. `authorize` runs when the read begins:
    * its permission may have been revoked while it waited.
    */
-  inTurn(
+  schedulerFor(
     call: Call,
     authorize?: () => void | Promise<void>,
     size: ReadSize = ASSUMED_READ_SIZE,
-  ): InTurn {
+  ): ScheduleRead {
     return (read) => {
       const begin = async (onGrowth: OnGrowth) => {
         await authorize?.();

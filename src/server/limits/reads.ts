@@ -3,11 +3,11 @@
  * clients, and is authorized again when it begins. Its memory is counted while the response grows.
  *
  * `Backend` gives services no other access: the engine that they see has none of these operations. An embedded engine
- * detects large reads itself; see `CallOptions.inTurn`.
+ * detects large reads itself; see `CallOptions.scheduleRead`.
  */
 import type { Clock } from '../../base/clock.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
-import type { Engine, InTurn, Operator, TxnOptions } from '../../engine/contract.ts';
+import type { Engine, Operator, ScheduleRead, TxnOptions } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseInfo } from '../../model/lease.ts';
 import { isSingle } from '../../model/range.ts';
@@ -133,19 +133,19 @@ export class Reads {
       if (!this.#options.engine.synchronous)
         checkRemoteWork(request, view.capabilities.operationsMax);
       if (!readsSeveralKeys(request)) return view.txn(request, options);
-      const inTurn = this.#txns.inTurn(call, options.authorize);
+      const scheduleRead = this.#txns.schedulerFor(call, options.authorize);
       // Avoid spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
-      return view.txn(request, Object.assign({}, options, { inTurn }));
+      return view.txn(request, Object.assign({}, options, { scheduleRead }));
     });
   }
 
   /** Describes a lease with all of its keys. Authorize the list that it returns. */
   leaseKeys(id: LeaseId, call: Call): Promise<LeaseInfo> {
     const view = this.#options.view(call);
-    const inTurn = this.#present.inTurn(call);
+    const scheduleRead = this.#present.schedulerFor(call);
     const wanted = { signal: call.signal, client: call.queueKey, keys: true };
-    if (this.#options.remoteCalls.isRemote) return inTurn(() => view.leaseInfo(id, wanted));
-    return view.leaseInfo(id, { ...wanted, inTurn });
+    if (this.#options.remoteCalls.isRemote) return scheduleRead(() => view.leaseInfo(id, wanted));
+    return view.leaseInfo(id, { ...wanted, scheduleRead });
   }
 
   /** The operations for administrators, if the engine has them. */
@@ -154,13 +154,14 @@ export class Reads {
     const { operator } = engine;
     if (!operator) return undefined;
     const { signal } = call;
-    const inTurn = (queue: LongReads, size?: ReadSize): InTurn =>
-      queue.inTurn(call, () => authorizer.requireOperator(call.identity), size);
+    const schedulerOf = (queue: LongReads, size?: ReadSize): ScheduleRead =>
+      queue.schedulerFor(call, () => authorizer.requireOperator(call.identity), size);
     return {
       ...operator,
-      leases: () => inTurn(this.#present)(() => operator.leases()),
-      hash: (revision) => operator.hash(revision, { signal, inTurn: inTurn(this.#past) }),
-      backup: () => partsInTurn(operator.backup(), inTurn(this.#snapshots, ONE_KEY)),
+      leases: () => schedulerOf(this.#present)(() => operator.leases()),
+      hash: (revision) =>
+        operator.hash(revision, { signal, scheduleRead: schedulerOf(this.#past) }),
+      backup: () => partsInTurn(operator.backup(), schedulerOf(this.#snapshots, ONE_KEY)),
     };
   }
 
@@ -211,11 +212,14 @@ function checkRemoteWork(request: TxnRequest, listLengthMax: number): void {
   }
 }
 
-async function* partsInTurn<T>(source: AsyncIterable<T>, inTurn: InTurn): AsyncGenerator<T> {
+async function* partsInTurn<T>(
+  source: AsyncIterable<T>,
+  scheduleRead: ScheduleRead,
+): AsyncGenerator<T> {
   const parts = source[Symbol.asyncIterator]();
   try {
     for (;;) {
-      const { done, value } = await inTurn(() => parts.next());
+      const { done, value } = await scheduleRead(() => parts.next());
       if (done) return;
       yield value;
     }

@@ -8,7 +8,7 @@
 import type { Engine } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { AuthService, ElectionService, LockService } from '../../wire/messages/methods.ts';
-import { refusal } from '../access/refusal.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import type { Call } from '../call.ts';
 import type { Handler } from '../services/service.ts';
 
@@ -58,7 +58,7 @@ export class RemoteCalls {
     const runInTurn = async (request: never, call: Call): Promise<object> => {
       const messages = countMessages(request);
       const bytes = messages * MESSAGE_BYTES;
-      if (!call.countBytesUntilEnd(bytes)) throw refusal('too many requests');
+      if (!call.countBytesUntilEnd(bytes)) throw rpcError('tooManyRequests');
       const task = async (): Promise<object> => {
         call.countBytesUntilEnd(-bytes);
         return await handler.run(request, call);

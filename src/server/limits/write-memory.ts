@@ -4,7 +4,7 @@
  */
 import type { TxnRequest } from '../../model/transaction.ts';
 import { countBytes, countOperations } from '../../model/txn-contents.ts';
-import { refusal } from '../access/refusal.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 
 /** Estimated memory of an operation or comparison without its key and value. */
 const OPERATION_BYTES = 300;
@@ -27,7 +27,7 @@ export class WriteMemory {
   /** Runs a write, or refuses it if the group's writes would then take too much memory. */
   run<T>(group: string, bytes: number, write: () => Promise<T>): Promise<T> {
     const held = (): number => (this.#held.get(group) ?? 0) + bytes;
-    if (held() > this.#bytesMax) return Promise.reject(refusal('too many requests'));
+    if (held() > this.#bytesMax) return Promise.reject(rpcError('tooManyRequests'));
     // Start the write before counting it, because `write` may throw.
     const result = write();
     this.#held.set(group, held());

@@ -73,7 +73,7 @@ export class ConnectionLeases {
   }
 
   /** Call this when a claim was released, so that its lease ends before the next renewal. */
-  released(id: LeaseId | undefined): void {
+  onClaimReleased(id: LeaseId | undefined): void {
     const lease = id === undefined ? undefined : this.#leases.get(id);
     if (lease) void this.#renewInTurn(lease);
   }

@@ -5,10 +5,10 @@ import type { Method } from '../../wire/messages/descriptor.ts';
 import type { Permission as WirePermission } from '../../wire/messages/gen/auth.ts';
 import type { AuthUserAddRequest } from '../../wire/messages/gen/rpc.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import type { Attempt } from '../access/login-throttle.ts';
 import { PASSWORD_LENGTH_MAX, PASSWORD_LENGTH_MIN } from '../access/passwords.ts';
 import type { Permission, PermissionType } from '../access/permission.ts';
-import { refusal } from '../access/refusal.ts';
 import * as users from '../access/users.ts';
 import { type Act, describeAct } from '../audit/audited-methods.ts';
 import type { Backend } from '../backend.ts';
@@ -74,7 +74,7 @@ export function authService(backend: Backend): Handler[] {
       return { ...(await header()), enabled, authRevision: revision };
     }),
     unary(AuthService.Authenticate, async ({ name, password }, call) => {
-      if (!call.countBytesUntilEnd(LOGIN_BYTES)) throw refusal('too many requests');
+      if (!call.countBytesUntilEnd(LOGIN_BYTES)) throw rpcError('tooManyRequests');
       const { address, connection, signal } = call;
       const hasEarlierToken = hasLoggedInBefore(backend, name, call);
       const attempt = { name, password, address, connection, signal, hasEarlierToken };
@@ -170,14 +170,14 @@ async function logIn(
 ): Promise<string> {
   const { name } = attempt;
   const { state } = backend.access;
-  if (!state.enabled) throw refusal('authentication is not enabled');
+  if (!state.enabled) throw rpcError('authNotEnabled');
   const user = state.users.get(name);
   if (user && user.passwordHash === undefined) {
     throw new HoldfastError('unauthenticated', NO_PASSWORD_USER);
   }
   const matches = (): Promise<boolean> => backend.passwords.matches(password, user?.passwordHash);
   if (!(await backend.logins.attempt({ ...attempt, isUser: user !== undefined }, matches))) {
-    throw refusal('authentication failed, invalid user ID or password');
+    throw rpcError('authFailed');
   }
   return backend.options.tokens.issue({ user: name, revision: state.revision });
 }
@@ -214,7 +214,7 @@ function validPassword(backend: Backend, password: string): string {
 
 function permissionToModel({ permType, key, rangeEnd }: WirePermission): Permission {
   const type = TYPES[permType];
-  if (type === undefined) throw refusal('invalid auth management');
+  if (type === undefined) throw rpcError('invalidAuthManagement');
   return rangeEnd.length === 0 ? { type, key } : { type, key, end: rangeEnd };
 }
 

@@ -23,8 +23,8 @@ import type {
   RangeRequest as WireRange,
 } from '../../wire/messages/gen/rpc.ts';
 import { KVService } from '../../wire/messages/methods.ts';
+import { rpcError } from '../../wire/messages/status.ts';
 import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
-import { refusal } from '../access/refusal.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
@@ -100,7 +100,7 @@ function txn(
   const operations = countOperations(request);
   if (operations <= OPERATIONS_AT_ONCE) return backend.txn(request, call);
   backend.authorizer.requireUser(call.identity);
-  if (!call.countBytesUntilEnd(operations * OPERATION_BYTES)) throw refusal('too many requests');
+  if (!call.countBytesUntilEnd(operations * OPERATION_BYTES)) throw rpcError('tooManyRequests');
   return timeSlicer.turn(call.queueKey, endOf(call)).then(() => {
     if (call.signal.aborted) throw abortError(call.signal, 'rejected');
     return backend.txn(request, call);

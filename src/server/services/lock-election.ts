@@ -1,16 +1,18 @@
-/**
- * The Lock and Election services. As in etcd, the errors of their unary methods have the gRPC code `unknown`,
- * and clients recognise them by the text. Only `unavailable` keeps its code.
- */
+/** The Lock and Election services. */
 import { HoldfastError } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
 import type { LeaseId } from '../../model/transaction.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import type { LeaderKey as WireLeaderKey } from '../../wire/messages/gen/election.ts';
 import { ElectionService, LockService } from '../../wire/messages/methods.ts';
-import { plainRpcError, statusOf, UNAVAILABLE, UNKNOWN } from '../../wire/messages/status.ts';
+import {
+  plainRpcError,
+  rpcError,
+  statusOf,
+  UNAVAILABLE,
+  UNKNOWN,
+} from '../../wire/messages/status.ts';
 import type { Requirement } from '../access/authorizer.ts';
-import { refusal } from '../access/refusal.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import type { ScheduledEngine } from '../limits/reads.ts';
@@ -36,7 +38,7 @@ function lockService(backend: Backend, leases: ConnectionLeases): Handler[] {
     withPlainErrors(LockService.Unlock, async ({ key }, call) => {
       const view = backend.authorizedView(call, [{ right: 'write', range: { key } }]);
       const header = await elections.unlock(view, key);
-      leases.released(leaseOf(key));
+      leases.onClaimReleased(leaseOf(key));
       return { header: backend.header(header) };
     }),
   ];
@@ -68,7 +70,7 @@ function electionService(backend: Backend, leases: ConnectionLeases): Handler[] 
     withPlainErrors(ElectionService.Resign, async ({ leader }, call) => {
       const { own, view } = authorizeLeader(leader, call);
       const header = await elections.resign(view, own);
-      leases.released(leaseOf(own.key));
+      leases.onClaimReleased(leaseOf(own.key));
       return { header: backend.header(header) };
     }),
     withPlainErrors(ElectionService.Leader, async ({ name }, call) => {
@@ -81,15 +83,17 @@ function electionService(backend: Backend, leases: ConnectionLeases): Handler[] 
       const view = backend.reads.engine(call);
       requireShortName(name, view);
       reserveMemory(call, name);
-      const allowed = backend.whileAllowed(call, [{ right: 'read', range: rangeOfLine(name) }]);
-      const over = backend.shutdown.link(allowed.signal);
-      const options = { signal: over.signal, onHeld: countHeldValues(call) };
+      const allowed = backend.authorizeAndWatch(call, [
+        { right: 'read', range: rangeOfLine(name) },
+      ]);
+      const stop = backend.shutdown.link(allowed.signal);
+      const options = { signal: stop.signal, onHeld: countHeldValues(call) };
       try {
         for await (const { header, kv } of elections.observe(view, name, options)) {
           yield { header: backend.header(header), kv };
         }
       } finally {
-        over.unlink();
+        stop.unlink();
         allowed.unlink();
       }
     }),
@@ -110,16 +114,16 @@ function countHeldValues(call: Call): (bytes: number) => void {
     const growth = bytes - counted;
     counted = bytes;
     const hasRoom = call.countBytesUntilEnd(VALUE_COPIES * growth);
-    if (!hasRoom && growth > 0) throw refusal('too many requests');
+    if (!hasRoom && growth > 0) throw rpcError('tooManyRequests');
   };
 }
 
 function reserveMemory(call: Call, name: Uint8Array): void {
   const hasRoom = call.countBytesUntilEnd(WAITING_BYTES + NAME_COPIES * name.length);
-  if (!hasRoom) throw refusal('too many requests');
+  if (!hasRoom) throw rpcError('tooManyRequests');
 }
 
-/** Refuses a name that is too long for the key of a candidate, so that observers do not keep it in memory. */
+/** No candidate can campaign under a name that does not fit in a key. Observing it would only waste memory. */
 function requireShortName({ length }: Uint8Array, { capabilities }: ScheduledEngine): void {
   const { keyBytesMax } = capabilities;
   if (length < keyBytesMax) return;
@@ -141,8 +145,8 @@ function rangeOfLine(name: Uint8Array): KeyRange {
 }
 
 /**
- * A method whose errors all have the code `unknown`, except `unavailable`, after which clients try
- * again on another server.
+ * Gives all errors of a method the gRPC code `unknown`, as etcd does. Clients recognise them by their text.
+ * Only `unavailable` keeps its code, so that clients try another server.
  */
 function withPlainErrors<M extends Method>(
   method: M,
@@ -178,11 +182,11 @@ async function waitInLine<T>(
   work: (lease: LeaseId, wait: elections.Wait) => Promise<T>,
 ): Promise<T> {
   reserveMemory(call, name);
-  const allowed = backend.whileAllowed(call, readAndWrite(rangeOfLine(name)));
-  const over = backend.shutdown.link(allowed.signal);
+  const allowed = backend.authorizeAndWatch(call, readAndWrite(rangeOfLine(name)));
+  const stop = backend.shutdown.link(allowed.signal);
   const claim = (id: LeaseId): Promise<T> =>
     work(id, {
-      signal: over.signal,
+      signal: stop.signal,
       abandoned: allowed.signal,
       withoutQuotas: backend.reads.withoutQuotas(call),
     });
@@ -191,7 +195,7 @@ async function waitInLine<T>(
     await backend.leaseAccess.authorize(lease, 'write', call);
     return await claim(lease);
   } finally {
-    over.unlink();
+    stop.unlink();
     allowed.unlink();
   }
 }

@@ -28,10 +28,9 @@ import type {
   WatchResponseInit,
 } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
-import { statusOf } from '../../wire/messages/status.ts';
+import { rpcError, statusOf } from '../../wire/messages/status.ts';
 import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
-import { refusal } from '../access/refusal.ts';
 import type { Backend, ServiceEngine } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { BatchEncoder, FramedOutlet, ObjectOutlet, type WatchOutlet } from '../watch/outlet.ts';
@@ -225,7 +224,7 @@ class WatchStream {
     let watch: ListenableWatch | undefined;
     let header: Header;
     try {
-      if (!hasRoom) throw refusal('too many requests');
+      if (!hasRoom) throw rpcError('tooManyRequests');
       await this.#backend.leaseAccess.lookUpOwners(this.#call, [{ right: 'read', range }]);
       ({ watch, header } = await this.#open(view, range));
       // Authorize again, because `recheck` does not see this watch until it is in `#running`.

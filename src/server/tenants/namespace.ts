@@ -291,11 +291,11 @@ function countedTxn(
   request: TxnRequest,
   call?: TxnOptions,
 ): Promise<TxnResult> {
-  if (!call?.inTurn) return writes.add(engine.txn(request, call));
+  if (!call?.scheduleRead) return writes.add(engine.txn(request, call));
   const mustWait = !engine.synchronous && mayBeLargeRead(request);
-  return writes.addInTurn(call.inTurn, (inTurn) => {
-    if (!mustWait) return engine.txn(request, { ...call, inTurn });
-    return inTurn(async () => {
+  return writes.addInTurn(call.scheduleRead, (scheduleRead) => {
+    if (!mustWait) return engine.txn(request, { ...call, scheduleRead });
+    return scheduleRead(async () => {
       // Authorize immediately before sending, because a remote engine ignores `authorize`.
       call.authorize?.();
       return engine.txn(request, call);

@@ -66,7 +66,7 @@ export class Quotas {
       this.#checkRate();
       return work();
     };
-    const result = await this.#inTurn(REQUEST_MS + estimatedMs, read, signal);
+    const result = await this.#whenAdmitted(REQUEST_MS + estimatedMs, read, signal);
     this.#rangeMs = costOfRange(result);
     this.#correctCost(this.#rangeMs, estimatedMs);
     return result;
@@ -85,7 +85,7 @@ export class Quotas {
     const write = (): Promise<TxnResult> => this.#write(request, () => work({ onEvaluated }));
     let resultMs = 0;
     try {
-      const result = await this.#inTurn(estimatedMs, write, signal);
+      const result = await this.#whenAdmitted(estimatedMs, write, signal);
       resultMs = costOfResults(result.results);
       return result;
     } finally {
@@ -106,11 +106,11 @@ export class Quotas {
       this.#rate?.add(-1);
       return work();
     };
-    if (leases === undefined) return this.#inTurn(GRANT_MS, grant);
+    if (leases === undefined) return this.#whenAdmitted(GRANT_MS, grant);
     await this.#leases.follow();
     const room = this.#leases.reserve({ keys: 1, bytes: 0 }, { keys: leases });
     if (!room) throw exhausted(`${leases} leases`);
-    return this.#leases.spend(room, () => this.#inTurn(GRANT_MS, grant));
+    return this.#leases.spend(room, () => this.#whenAdmitted(GRANT_MS, grant));
   }
 
   watch(open: () => Watch): Watch {
@@ -138,7 +138,7 @@ export class Quotas {
   }
 
   /** Requests beyond a limit wait for a turn, too. After an immediate refusal, clients would retry immediately. */
-  #inTurn<T>(costMs: number, work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  #whenAdmitted<T>(costMs: number, work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     return this.#limits.fairQueue === false ? work() : this.#queue.run(costMs, work, signal);
   }
 

@@ -3,7 +3,7 @@
  * those that were authorized before it.
  */
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import type { InTurn } from '../../engine/contract.ts';
+import type { ScheduleRead } from '../../engine/contract.ts';
 
 /** The writes that began between two changes. */
 interface Generation {
@@ -24,14 +24,17 @@ export class WritesInProgress {
   }
 
   /**
-   * Runs a transaction that may call `inTurn`. It does not count while it waits for its turn, because
+   * Runs a transaction that may call `scheduleRead`. It does not count while it waits for its turn, because
    * that can last until its client reads earlier responses. It must be authorized after the wait.
    */
-  addInTurn<T>(inTurn: InTurn, write: (inTurn: InTurn) => Promise<T>): Promise<T> {
+  addInTurn<T>(
+    scheduleRead: ScheduleRead,
+    write: (scheduleRead: ScheduleRead) => Promise<T>,
+  ): Promise<T> {
     let end = this.#begin();
-    const uncountedWait: InTurn = (read) => {
+    const uncountedWait: ScheduleRead = (read) => {
       end();
-      return inTurn((onGrowth) => {
+      return scheduleRead((onGrowth) => {
         end = this.#begin();
         return read(onGrowth);
       });

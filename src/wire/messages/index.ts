@@ -9,7 +9,13 @@ export {
   toBase64,
   toJson,
 } from './json.ts';
-export { JsonNumber, JsonObjects, type JsonValue, jsonText, parseJson } from './json-text.ts';
+export {
+  decodeJsonBytes,
+  JsonNumber,
+  JsonObjectSplitter,
+  type JsonValue,
+  parseJson,
+} from './json-text.ts';
 export { METHOD_BY_JSON_PATH, METHODS } from './methods.ts';
 export {
   attachedStatus,

@@ -1,5 +1,5 @@
 /**
- * A JSON parser for untrusted input, and `JsonObjects`, which splits a stream into its objects.
+ * A JSON parser for untrusted input, and `JsonObjectSplitter`, which splits a stream into its objects.
  *
  * `JSON.parse` is not suitable: it rounds 64-bit numbers, can create objects with a key
  * `__proto__`, and does not limit the depth. Here numbers keep their text, and objects are Maps.
@@ -187,7 +187,7 @@ class Parser {
 const strictDecoder = new TextDecoder('utf-8', { fatal: true });
 
 /** Bytes as text, or `invalid-argument`. */
-export function jsonText(bytes: Bytes): string {
+export function decodeJsonBytes(bytes: Bytes): string {
   try {
     return strictDecoder.decode(bytes);
   } catch {
@@ -198,7 +198,7 @@ export function jsonText(bytes: Bytes): string {
 const OPEN = 0x7b;
 const CLOSE = 0x7d;
 
-/** Returns the index of the next quote or backslash, or the last index. Long requests are mostly strings. */
+/** Returns the index of the next quote or backslash, or the last index. A fast path for long strings. */
 function skipPlain(chunk: Bytes, from: number): number {
   const last = chunk.length - 1;
   let at = from;
@@ -210,7 +210,7 @@ function skipPlain(chunk: Bytes, from: number): number {
  * Splits a stream of JSON objects, the body of a streaming call, into one text per object. Works on
  * bytes, so a chunk may end within a character.
  */
-export class JsonObjects {
+export class JsonObjectSplitter {
   readonly #bytesMax: number;
   readonly #held = new GatheredBytes();
   #depth = 0;
@@ -248,7 +248,7 @@ export class JsonObjects {
       } else if (this.#closes(byte)) {
         this.#hold(chunk.subarray(start, i + 1));
         this.bytesSinceObject = chunk.length - i - 1;
-        yield jsonText(this.#held.take());
+        yield decodeJsonBytes(this.#held.take());
       }
     }
     if (this.#depth > 0) this.#hold(chunk.subarray(start));

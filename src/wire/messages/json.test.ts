@@ -14,7 +14,7 @@ import {
   TxnResponse,
 } from './gen/rpc.ts';
 import { errorJson, fromJson, streamErrorJson, toJson } from './json.ts';
-import { JsonObjects, parseJson } from './json-text.ts';
+import { JsonObjectSplitter, parseJson } from './json-text.ts';
 
 function refused(work: () => unknown): boolean {
   try {
@@ -134,13 +134,13 @@ describe('JSON of the gateway', () => {
   });
 
   test('splits a body into its objects, and refuses one that is too long', () => {
-    const objects = new JsonObjects(40);
+    const objects = new JsonObjectSplitter(40);
     expect([...objects.feed(utf8('{"a":"}"} {"b'))]).toEqual(['{"a":"}"}']);
     expect([...objects.feed(utf8('":"\\"{"}\n'))]).toEqual(['{"b":"\\"{"}']);
     objects.end();
     expect(() => [...objects.feed(utf8(`{"a":"${'x'.repeat(40)}"}`))]).toThrow(
       'more than 40 bytes',
     );
-    expect(refused(() => [...new JsonObjects(40).feed(utf8('1'))])).toBe(true);
+    expect(refused(() => [...new JsonObjectSplitter(40).feed(utf8('1'))])).toBe(true);
   });
 });

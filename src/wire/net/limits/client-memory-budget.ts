@@ -174,7 +174,7 @@ export class ClientMemoryBudget {
     if (total.connections.size === 0) this.#groups.delete(name);
   }
 
-  /** Whether the connection must use `inTurn` to read more of its requests. */
+  /** Whether the connection must use `queueForCredit` to read more of its requests. */
   readsInTurns(connection: CountedConnection): boolean {
     return connection.heldBytes - (connection.lastingBytes ?? 0) > READ_AT_ONCE_BYTES;
   }
@@ -183,7 +183,7 @@ export class ClientMemoryBudget {
    * Calls `readOn` when it is the connection's turn, or when the connection is closed. A call that ends earlier must
    * leave the queue with the returned function. Otherwise the queue would retain memory that is no longer counted.
    */
-  inTurn(connection: CountedConnection, readOn: ReadOn): () => void {
+  queueForCredit(connection: CountedConnection, readOn: ReadOn): () => void {
     const entry = this.#turns.add(queueKeyIn(connection.group, connection), readOn);
     if (!this.#isReading) void this.#read();
     return () => this.#turns.drop(entry);
@@ -195,7 +195,7 @@ export class ClientMemoryBudget {
   waitForTurn(connection: CountedConnection, bytes: number, call?: Ending): Promise<void> {
     if (!this.readsInTurns(connection)) return Promise.resolve();
     return new Promise((resolve) => {
-      const cancel = this.inTurn(connection, () => {
+      const cancel = this.queueForCredit(connection, () => {
         removeListener?.();
         resolve();
         return bytes;

@@ -191,12 +191,12 @@ export abstract class ServerCall implements Expiring {
 
   /**
    * Gives credit for a long request when it is the connection's turn; see
-   * `ClientMemoryBudget.inTurn`.
+   * `ClientMemoryBudget.queueForCredit`.
    */
   protected creditInTurn(bytes: number): void {
     this.#uncredited += bytes;
     if (this.#uncredited > bytes) return;
-    this.#cancelCredit = this.session.budget.inTurn(this.session, () => {
+    this.#cancelCredit = this.session.budget.queueForCredit(this.session, () => {
       const credited = this.#uncredited;
       this.#uncredited = 0;
       this.stream.credit(credited);
