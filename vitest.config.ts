@@ -66,7 +66,8 @@ const config: ViteUserConfig = {
           isolate: false,
           // Node.js loads the modules itself. With Vite's module runner, each use of an import is the call of a getter.
           experimental: { viteModuleRunner: false, nodeLoader: false },
-          execArgv: SOURCE_FLAGS,
+          // The cores are busy already, so threads that help the garbage collector would only wait for each other.
+          execArgv: [...SOURCE_FLAGS, '--single-threaded-gc'],
         },
       },
       { extends: true, test: { include: ALONE } },
