@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { ManualClock } from './base/clock.ts';
 import { deferred } from './base/deferred.ts';
 import { type Client, connect } from './client.ts';
 import type { Engine } from './engine/contract.ts';
@@ -12,7 +13,10 @@ import { type HoldfastMetrics, holdfastMetrics } from './metrics.ts';
 import { HoldfastError } from './model/errors.ts';
 import type { AcquireResult, HoldEnd } from './recipes/instrumentation.ts';
 import type { Tick } from './schedule/tick.ts';
-import { eventually } from './testing/waiting.ts';
+import { faultyEngine } from './testing/faults.ts';
+import { advanceManualClock } from './testing/recipes/manual-time.ts';
+import { failWith, onMethod } from './testing/verdicts.ts';
+import { eventually, turn } from './testing/waiting.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
 
@@ -166,4 +170,20 @@ test('stats count the live sessions and the keys held on them', async () => {
   expect(hf.stats()).toEqual({ sessions: 1, holdings: 0 });
   await hf.close();
   expect(hf.stats()).toEqual({ sessions: 0, holdings: 0 });
+});
+
+test('a renewal counts as late if less than a third of the TTL was left', async () => {
+  const clock = new ManualClock();
+  const advance = (ms: number) => advanceManualClock(clock)(ms, () => turn());
+  await using inner = await openMemoryEngine({ clock });
+  const faulty = faultyEngine(inner, { clock });
+  await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
+  const grant = await client.lock('x').acquire();
+  await advance(10_000);
+  expect(value('holdfast_renew_late_total')).toBe(0);
+  const outage = faulty.inject(onMethod('keepAlive', failWith('unavailable')));
+  await advance(20_000);
+  outage.uninstall();
+  await advance(8_000);
+  expect([grant.held, value('holdfast_renew_late_total')]).toEqual([true, 1]);
 });

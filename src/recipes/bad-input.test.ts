@@ -1,10 +1,11 @@
 /** Invalid arguments from JavaScript, most often `undefined`. */
 import { inspect } from 'node:util';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { text } from '../base/bytes.ts';
-import { Client, connect } from '../client.ts';
+import { text, utf8 } from '../base/bytes.ts';
+import { Client, type ClientOptions, connect } from '../client.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { parsePresented } from '../guard/grants/presented-grant.ts';
+import { reservedKey } from './authority/keys.ts';
 
 let hf: Client;
 beforeEach(async () => {
@@ -13,6 +14,11 @@ beforeEach(async () => {
 afterEach(() => hf.close());
 
 const missing = undefined as never;
+
+async function acquireWith(options: ClientOptions): Promise<void> {
+  await using client = await connect('memory:', options);
+  await client.lock('x').acquire();
+}
 
 const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a lock without a name': async () => hf.lock(missing).acquire(),
@@ -72,6 +78,14 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
     connect('/nowhere/at/all', { engine: { quotaBytes: '100MB' as never } }),
   'an etcd engine with a negative time': () =>
     connect('etcd://127.0.0.1:1', { engine: { callTimeoutMs: -1 } }),
+  'a counter that adds a fraction': () => hf.counter('x').add(0.5),
+  'a counter that is set to text': () => hf.counter('x').set('1' as never),
+  'a semaphore without permits': async () => hf.semaphore('x', 0).acquire(),
+  'several locks without a list': async () => hf.locks('x' as never).acquire(),
+  'a claim with an empty claimant': () => hf.once('user/ada').claim(''),
+  'a client with a negative drift': () => acquireWith({ drift: -0.01 }),
+  'a client with a drift of one half': () => acquireWith({ drift: 0.5 }),
+  'a client whose leases would end at once': () => acquireWith({ ttl: 0 }),
   'a wait that is not a duration': () => hf.lock('x').acquire({ wait: 'soon' as never }),
 };
 
@@ -139,4 +153,21 @@ it('shows a grant in one line', async () => {
 
 it('a guard without a grant says what it expects', () => {
   expect(() => parsePresented(missing)).toThrow(/not a grant: show what `acquire` answered/);
+});
+
+it.each([0, 0.49])('accepts a drift of %d', (drift) => acquireWith({ drift }));
+
+it('says how to connect with a pool of pg', async () => {
+  await expect(connect({ query() {} } as never)).rejects.toThrow('openPostgresEngine({ pool })');
+});
+
+it.each([
+  ['counter', '1.5', () => hf.counter('x').add()],
+  ['stock', '-1', () => hf.stock('x').add(1)],
+  ['stock', 'many', () => hf.stock('x').inspect()],
+] as const)('a %s whose key holds %s reports that and leaves it', async (kind, stored, call) => {
+  const key = reservedKey('', kind, 'x');
+  await hf.engine.txn({ success: [{ type: 'put', key, value: utf8(stored) }] });
+  await expect(call()).rejects.toMatchObject({ code: 'corrupt' });
+  expect(text((await hf.engine.range({ key })).kvs[0]!.value)).toBe(stored);
 });

@@ -62,6 +62,7 @@ describe('a share', () => {
     // The text is older than the refill, so the share is at first smaller than it could be.
     await seats.refill(first, 2);
     first.take(3);
+    expect(() => Share.resume(text, { used: 0.5 })).toThrow('used: expected a whole number');
     const again = Share.resume(text, { used: 6 });
     expect([again.id, again.left, again.take()]).toEqual([first.id, 0, false]);
     expect(await seats.refill(again, 1)).toBe(1);

@@ -122,3 +122,30 @@ it('closing a view ends a loop over its changes without an error', async () => {
   await view.close();
   await expect(following).resolves.toBeUndefined();
 });
+
+it('a view lists its keys in byte order, whatever the order of their writes', async () => {
+  await using client = await connect('memory:');
+  await using view = client.view('k/');
+  await view.waitFor();
+  for (const key of ['k/b', 'k/c', 'k/a']) {
+    await client.engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('') }] });
+  }
+  await view.refresh();
+  expect(view.entries().map(({ key }) => text(key))).toEqual(['k/a', 'k/b', 'k/c']);
+});
+
+it('a reader that waits for changes ends with its signal, or with the error of the view', async () => {
+  await using inner = await openMemoryEngine();
+  const engine = faultyEngine(inner);
+  await using client = await connect(engine);
+  await using view = client.view('k/');
+  const stop = new AbortController();
+  const [stopped, failed] = [view.changes({ signal: stop.signal }), view.changes()];
+  await Promise.all([stopped.next(), failed.next(), view.refresh()]);
+  const [stopping, failing] = [stopped.next(), failed.next()];
+  stop.abort();
+  expect((await stopping).done).toBe(true);
+  await turn();
+  engine.cutWatches(new HoldfastError('permission-denied', 'the role was revoked'));
+  await expect(failing).rejects.toMatchObject({ code: 'permission-denied' });
+});

@@ -55,7 +55,10 @@ export function parseScheduleKey(rest: string): { readonly name: string; readonl
 export function parseState({ value }: Pick<KeyValue, 'value'>): ScheduleState {
   const state = parseRecord(value) as ScheduleState | undefined;
   if (Array.isArray(state?.open) && typeof state.cron === 'string') return state;
-  throw new HoldfastError('corrupt', `this is no state of a schedule: ${text(value).slice(0, 80)}`);
+  throw new HoldfastError(
+    'corrupt',
+    `this is not the state of a schedule: ${text(value).slice(0, 80)}`,
+  );
 }
 
 export interface StoredSchedule {

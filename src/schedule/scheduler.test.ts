@@ -64,3 +64,14 @@ test('a name that is too long for the locks of overlapping ticks is refused', as
   const add = () => hf.schedule('s'.repeat(500), '0 0 * * *', { overlap: 'allow' }, () => {});
   expect(add).toThrow('is not a name');
 });
+
+test('a schedule is refused with a name that is in use, a wrong option, or a closed client', async () => {
+  await using engine = await openMemoryEngine();
+  const hf = new Client(engine, {});
+  const yearly = (name: string, options = {}) => hf.schedule(name, '0 0 1 1 *', options, () => {});
+  yearly('first');
+  expect(() => yearly('first')).toThrow('already has a schedule "first"');
+  expect(() => yearly('second', { missed: 'twice' })).toThrow('missed: expected one of');
+  await hf.close();
+  expect(() => yearly('second')).toThrow('has been closed');
+});

@@ -1,6 +1,7 @@
 /** Tests the steps of a schedule's state, which are pure functions. */
 import { describe, expect, test } from 'vitest';
-import { statusOf } from './records.ts';
+import { utf8 } from '../base/bytes.ts';
+import { describeAttempts, parseState, statusOf } from './records.ts';
 import {
   backfill,
   define,
@@ -9,6 +10,7 @@ import {
   type OpenTick,
   openTickNow,
   pause,
+  periodOf,
   type Rules,
   resume,
   type ScheduleState,
@@ -321,4 +323,29 @@ test('changing the expression keeps a due tick', () => {
   const about = { nowMs: at(1.5), decidedMs: 0, by: 'b', definedBy: 'b' };
   const changed = define(hourly(), { ...HOURLY, cron: '0 0 * * *' }, about);
   expect(start(changed, RULES, at(1.5), acceptAnyTick).started?.atMs).toBe(at(1));
+});
+
+test('a period may be a single moment, but cannot run backwards or begin at zero', () => {
+  const period = (from: number, until: number) =>
+    periodOf({ from: new Date(from), until: new Date(until) });
+  expect(period(at(1), at(1))).toEqual({ fromMs: at(1), untilMs: at(1) });
+  expect(() => period(at(2), at(1))).toThrow('the earlier one first');
+  expect(() => period(0, at(1))).toThrow('since 1970');
+  expect(() => period(at(1), Number.NaN)).toThrow('expected two dates');
+});
+
+test.each(['text', '{"open":[]}', '{"cron":"* * * * *"}'])(
+  '%s is not read as a state',
+  (stored) => {
+    expect(() => parseState({ value: utf8(stored) })).toThrow('not the state of a schedule');
+  },
+);
+
+test.each([
+  [{ attempts: 1 }, ''],
+  [{ attempts: 2, takenOver: 1, why: 'no paper' }, '2 attempts; taken over; no paper'],
+  [{ takenOver: 2, refused: 1 }, 'taken over 2 times; refused as stale'],
+  [{ refused: 2 }, 'refused as stale 2 times'],
+])('the attempts %j are described as "%s"', (report, expected) => {
+  expect(describeAttempts({ atMs: at(0), ...report })).toBe(expected);
 });

@@ -20,7 +20,9 @@ import {
   type CheckOptions,
   checkExport,
   encodeHeadForSigning,
+  readAnchor,
   type SignedHead,
+  writeAnchor,
   writeExport,
 } from './export.ts';
 
@@ -239,6 +241,21 @@ describe('a log that was changed is not whole', () => {
     const forged = [...entries.slice(0, 1), ...chain([{ user: 'x' }, {}], entries[0])];
     expect(checked(exported(forged)).fault).toBeUndefined();
     expect(checked(exported(forged), [entries[2]!]).fault).toMatchObject({ seq: 3 });
+  });
+
+  test('entries that were added after the signed head are caught', () => {
+    const entries = chain([{}, {}, {}]);
+    const file = utf8(writeExport(entries, signed(entries.slice(0, 2))));
+    expect(checked(file).fault).toEqual({ seq: 3, why: 'the signed head is before it' });
+  });
+
+  test('an anchor is read only in the form in which it is written', () => {
+    const anchor = { seq: 12, hash: 'ab'.repeat(32) };
+    const written = writeAnchor(anchor);
+    expect(readAnchor(written)).toEqual(anchor);
+    for (const wrong of [anchor.hash, `${written}0`, `-${written}`]) {
+      expect(readAnchor(wrong)).toBeUndefined();
+    }
   });
 
   test('a head signed with a key that is not among those given is refused', () => {
