@@ -198,3 +198,19 @@ describe('keys with revisions', () => {
     expect(check(...history, stale)).toBe(false);
   });
 });
+
+it('calls the methods of a model on the model, so that it can be an instance of a class', () => {
+  class Register implements SequentialModel<number, Input, Output> {
+    readonly initial = 0;
+    readonly replaces = true;
+    readonly #inner = register;
+    step(state: number, input: Input, output: Output | undefined): number | undefined {
+      return this.#inner.step(state, input, output);
+    }
+    key(state: number): string {
+      return this.#inner.key(state);
+    }
+  }
+  const history = [write(1, 0, 1), write(2, 2, 3)];
+  expect(checkLinearizable(history, new Register())).toEqual(checkLinearizable(history, register));
+});

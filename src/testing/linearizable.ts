@@ -35,8 +35,8 @@ export interface SequentialModel<State, Input, Output> {
   /** Groups the operations. Operations of different groups must be independent. */
   partition?(input: Input): string;
   /**
-   * True if every write replaces the whole state. Then an operation with an unknown outcome can be
-   * skipped if no answer depends on it, which keeps the search short.
+   * True if every write replaces the whole state. The search then drops a write with an unknown outcome
+   * unless the next operation needs it, which makes it much faster.
    */
   readonly replaces?: boolean;
   /**
@@ -77,7 +77,9 @@ function partition<State, Input, Output>(
   const parts = new Map<string, Operation<Input, Output>[]>();
   for (const operation of history) {
     const name = model.partition(operation.input);
-    parts.set(name, [...(parts.get(name) ?? []), operation]);
+    const part = parts.get(name);
+    if (part) part.push(operation);
+    else parts.set(name, [operation]);
   }
   return [...parts.values()];
 }
@@ -85,7 +87,7 @@ function partition<State, Input, Output>(
 interface Frame<State> {
   readonly state: State;
   /** If the last operation had an unknown outcome: the state before it. */
-  readonly without: State | undefined;
+  readonly stateIfSkipped: State | undefined;
   /** Operations that may come next. `tried` of them have been tried. */
   readonly candidates: readonly number[];
   tried: number;
@@ -96,7 +98,7 @@ class Search<State, Input, Output> {
   readonly #model: SequentialModel<State, Input, Output>;
   readonly #revisions: readonly (number | undefined)[];
   /** The remaining operations, by the time of their call. */
-  readonly #open: Links;
+  readonly #remaining: Links;
   /** The remaining operations with a revision, the lowest first. */
   readonly #byRevision: Links;
   readonly #visited = new Set<string>();
@@ -118,7 +120,7 @@ class Search<State, Input, Output> {
       output === undefined ? undefined : model.revision?.(output),
     );
     const all = [...this.#operations.keys()];
-    this.#open = new Links(all);
+    this.#remaining = new Links(all);
     this.#byRevision = new Links(
       all
         .filter((i) => this.#revisions[i] !== undefined)
@@ -144,30 +146,30 @@ class Search<State, Input, Output> {
       const state = this.#step(frame, index);
       if (state === undefined) continue;
       this.#take(index);
-      const without = isKnown(this.#operations[index]!) ? undefined : frame.state;
-      if (this.#isNew(state, without)) frames.push(this.#frame(state, without));
+      const stateIfSkipped = isKnown(this.#operations[index]!) ? undefined : frame.state;
+      if (this.#isNew(state, stateIfSkipped)) frames.push(this.#frame(state, stateIfSkipped));
       else this.#untake();
     }
     return { linearizable: true, order: this.#order.map((index) => this.#operations[index]!) };
   }
 
-  #frame(state: State, without: State | undefined): Frame<State> {
-    return { state, without, candidates: this.#candidates(), tried: 0 };
+  #frame(state: State, stateIfSkipped: State | undefined): Frame<State> {
+    return { state, stateIfSkipped, candidates: this.#candidates(), tried: 0 };
   }
 
   /**
    * Returns the state after an operation, or `undefined` if it does not fit. With `replaces`, also prunes the branch if
    * the previous operation has an unknown outcome and this one does not depend on it.
    */
-  #step({ state, without }: Frame<State>, index: number): State | undefined {
+  #step({ state, stateIfSkipped }: Frame<State>, index: number): State | undefined {
     const { input, output } = this.#operations[index]!;
-    const { replaces, step, key } = this.#model;
-    const next = step(state, input, output);
-    if (!replaces || without === undefined || next === undefined) return next;
-    const otherwise = step(without, input, output);
+    const model = this.#model;
+    const next = model.step(state, input, output);
+    if (!model.replaces || stateIfSkipped === undefined || next === undefined) return next;
+    const otherwise = model.step(stateIfSkipped, input, output);
     if (otherwise === undefined) return next;
-    // Two lost operations in a row: a conditional write may depend on the one before it.
-    return output === undefined && key(next) !== key(otherwise) ? next : undefined;
+    // If this outcome is unknown, too, keep the branch only if the previous operation changes the resulting state.
+    return output === undefined && model.key(next) !== model.key(otherwise) ? next : undefined;
   }
 
   /**
@@ -180,19 +182,18 @@ class Search<State, Input, Output> {
     const open: number[] = [];
     let firstReturn = Infinity;
     // The list is sorted by call time, so the loop stops at the first call after the earliest return.
-    for (const index of this.#open) {
+    for (const index of this.#remaining) {
       const operation = this.#operations[index]!;
       if (operation.callMs > firstReturn) break;
       if (isKnown(operation)) firstReturn = Math.min(firstReturn, operation.returnMs);
       if ((this.#revisions[index] ?? lowest) <= lowest) open.push(index);
     }
-    const due = open.filter((i) => this.#operations[i]!.callMs <= firstReturn);
-    const known = due.filter((i) => isKnown(this.#operations[i]!));
-    return [...known, ...due.filter((i) => !isKnown(this.#operations[i]!))];
+    const known = open.filter((i) => isKnown(this.#operations[i]!));
+    return [...known, ...open.filter((i) => !isKnown(this.#operations[i]!))];
   }
 
   #take(index: number): void {
-    this.#open.remove(index);
+    this.#remaining.remove(index);
     this.#byRevision.remove(index);
     this.#toggleHash(index);
     this.#order.push(index);
@@ -204,7 +205,7 @@ class Search<State, Input, Output> {
     if (this.#order.length > this.#longest.length) this.#longest = [...this.#order];
     const index = this.#order.pop()!;
     this.#byRevision.restore(index);
-    this.#open.restore(index);
+    this.#remaining.restore(index);
     this.#toggleHash(index);
     if (isKnown(this.#operations[index]!)) this.#knownLeft++;
   }
@@ -214,10 +215,10 @@ class Search<State, Input, Output> {
     this.#takenHash = [this.#takenHash[0] ^ a, this.#takenHash[1] ^ b];
   }
 
-  #isNew(state: State, without: State | undefined): boolean {
-    const { key, replaces } = this.#model;
-    const before = replaces && without !== undefined ? key(without) : '';
-    const name = `${this.#takenHash.join()}/${key(state)}/${before}`;
+  #isNew(state: State, stateIfSkipped: State | undefined): boolean {
+    const model = this.#model;
+    const before = model.replaces && stateIfSkipped !== undefined ? model.key(stateIfSkipped) : '';
+    const name = `${this.#takenHash.join()}/${model.key(state)}/${before}`;
     if (this.#visited.has(name)) return false;
     this.#visited.add(name);
     return true;
