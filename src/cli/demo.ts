@@ -19,7 +19,7 @@ import { openEngine } from '../open-engine.ts';
 import { serve } from '../server/serve.ts';
 import type { Command } from './command.ts';
 import { listenOn } from './serve/serve.ts';
-import { terminated } from './signals.ts';
+import { waitForStopSignal } from './signals.ts';
 
 const USAGE = `holdfast demo: watch in the console how a guard refuses a worker that was paused
 
@@ -61,7 +61,7 @@ async function runDemo(listen: string | undefined): Promise<number> {
   console.error(`console: ${server.url}/console/#/line/printer%2F\n`);
   const hf = await connect(engine);
   const pausing = pauseHolders(hf, workers, stopping.signal);
-  await terminated();
+  await waitForStopSignal();
   stopping.abort();
   await pausing;
   await Promise.all([hf.close(), ...workers.map(kill)]);

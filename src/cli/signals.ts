@@ -6,7 +6,7 @@ import { systemClock } from '../base/node/system.ts';
 const ECHO_MS = 300;
 
 /** Resolves with the first signal, for a graceful shutdown. A second signal ends the process immediately. */
-export function terminated(): Promise<NodeJS.Signals> {
+export function waitForStopSignal(): Promise<NodeJS.Signals> {
   return new Promise((resolve) => {
     let first: { readonly signal: NodeJS.Signals; readonly atMs: number } | undefined;
     const stop = (signal: NodeJS.Signals): void => {

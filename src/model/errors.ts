@@ -109,6 +109,7 @@ export type LossReason =
   /** The claim was deleted while its session was alive, for example by a forced release. */
   | 'broken'
   | 'unreachable'
+  /** The process was paused, or its event loop was blocked, until the deadline had passed. */
   | 'suspended'
   | 'unhealthy'
   | 'released'

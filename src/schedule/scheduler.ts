@@ -114,7 +114,7 @@ export class Scheduler {
     if (former?.isStopped === false) {
       throw invalidSchedule(`this client already has a schedule "${name}": stop it first`);
     }
-    const settings = readSettings(name, cron, options);
+    const settings = parseSettings(name, cron, options);
     // Each of these ticks has its own lock, whose name is longer.
     if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
     this.#checkMoments(name, settings);
@@ -313,7 +313,7 @@ export class Scheduler {
 }
 
 /** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */
-export function readSettings(name: string, cron: string, options: ScheduleOptions): Settings {
+export function parseSettings(name: string, cron: string, options: ScheduleOptions): Settings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
   const { retries = 0, backOff = '10s', timeLimit, jitter = 0 } = options;

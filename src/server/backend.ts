@@ -323,7 +323,7 @@ export class Backend {
   async #authorizedTxn(request: TxnRequest, call: Call): Promise<TxnResult> {
     const { operationsMax } = this.engine.capabilities;
     const { requirements, leases } = requiredAccess(request, operationsMax);
-    await this.leaseAccess.lookUpOwners(call, requirements);
+    await this.leaseAccess.loadLeaseOwners(call, requirements);
     const view = this.authorizedView(call, requirements, leases);
     for (const lease of leases) await this.leaseAccess.authorize(lease, 'write', call);
     const authorize = (): void => throwIfLeft(call);

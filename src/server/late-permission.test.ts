@@ -1,7 +1,4 @@
-/**
- * Tests that a request that waited for its turn is authorized again when it begins, and that refused requests delay no
- * others.
- */
+/** A queued request is authorized again when it starts. A refused request does not delay other tenants. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
@@ -103,6 +100,7 @@ async function pass(ms: number): Promise<void> {
 test.each(REQUESTS)(
   '%s that waits is refused when its user is deleted',
   async (_, method, request) => {
+    // With a second tenant active, the large put uses up the share of Eve's tenant, so her next request waits.
     await send('other/tom', KVService.Put, { key: KEY });
     await send('acme/eve', KVService.Put, { key: KEY, value: new Uint8Array(300_000) });
     const ended: string[] = [];
@@ -152,7 +150,7 @@ const FURTHER_REQUESTS = [
 ] as const;
 
 test.each([...REQUESTS, ...FURTHER_REQUESTS])(
-  '%s of a user without permission does not make a tenant wait that is alone',
+  '%s of a user without permission does not slow down the only active tenant',
   async (_, method, request) => {
     await backend.access.change((state) => users.addUser(state, { name: 'bob' }));
     await send('acme/eve', KVService.Put, { key: KEY });
@@ -167,6 +165,7 @@ test.each([...REQUESTS, ...FURTHER_REQUESTS])(
       return answered;
     };
     expect(await putTwice()).toBe(2);
+    // Control: a second active tenant does slow it down.
     await send('ann', KVService.Put, { key: KEY });
     expect(await putTwice()).toBe(0);
   },

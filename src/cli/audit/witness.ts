@@ -23,7 +23,7 @@ import { listenAt } from '../metrics-server.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
 import { tlsFrom } from '../serve/certificates.ts';
-import { terminated } from '../signals.ts';
+import { waitForStopSignal } from '../signals.ts';
 
 const OPTIONS = {
   name: { type: 'string' },
@@ -87,7 +87,7 @@ a witness that forgets may sign twice.
     const { key } = witness;
     console.log('the line for the policy file:');
     console.log(`witness ${key.name} ${key.text} ${url}`);
-    await terminated();
+    await waitForStopSignal();
     server.close();
     server.closeIdleConnections();
     await once(server, 'close');

@@ -5,7 +5,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Event } from '../../model/watch/watch.ts';
 import { openToRead } from '../client-options.ts';
 import type { Command } from '../command.ts';
-import { terminated } from '../signals.ts';
+import { waitForStopSignal } from '../signals.ts';
 import { KEY_OPTIONS, KEY_USAGE, rangeOf, toJson } from './key-options.ts';
 
 export const command: Command = {
@@ -31,7 +31,7 @@ Each line has "put", a key and its value, or "delete" and a key, with tabs betwe
     await using watch = hf.engine.watch({ ...range, startRevision: Number(values.from) });
     await watch.created;
     const format = values.json ? jsonLine : plainLine;
-    void terminated().then(() => watch.close());
+    void waitForStopSignal().then(() => watch.close());
     for await (const { events } of watch) for (const event of events) console.log(format(event));
     return 0;
   },

@@ -129,7 +129,7 @@ function isSelfOrSubagent(candidate: string | undefined, parent: string | undefi
 const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
 const PATCH_LINE = /^\*\*\* (?:(?:Add|Update|Delete) File|Move to): (.+)$/gm;
 
-/** Returns the paths in the arguments of a tool call. Strings in other than path fields are searched for patch headers. */
+/** Returns the paths in the arguments of a tool call. Path fields count as they are; other strings are searched for patch headers. */
 export function pathsIn(input: unknown, field = ''): string[] {
   if (typeof input === 'string') {
     if (PATH_FIELD.test(field)) return [input];

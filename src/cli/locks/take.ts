@@ -4,7 +4,7 @@ import { parseArgs } from 'node:util';
 import { CLIENT_OPTIONS, openClient, singleArgument, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { exitBySignal, terminated } from '../signals.ts';
+import { exitBySignal, waitForStopSignal } from '../signals.ts';
 import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
 
 const TTL = '10m';
@@ -38,7 +38,7 @@ program. Guards accept it as the grant.`,
     await using hf = await openClient(rest, { holder });
     // A signal aborts the wait. If the process just exited, the claim would stay in the line until its lease ends.
     const stopping = new AbortController();
-    const ending = terminated().finally(() => stopping.abort());
+    const ending = waitForStopSignal().finally(() => stopping.abort());
     try {
       const grant = await acquire(hf, name, values, stopping.signal);
       if (!grant) return EXIT.notAcquired;

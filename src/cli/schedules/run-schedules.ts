@@ -5,7 +5,7 @@ import { systemClock } from '../../base/node/system.ts';
 import { holdfastMetrics } from '../../metrics.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { firstTickAfter } from '../../schedule/expression.ts';
-import { readSettings, type ScheduleOptions } from '../../schedule/scheduler.ts';
+import { parseSettings, type ScheduleOptions } from '../../schedule/scheduler.ts';
 import type { Job } from '../../schedule/tick.ts';
 import {
   CLIENT_OPTIONS,
@@ -17,7 +17,7 @@ import {
 import { listenAt, metricsServer } from '../metrics-server.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
-import { terminated } from '../signals.ts';
+import { waitForStopSignal } from '../signals.ts';
 
 const OPTIONS = {
   ...CLIENT_OPTIONS,
@@ -71,8 +71,8 @@ export async function runSchedules(
     ...Object.entries(entries).map(([name, entry]) => checkedNextTickMs(name, entry)),
   );
   const stopping = new AbortController();
-  const ending = terminated().then(() => stopping.abort());
-  // `nohup` has no effect on Node.js, which resets SIGHUP when it starts. So ignore the signal, except in a terminal.
+  const ending = waitForStopSignal().then(() => stopping.abort());
+  // Node.js undoes `nohup` when it starts. So ignore SIGHUP here, unless this process runs in a terminal.
   if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
   const metrics = holdfastMetrics();
   if (values.metrics !== undefined) {
@@ -185,7 +185,7 @@ function readEntries(file: string, argumentCount: number): Readonly<Record<strin
 function checkedNextTickMs(name: string, { cron, command, ...options }: Entry): number {
   try {
     checkCommand(command[0]!);
-    return firstTickAfter(readSettings(name, cron, options), systemClock.wall());
+    return firstTickAfter(parseSettings(name, cron, options), systemClock.wall());
   } catch (error) {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
     throw new HoldfastError('invalid-argument', `${name}: ${error.message}`);

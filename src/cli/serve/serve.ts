@@ -13,7 +13,7 @@ import { type RunningServer, type ServeOptions, serve } from '../../server/serve
 import { hostAndPort } from '../address.ts';
 import { type Command, isDirectory } from '../command.ts';
 import { LEVELS, type Logger, logger, type Threshold } from '../log/log.ts';
-import { terminated } from '../signals.ts';
+import { waitForStopSignal } from '../signals.ts';
 import { followCertificates, tlsFrom } from './certificates.ts';
 import { tracerOfProcess } from './tracing.ts';
 import { welcome } from './welcome.ts';
@@ -154,7 +154,7 @@ export const command: Command = {
     if (process.stderr.isTTY && server.url.startsWith('http')) {
       console.error(welcome(server.url, server.backend.authorizer.isOpen));
     }
-    await terminated();
+    await waitForStopSignal();
     if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, engine.prepareClose?.());
     await server.drain(graceMs, delayMs);
     stopFollowing();

@@ -4,7 +4,8 @@
  *
  * Two limits apply to the bytes that a request reads:
  * - Above `STEP_BYTES`, it is a large read. It is undone, and runs again when `CallOptions.scheduleRead` lets it.
- * - Above the `ReadLimit`, it is refused.
+ *   The same holds for each read that names a revision or needs more than one step.
+ * - Above the `ReadLimit`, it is refused. The largest range of the request does not count.
  *
  * The bytes are counted while reading, because a client could defeat an estimate with sort options and filters.
  */
@@ -28,7 +29,7 @@ export const LARGE_READ: Error = new Error('a large read must be scheduled throu
 
 /** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;
-/** Extra bytes charged for each key that is read while other requests wait. The limit then allows 65,536 keys (80 ms). */
+/** Extra bytes charged for each key that is read while other requests wait. With it, `ReadLimit` allows about 60,000 keys. */
 const BLOCKING_COST_PER_KEY = 768;
 /**
  * The minimum charge for a read of an earlier revision that takes more than one step. Each such read must rebuild the
@@ -111,7 +112,7 @@ export class CommitReads {
     return result;
   }
 
-  /** A long read is charged only when another read follows, because a transaction with one range has no limit. */
+  /** Measuring a long read costs time, and a single range has no limit. So measure it only when another read follows. */
   #chargePreviousLongRead(): void {
     const bytes = this.#measureLastLongRead?.() ?? 0;
     this.#measureLastLongRead = undefined;
@@ -133,7 +134,7 @@ function* readLater(
   result: RangeOperationResult,
 ): Steps<void> {
   try {
-    // `range` has found that this read needs more than one step, so all of it is deferred.
+    // `range` has already tried one step, so yield before doing any work.
     if (!isPast) yield;
     const table = isPast ? yield* new PastTable(snapshot, request.revision!).open() : snapshot;
     Object.assign(result, yield* readRange(table, request));

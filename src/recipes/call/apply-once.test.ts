@@ -18,7 +18,7 @@ class RefusingEngine extends EngineWrapper {
   grantsLeases = true;
   refusesNext = false;
   delaysNext = false;
-  /** The next request is applied. Then it and this many further ones fail, as after a failover to an older history. */
+  /** Applies the next request, but answers `era-regressed`, as after a failover. Then refuses this many more requests. */
   regressions: number | undefined;
   #hasRegressed = false;
   /** Delivers the delayed request. */
@@ -77,7 +77,7 @@ async function loseNext(connection: FaultyConnection): Promise<void> {
   connection.cut = true;
 }
 
-it('a transaction is not repeated only because a key that it reads is unchanged', async () => {
+it('a transaction with an unknown outcome is not repeated, even if the keys it read are unchanged', async () => {
   const { world, client, connection, other } = await setUp();
   const adding = trackSettlement(
     client.transact(async (transaction) => {
@@ -160,7 +160,7 @@ it('a unique claim whose session was lost after it was applied belongs to its cl
   expect(claiming.value).toEqual(await other.once('name').owner());
 });
 
-it('an applied request is not reported as rejected when its copy is refused', async () => {
+it('an applied request is not reported as rejected when its retry is refused', async () => {
   const { authority, world, client, connection } = await setUp();
   connection.loseAnswers = 1;
   const holding = client.barrier('gate').hold();
@@ -173,10 +173,10 @@ it.each([
   { session: 'goes on', isLost: false },
   { session: 'is lost', isLost: true },
 ])(
-  'a barrier whose closing was given up does not close after its opening if the session $session',
+  'a timed-out hold() that arrives after release() leaves the barrier open if the session $session',
   async ({ isLost }) => {
     const { authority, world } = await setUp();
-    // The session ends long before its lease.
+    // With this drift, the client gives up its session long before the authority expires the lease.
     const { client, connection } = world.connect('c', { drift: 0.4 });
     const barrier = client.barrier('gate');
     await client.session();
@@ -196,7 +196,7 @@ it.each([
   },
 );
 
-it('a write that was given up is not forgotten after a refusal that may end', async () => {
+it('an abandoned write stays pending after an error that may be temporary', async () => {
   const { authority: engine } = await setUp();
   const authority = { engine, clock: systemClock, random: systemRandom, namespace: '' };
   const codes: HoldfastError['code'][] = ['permission-denied', 'internal', 'lease-not-found'];
@@ -206,7 +206,7 @@ it('a write that was given up is not forgotten after a refusal that may end', as
   const close = () => closeAbandonedWrites(authority, new Interruption());
   await expect(close()).rejects.toMatchObject({ code: 'permission-denied' });
   await expect(close()).rejects.toMatchObject({ code: 'internal' });
-  // Its attempt has ended with the lease.
+  // `lease-not-found` is final: the write can no longer be applied.
   await close();
   await close();
   expect(codes).toEqual([]);

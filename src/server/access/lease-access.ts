@@ -57,7 +57,7 @@ export class LeaseAccess {
    * their lease. Returns `undefined` if nothing has to be looked up. Errors: `lease-not-found`, from which a client
    * learns that it needs a new session.
    */
-  lookUpOwners(call: Call, requirements: readonly Requirement[]): Promise<void> | undefined {
+  loadLeaseOwners(call: Call, requirements: readonly Requirement[]): Promise<void> | undefined {
     const { authorizer, engine, remoteCalls, view } = this.#options;
     const leases = authorizer.leasesToLookUp(call.identity, requirements);
     if (leases.length === 0) return undefined;

@@ -127,7 +127,7 @@ export class Gateway {
       queueKey: queueKeyOf(exchange),
       certificate: certificateName(tls),
       countAnswerBytes: (bytes) =>
-        exchange.countAnswerBytes(this.#options.budget.sizeOfAnswer(bytes)),
+        exchange.countAnswerBytes(this.#options.budget.cappedAnswerBytes(bytes)),
       countBytesUntilEnd: (bytes) => exchange.countRequestBytes(bytes),
       header: (name) => exchange.header(name),
     };

@@ -1,4 +1,4 @@
-/** The KV service. Each request is authorized with its original arguments. */
+/** The KV service. */
 import { endOf } from '../../base/abort.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import type {
@@ -31,20 +31,20 @@ import { type Handler, singleRequest, stream, unary } from './service.ts';
 
 type RangeResponse = ReturnType<typeof rangeResultToWire>;
 
-/** A message of a streamed range ends with the pair that reaches this size. */
+/** A message of a streamed range is sent once its pairs add up to this size. */
 const STREAM_MESSAGE_BYTES = 1_048_576;
 /** Estimated size of a pair without its key and value. */
 const PAIR_BYTES = 512;
-/** A transaction with more operations takes about a millisecond before it reaches the engine's queue. */
+/** Preparing this many operations takes about 1 ms, so larger transactions wait for their turn. */
 const OPERATIONS_AT_ONCE = 512;
 /** Estimated memory of an operation that waits. */
 const OPERATION_BYTES = 300;
 
 export function kvService(backend: Backend): Handler[] {
   const timeSlicer = new TimeSlicer(backend.options.clock);
-  const rangeNow = (request: WireRange, call: Call): RangeResponse | Promise<RangeResponse> => {
+  const range = (request: WireRange, call: Call): RangeResponse | Promise<RangeResponse> => {
     const wanted = rangeToModel(request);
-    const lookingUp = lookUpOwners(backend, wanted, call);
+    const lookingUp = loadLeaseOwners(backend, wanted, call);
     return lookingUp ? lookingUp.then(() => read(wanted, call)) : read(wanted, call);
   };
   const read = (wanted: RangeRequest, call: Call): RangeResponse | Promise<RangeResponse> => {
@@ -58,7 +58,7 @@ export function kvService(backend: Backend): Handler[] {
   const cacheVersion = () =>
     backend.authorizer.isOpen ? backend.engine.synchronous?.dataVersion() : undefined;
   return [
-    unary(KVService.Range, rangeNow, { cacheVersion }),
+    unary(KVService.Range, range, { cacheVersion }),
     unary(KVService.Put, (request, call) => put(backend, putToModel(request), call)),
     unary(KVService.DeleteRange, (request, call) => remove(backend, deleteToModel(request), call)),
     unary(KVService.Txn, (request, call) =>
@@ -76,13 +76,13 @@ export function kvService(backend: Backend): Handler[] {
   ];
 }
 
-function lookUpOwners(
+function loadLeaseOwners(
   backend: Backend,
   range: RangeRequest,
   call: Call,
 ): Promise<unknown> | undefined {
   if (backend.authorizer.isOpen) return undefined;
-  return backend.leaseAccess.lookUpOwners(call, [{ right: 'read', range }]);
+  return backend.leaseAccess.loadLeaseOwners(call, [{ right: 'read', range }]);
 }
 
 function authorizeRange(backend: Backend, range: RangeRequest, call: Call): void {
@@ -107,7 +107,7 @@ function txn(
   });
 }
 
-// These use `then` to create fewer promises: every write passes through one of them.
+// `put` and `remove` are hot paths, and `then` creates fewer promises than `await`.
 
 function put(backend: Backend, operation: PutOperation, call: Call): Promise<object> {
   return backend.txn({ success: [operation] }, call).then(({ header, results: [result] }) => {
@@ -131,7 +131,7 @@ async function* rangeStream(
   call: Call,
 ): AsyncGenerator<RangeStreamResponseInit> {
   const wanted = rangeToModel(await singleRequest(requests));
-  await lookUpOwners(backend, wanted, call);
+  await loadLeaseOwners(backend, wanted, call);
   authorizeRange(backend, wanted, call);
   const { header, kvs, more, count } = await backend.reads.range(wanted, call);
   countWhileStreaming(backend, call, kvs);
@@ -147,11 +147,13 @@ async function* rangeStream(
 }
 
 /**
- * Counts the result with `countBytesUntilEnd` if there is room. Counted as an unread response, it would block the client's
- * other calls.
+ * Counts the result as memory of this call. Only if there is no room does it count as an unread response, which blocks
+ * the client's other calls.
  */
 function countWhileStreaming(backend: Backend, call: Call, kvs: readonly KeyValue[]): void {
-  const bytes = backend.clientMemory.sizeOfAnswer(kvs.reduce((sum, pair) => sum + sizeOf(pair), 0));
+  const bytes = backend.clientMemory.cappedAnswerBytes(
+    kvs.reduce((sum, pair) => sum + sizeOf(pair), 0),
+  );
   const hasRoom = call.countBytesUntilEnd(bytes);
   if (!hasRoom) call.countBytesUntilEnd(-bytes);
   call.countAnswerBytes(hasRoom ? 0 : bytes);

@@ -225,7 +225,7 @@ class WatchStream {
     let header: Header;
     try {
       if (!hasRoom) throw rpcError('tooManyRequests');
-      await this.#backend.leaseAccess.lookUpOwners(this.#call, [{ right: 'read', range }]);
+      await this.#backend.leaseAccess.loadLeaseOwners(this.#call, [{ right: 'read', range }]);
       ({ watch, header } = await this.#open(view, range));
       // Authorize again, because `recheck` does not see this watch until it is in `#running`.
       this.#authorize(view, range);

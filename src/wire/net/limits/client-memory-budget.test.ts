@@ -156,9 +156,9 @@ test('one connection waits for one turn of a client, however many connections th
 test.each([16, 256, 4_096])('of two answers of any size, one exceeds a budget of %i MiB', (mib) => {
   const budget = new ClientMemoryBudget(mib * MIB, new ManualClock());
   const answers = [ANN, EVE].map((group) =>
-    connection(1 + budget.sizeOfAnswer(10_000 * MIB), group),
+    connection(1 + budget.cappedAnswerBytes(10_000 * MIB), group),
   );
   for (const answer of answers) budget.update(answer);
   expect(answers.filter(({ isClosed }) => isClosed)).toHaveLength(1);
-  expect(budget.sizeOfAnswer((mib / 2) * MIB)).toBe((mib / 2) * MIB);
+  expect(budget.cappedAnswerBytes((mib / 2) * MIB)).toBe((mib / 2) * MIB);
 });

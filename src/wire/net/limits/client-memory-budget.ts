@@ -114,7 +114,7 @@ export class ClientMemoryBudget {
   }
 
   /** How much an answer of `bytes` counts against the budget. */
-  sizeOfAnswer(bytes: number): number {
+  cappedAnswerBytes(bytes: number): number {
     return Math.min(bytes, this.bytesMax * ANSWER_SHARE);
   }
 

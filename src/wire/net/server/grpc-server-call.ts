@@ -173,7 +173,7 @@ export abstract class ServerCall implements Expiring {
   /** Sets the memory that the budget counts for this call's answer. */
   countAnswerBytes(bytes: number): void {
     if (this.#isOver) return;
-    const counted = this.session.budget.sizeOfAnswer(bytes);
+    const counted = this.session.budget.cappedAnswerBytes(bytes);
     this.session.countAnswerBytes(counted - this.#answerBytes);
     this.#answerBytes = counted;
   }
