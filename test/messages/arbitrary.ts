@@ -9,7 +9,6 @@ import * as health from '../../src/wire/messages/gen/health.ts';
 import * as kv from '../../src/wire/messages/gen/kv.ts';
 import * as lock from '../../src/wire/messages/gen/lock.ts';
 import * as rpc from '../../src/wire/messages/gen/rpc.ts';
-import * as status from '../../src/wire/messages/gen/status.ts';
 import { METHODS } from '../../src/wire/messages/methods.ts';
 
 export type AnyMessage = MessageType<object>;
@@ -20,7 +19,7 @@ function isMessageType(value: unknown): value is AnyMessage {
 
 /** All messages. */
 export const MESSAGES: readonly AnyMessage[] = [
-  ...[audit, auth, authority, election, health, kv, lock, rpc, status],
+  ...[audit, auth, authority, election, health, kv, lock, rpc],
 ]
   .flatMap((module) => Object.values<unknown>(module))
   .filter(isMessageType);
