@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { type Bytes, concatBytes, utf8 } from '../base/bytes.ts';
+import { type Bytes, concatBytes, putUint32, utf8 } from '../base/bytes.ts';
+import { crc32c } from '../base/checksum.ts';
 import { OrderedTable } from '../engine/table/ordered-table.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type BackupEntry, dump, readBackup } from './backup.ts';
@@ -75,4 +76,13 @@ test('a backup fills whole sectors, and 32 bytes of digest may stand behind it b
   const digest = new Uint8Array(32).fill(7);
   expect((await read([bytes, digest])).length).toBe(4);
   await expect(read([bytes, digest, Uint8Array.of(0)])).rejects.toMatchObject({ code: 'corrupt' });
+});
+
+test('a backup of a newer format, and a file that is no backup, are not reported as damaged', async () => {
+  const bytes = concatBytes(...dump(table(1)));
+  putUint32(bytes, 16, 2);
+  await expect(read([bytes])).rejects.toMatchObject({ code: 'corrupt' });
+  putUint32(bytes, 20, crc32c(bytes.subarray(0, 20)));
+  await expect(read([bytes])).rejects.toMatchObject({ code: 'store-too-new' });
+  await expect(read([utf8('notes')])).rejects.toMatchObject({ code: 'not-a-store' });
 });

@@ -26,6 +26,8 @@ const nested = (width: number, make: () => Operation): Operation => ({
 const check = (request: TxnRequest) => () => checkTxn(request, LIMITS);
 
 describe('a transaction', () => {
+  const key = utf8('k');
+
   it('is refused if nested lists multiply to more than one turn can take', () => {
     const tree = (leaf: () => Operation): TxnRequest => ({
       success: times(42, () => nested(42, () => nested(42, leaf))),
@@ -35,13 +37,28 @@ describe('a transaction', () => {
   });
 
   it('is refused if a limit, a filter or the end of a range has the wrong type', () => {
-    const key = utf8('k');
     for (const wrong of [{ limit: 2.5 }, { limit: 10n }, { minModRevision: '3' }, { end: 'l' }]) {
       const range = { type: 'range', key, ...wrong } as Operation;
       expect(check({ success: [put(), range] })).toThrow('must be a');
     }
     const compare: unknown = { key, end: 'l', target: 'version', result: '=', value: 0 };
     expect(check({ compare: [compare as Compare] })).toThrow('the end of a range must be a');
+  });
+
+  const version = { key, target: 'version', result: '=', value: 0 };
+
+  it.each<[string, object]>([
+    ['"size" is not a sort target', { success: [{ type: 'range', key, sortTarget: 'size' }] }],
+    ['"up" is not a sort order', { failure: [{ type: 'range', key, sortOrder: 'up' }] }],
+    ['an unknown operation', { success: [{ type: 'txn', failure: [{ type: 'get', key }] }] }],
+    ['">=" is not a comparison', { compare: [{ ...version, result: '>=' }] }],
+    ['"ttl" cannot be compared', { compare: [{ ...version, target: 'ttl' }] }],
+    ['must be a bigint', { compare: [{ ...version, target: 'lease' }] }],
+    ['must be a Uint8Array', { compare: [{ ...version, target: 'value' }] }],
+    ['must be a whole number', { compare: [{ ...version, value: Number.NaN }] }],
+  ])('is refused as an invalid argument: %s', (reason, request) => {
+    const refusal = { code: 'invalid-argument', message: expect.stringContaining(reason) };
+    expect(check(request as TxnRequest)).toThrow(expect.objectContaining(refusal));
   });
 
   it('may delete ranges beside puts, but not thousands beside thousands', () => {
