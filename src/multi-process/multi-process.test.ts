@@ -21,8 +21,10 @@ import type { Engine } from '../engine/contract.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { SPARE_JOURNAL } from '../engine/file/files.ts';
 import { ownerOf } from '../engine/file/owner.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../model/own-keys.ts';
 import { readBackup } from '../mvcc/backup.ts';
+import { LocalEngine } from '../mvcc/local-engine.ts';
 import { Writer } from '../mvcc/write/writer.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 import { open } from './open.ts';
@@ -217,6 +219,63 @@ describe('two engines on one directory', () => {
     const [first, second] = [await member(), await member()];
     expect(await first.operator.leases()).toEqual([]);
     await expect(second.operator.leases()).rejects.toMatchObject({ code: 'unsupported' });
+  });
+
+  test('only the owner sets alarms and computes checksums', async () => {
+    const [owner, guest] = [await member(), await member()];
+    const { revision } = (await put(owner, 'a')).header;
+    const before = await owner.operator.hash();
+    await put(owner, 'b');
+    expect(await owner.operator.hash(revision)).toEqual(before);
+    await owner.operator.arm('corrupt');
+    await expect(guest.operator.disarm('corrupt')).rejects.toMatchObject({ code: 'unsupported' });
+    await expect(guest.operator.hash()).rejects.toMatchObject({ code: 'unsupported' });
+    expect((await owner.status()).alarms).toEqual(['corrupt']);
+    await owner.operator.disarm('corrupt');
+    expect((await owner.status()).alarms).toEqual([]);
+  });
+
+  test('only the owner answers synchronously and has metrics; a guest does after its takeover', async () => {
+    const [first, second] = [await member(), await member()];
+    const onCommit = vi.fn();
+    second.metrics.onCommit(onCommit);
+    const { id } = await first.grantLease({ ttlMs: 600_000 });
+    await put(first, 'a');
+    const answers = ({ synchronous, metrics }: MultiProcessEngine): unknown[] => [
+      synchronous.range({ key: utf8('a') })?.count,
+      typeof synchronous.dataVersion(),
+      metrics.read()?.leases,
+    ];
+    expect(answers(first)).toEqual([1, 'number', 1]);
+    expect(answers(second)).toEqual([undefined, 'undefined', undefined]);
+    expect(first.synchronous.keepAlive(id)?.ttlMs).toBe(600_000);
+    expect(second.synchronous.keepAlive(id)).toBeUndefined();
+    expect([first.isForwarding(), second.isForwarding()]).toEqual([false, true]);
+    await first.close();
+    await keys(second);
+    onCommit.mockClear();
+    await put(second, 'b');
+    expect(answers(second)).toEqual([1, 'number', 1]);
+    expect(onCommit).toHaveBeenCalled();
+  });
+
+  test('a synchronous call throws the error of its request, but not that of a lost store', async () => {
+    const { synchronous } = await member();
+    const refusal = expect.objectContaining({ code: 'key-empty' });
+    expect(() => synchronous.range({ key: utf8('') })).toThrow(refusal);
+    using range = vi.spyOn(LocalEngine.prototype, 'rangeSync');
+    range.mockImplementation(() => {
+      throw new HoldfastError('unavailable', 'another process has taken over this store');
+    });
+    expect(synchronous.range({ key: utf8('a') })).toBeUndefined();
+  });
+
+  test('a write whose signal is aborted already is rejected, and changes nothing', async () => {
+    const engine = await member();
+    const call = { signal: AbortSignal.abort() };
+    const writing = engine.txn({ success: [{ type: 'put', key: utf8('a') }] }, call);
+    await expect(writing).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
+    expect(await keys(engine)).toEqual([]);
   });
 
   test('owner and guest save the same backup, without private keys', async () => {

@@ -1,3 +1,4 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -83,5 +84,32 @@ test('closing during a takeover does not wait, and closes the watch that is crea
   await expect(watch.created).rejects.toMatchObject({ code: 'closed' });
   engines.watches[0]!.confirmCreated({ revision: 1, era: 0 });
   await expect.poll(() => engines.watches[0]!.hasEnded).toBe(true);
+  expect(engines.watches).toHaveLength(1);
+});
+
+test('a running watch passes a request for progress on, and drops a batch that it has delivered', async () => {
+  const engines = new Engines();
+  const watch = openResumingWatch({ key: utf8('a') }, engines);
+  engines.watches[0]!.confirmCreated({ revision: 4, era: 0 });
+  await nextTurn();
+  watch.requestProgress();
+  expect(engines.progressRequests).toBe(1);
+  const reader = watch[Symbol.asyncIterator]();
+  for (const one of [batch(5), batch(5), progress(6)]) engines.watches[0]!.push(one);
+  expect((await reader.next()).value).toEqual(batch(5));
+  expect((await reader.next()).value).toEqual(progress(6));
+});
+
+test('a negative start revision reaches the engine, which refuses it', () => {
+  const engines = new Engines();
+  openResumingWatch({ key: utf8('a'), startRevision: -1 }, engines);
+  expect(engines.requests).toMatchObject([{ startRevision: -1 }]);
+});
+
+test('a closed watch is not opened again when its engine is lost', async () => {
+  const engines = new Engines();
+  await openResumingWatch({ key: utf8('a') }, engines).close();
+  engines.watches[0]!.fail(LOST);
+  await nextTurn();
   expect(engines.watches).toHaveLength(1);
 });
