@@ -3,7 +3,7 @@
  * connections or polling could break also run through PgBouncer (all cases with HOLDFAST_TEST_LONG=1).
  */
 import pg from 'pg';
-import { afterAll, beforeAll, describe, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import {
   type PgBouncer,
@@ -13,11 +13,14 @@ import {
   startPostgres,
 } from '../../../test/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
+import type { PutOperation } from '../../model/transaction.ts';
 import { conformanceCases } from '../../testing/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../testing/conformance/run.ts';
 import type { OpenEngineFixture } from '../../testing/conformance/suite.ts';
 import type { Fixture } from '../../testing/conformance/test-store.ts';
 import type { Engine } from '../contract.ts';
+import { openMemoryEngine } from '../memory/engine.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';
 
@@ -89,6 +92,43 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
       skip: CONFORMANCE_SKIPS,
     },
   );
+
+  it('has the checksum of an embedded store with the same keys, also over several pages', async () => {
+    await using engine = await openPostgresEngine({ pool: direct, schema: 'hashed' });
+    await using memory = await openMemoryEngine();
+    const puts = Array.from(
+      { length: 1_001 },
+      (_, i): PutOperation => ({ type: 'put', key: utf8(`k${i}`), value: utf8('v') }),
+    );
+    for (let at = 0; at < puts.length; at += 128) {
+      for (const one of [engine, memory]) await one.txn({ success: puts.slice(at, at + 128) });
+    }
+    const expected = await memory.operator!.hash();
+    expect(await engine.operator!.hash()).toEqual(expected);
+    await engine.txn({ success: [{ type: 'delete', key: utf8('k999') }] });
+    expect(await engine.operator!.hash(expected.revision)).toEqual(expected);
+  });
+
+  it('reports progress to a quiet watch again and again, until it is closed', async () => {
+    const clock = new ManualClock();
+    const engine = await openPostgresEngine({ pool: direct, clock, progressIntervalMs: 100 });
+    try {
+      const watch = engine.watch({ key: utf8('quiet'), progressNotify: true });
+      await watch.created;
+      const reader = watch[Symbol.asyncIterator]();
+      // A notification counts as a batch, so the second one needs two intervals.
+      for (const ms of [110, 220]) {
+        clock.advance(ms);
+        expect((await reader.next()).value.events).toEqual([]);
+      }
+    } finally {
+      await engine.close();
+    }
+    // Only a timer that sets itself again is left after this.
+    clock.advance(60_000);
+    expect(clock.pending).toBe(0);
+  });
+
   describe('pg through PgBouncer in transaction mode, polling, keeps the engine contract', () => {
     const throughBouncer = openOn(() => ({ pool: pooled }));
     for (const one of conformanceCases()) {

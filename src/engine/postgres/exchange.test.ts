@@ -55,3 +55,11 @@ it('a restored store is refused until its era is raised, however far it continue
   ]);
   expect(exchange.eraWanted).toBe(2);
 });
+
+it('a standby refuses a write, which may be sent again on another connection', async () => {
+  const { exchange, closed } = exchangeWith([JSON.stringify({ standby: true })]);
+  await expect(exchange.ask('apply', {})).rejects.toMatchObject({
+    fault: { code: 'unavailable', mayBeApplied: false, canRetry: true },
+  });
+  expect(closed).toEqual([true]);
+});

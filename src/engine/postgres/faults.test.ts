@@ -25,3 +25,12 @@ test.each([
 ])('the error %s of a statement has rolled it back', (state, code) => {
   expect(faultFor('ERROR', state)).toMatchObject({ code, mayBeApplied: false });
 });
+
+test.each([
+  ['28P01', 'unauthenticated'],
+  ['28000', 'unauthenticated'],
+  ['42501', 'permission-denied'],
+  ['3D000', 'store-not-found'],
+])('the refusal %s of a connection is reported as %s, and not retried', (state, code) => {
+  expect(faultFor('FATAL', state)).toMatchObject({ code, mayBeApplied: false, canRetry: false });
+});

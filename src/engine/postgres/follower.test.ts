@@ -4,8 +4,14 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { engineClosed } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
-import type { Watch } from '../../model/watch/watch.ts';
+import type { Watch, WatchRequest } from '../../model/watch/watch.ts';
+import { hex } from './encode.ts';
+import type { Exchange } from './exchange.ts';
+import { ExchangeError, faultOf } from './faults.ts';
+import { Follower } from './follower.ts';
 import { openPostgresEngine } from './open.ts';
 
 const WATCHES = 90;
@@ -118,5 +124,143 @@ describe.skipIf(!installed(...postgresCommands))('a large delete', () => {
     await nextTurn();
     expect(served).toBeLessThan(watches.length);
     await Promise.all(batches);
+  });
+});
+
+/** A follower of a log in memory, which answers each poll without I/O. */
+function followMemoryLog() {
+  const clock = new ManualClock();
+  const log = { keys: [''], compacted: 0, history: 'first', error: undefined as unknown };
+  const ask = async (
+    _: string,
+    { after, upto = log.keys.length }: { after: number; upto?: number },
+  ) => {
+    if (log.error) throw log.error;
+    const head = { h: log.keys.length, era: 0, compacted: log.compacted, upto };
+    if (after + 1 < log.compacted) return { ...head, lost: true };
+    const events = log.keys.map((key, i) => [i + 1, 0, hex(utf8(key)), '', i + 1, 1, '0']);
+    return { ...head, a: events.slice(after, upto) };
+  };
+  const exchange = { ask, historyOf: () => log.history, header: { era: 0 } } as unknown as Exchange;
+  const follower = new Follower({ exchange, clock, pollMs: 100, notifiedPollMs: 400 });
+  onTestFinished(() => follower.failAll(engineClosed()));
+  const pass = async (ms: number): Promise<void> => {
+    clock.advance(ms);
+    await nextTurn();
+  };
+  /** Returns a function that starts the reader, and returns the list to which it adds all that it gets. */
+  const watch = async (key: string, request: Partial<WatchRequest> = {}) => {
+    const { queue } = follower.watch({ key: utf8(key), ...request });
+    await nextTurn();
+    return async (): Promise<string[]> => {
+      const seen: string[] = [];
+      const read = async (): Promise<void> => {
+        for await (const { header, events } of queue) {
+          if (events.length === 0) seen.push(`progress ${header.revision}`);
+          seen.push(...events.map(({ kv }) => `put ${kv.modRevision}`));
+        }
+      };
+      read().catch(({ code }) => seen.push(code));
+      await nextTurn();
+      return seen;
+    };
+  };
+  /** Adds a revision for each key, and lets the follower poll. The first one is revision 2. */
+  const put = async (...keys: string[]): Promise<void> => {
+    log.keys.push(...keys);
+    await pass(100);
+  };
+  const read = async (key: string, request?: Partial<WatchRequest>) =>
+    (await watch(key, request))();
+  return { log, follower, pass, watch, read, put };
+}
+
+describe('the follower', () => {
+  test('reports progress to watches that want it, after an interval without batches', async () => {
+    const { follower, read, put } = followMemoryLog();
+    const quiet = await read('quiet', { progressNotify: true });
+    const busy = await read('busy', { progressNotify: true });
+    const plain = await read('quiet');
+    await put('busy');
+    follower.tick();
+    await nextTurn();
+    expect([quiet, busy]).toEqual([['progress 2'], ['put 2']]);
+    follower.tick();
+    await nextTurn();
+    expect([busy, plain]).toEqual([['put 2', 'progress 2'], []]);
+  });
+
+  test('keeps no events for a slow reader when the memory is used up, and delivers each once later', async () => {
+    const { follower, watch, read, put } = followMemoryLog();
+    const [startSlow, fast] = [await watch('k'), await read('k')];
+    await put('k');
+    follower.memory.usedBytes += follower.memory.bytesMax;
+    const { usedBytes } = follower.memory;
+    await put('k');
+    await put('other', 'k');
+    expect(follower.memory.usedBytes).toBe(usedBytes);
+    expect(fast).toEqual(['put 2', 'put 3', 'put 5']);
+    expect(await startSlow()).toEqual(fast);
+  });
+
+  test.each([
+    { compacted: 2, seen: ['put 2', 'put 3'] },
+    { compacted: 3, seen: ['compacted'] },
+  ])('gives a slow reader $seen after a compaction at $compacted', async ({ compacted, seen }) => {
+    const { log, follower, watch, put } = followMemoryLog();
+    const startSlow = await watch('k');
+    follower.memory.usedBytes = follower.memory.bytesMax;
+    await put('k', 'k');
+    log.compacted = compacted;
+    expect(await startSlow()).toEqual(seen);
+  });
+
+  test.each([
+    ['the database restarts', '57P03', 'put 2'],
+    ['the credentials are refused', '28P01', 'unauthenticated'],
+    ['the schema is gone', '3F000', 'store-not-found'],
+  ])('ends its watches only if a retry cannot succeed: %s', async (_, code, seen) => {
+    const { log, pass, read, put } = followMemoryLog();
+    const reader = await read('k');
+    log.error = new ExchangeError(
+      faultOf(Object.assign(new Error('text'), { severity: 'FATAL', code })),
+    );
+    await put('k');
+    log.error = undefined;
+    await pass(100);
+    expect(reader).toEqual([seen]);
+  });
+
+  test('ends its watches after an unexpected error', async () => {
+    const { log, read, put } = followMemoryLog();
+    const reader = await read('k');
+    log.error = new SyntaxError('the answer is no JSON');
+    await put('k');
+    expect(reader).toEqual(['internal']);
+  });
+
+  test('after a loss, fails a new watch only if it starts at a revision of the former history', async () => {
+    const { log, read, put } = followMemoryLog();
+    log.error = new ExchangeError(faultOf(new Error('connection refused')));
+    const readers = [await read('k', { startRevision: 1 }), await read('k')];
+    Object.assign(log, { error: undefined, history: 'second' });
+    await put();
+    await put('k');
+    expect(readers).toEqual([['compacted'], ['put 2']]);
+  });
+
+  test('polls rarely while notifications work, and often after they are lost', async () => {
+    const { log, follower, pass, read, put } = followMemoryLog();
+    follower.setNotified(true);
+    const reader = await read('k');
+    log.keys.push('k');
+    await pass(399);
+    expect(reader).toEqual([]);
+    await pass(1);
+    expect(reader).toEqual(['put 2']);
+    follower.setNotified(false);
+    await nextTurn();
+    await put('k');
+    expect(reader).toEqual(['put 2', 'put 3']);
   });
 });
