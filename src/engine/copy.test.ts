@@ -4,9 +4,12 @@ import { installed } from '../../test/servers/daemon.ts';
 import { startEtcd } from '../../test/servers/etcd.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../test/servers/postgres.ts';
 import { text, utf8 } from '../base/bytes.ts';
+import { ManualClock } from '../base/clock.ts';
 import { type Client, connect } from '../client.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken } from '../model/token.ts';
+import type { PutOperation } from '../model/transaction.ts';
 import { eventually } from '../testing/waiting.ts';
 import type { Engine } from './contract.ts';
 import { type Copied, copy } from './copy.ts';
@@ -20,6 +23,16 @@ const everything = prefixRange(utf8(''));
 async function contents(engine: Engine): Promise<unknown> {
   const { kvs } = await engine.range({ ...everything, sortTarget: 'create' });
   return kvs.map(({ key, value, lease }) => [text(key), text(value), lease]);
+}
+
+/** Puts of keys with four bytes. */
+function puts(count: number, valueBytes: number): PutOperation[] {
+  const value = new Uint8Array(valueBytes);
+  return Array.from({ length: count }, (_, i) => ({
+    type: 'put',
+    key: utf8(`${1_000 + i}`),
+    value,
+  }));
 }
 
 describe('copy', () => {
@@ -66,6 +79,73 @@ describe('copy', () => {
     });
     await expect(copy(from, to)).rejects.toMatchObject({ code: 'conflict', outcome: 'unknown' });
     await Promise.all([from.close(), to.close()]);
+  });
+
+  test('reads a source of several pages, and omits and repeats no key', async () => {
+    await using from = await openMemoryEngine({ operationsMax: 501 });
+    await using to = await openMemoryEngine();
+    await from.txn({ success: puts(501, 0) });
+    expect(await copy(from, to)).toMatchObject({ keys: 501 });
+    expect((await to.range({ ...everything, countOnly: true })).count).toBe(501);
+  });
+
+  test.each([
+    { limits: { operationsMax: 2 }, parts: [2, 2, 1] },
+    { limits: { requestBytesMax: 200 }, parts: [2, 2, 1] },
+    { limits: { requestBytesMax: 199 }, parts: [1, 1, 1, 1, 1] },
+  ])('splits the keys of one revision for a target with $limits', async ({ limits, parts }) => {
+    await using from = await openMemoryEngine();
+    await using to = await openMemoryEngine(limits);
+    // Each key has 100 bytes together with its value.
+    await from.txn({ success: puts(5, 96) });
+    const txn = vi.spyOn(to, 'txn');
+    await copy(from, to);
+    expect(txn.mock.calls.map(([{ success }]) => success?.length)).toEqual(parts);
+    expect(await contents(to)).toEqual(await contents(from));
+  });
+
+  test.each([
+    { name: 'without keys', keys: 0, result: { keys: 0, leases: 0 } },
+    {
+      name: 'with a key',
+      keys: 1,
+      result: { code: 'conflict', message: expect.stringContaining('a lease ended') },
+    },
+  ])('writes nothing of a lease $name that ends meanwhile', async ({ keys, result }) => {
+    await using from = await openMemoryEngine({ clock: new ManualClock() });
+    await using to = await openMemoryEngine();
+    const { id } = await from.grantLease({ ttlMs: 60_000 });
+    await from.txn({ success: puts(keys, 0).map((put) => ({ ...put, lease: id })) });
+    vi.spyOn(from, 'leaseInfo').mockImplementationOnce(async () => {
+      await from.revokeLease(id);
+      return from.leaseInfo(id);
+    });
+    expect(await copy(from, to).catch((error: unknown) => error)).toMatchObject(result);
+    expect(await contents(to)).toEqual([]);
+    expect(await to.operator!.leases()).toEqual([]);
+  });
+
+  test('keeps a lease without keys with its full TTL, and fails if the target refuses it', async () => {
+    const clock = new ManualClock();
+    await using from = await openMemoryEngine({ clock });
+    await using to = await openMemoryEngine({ clock });
+    const { id } = await from.grantLease({ ttlMs: 60_000 });
+    clock.advance(20_000);
+    const refusal = new HoldfastError('no-space', 'the target is full');
+    vi.spyOn(to, 'grantLease').mockRejectedValueOnce(refusal);
+    await expect(copy(from, to)).rejects.toBe(refusal);
+    await copy(from, to);
+    expect((await to.leaseInfo(id)).remainingTtlMs).toBe(60_000);
+  });
+
+  test('fails if the era of the source rises meanwhile, because its tokens may pass those of the target', async () => {
+    await using from = await openMemoryEngine();
+    await using to = await openMemoryEngine();
+    vi.spyOn(from, 'range').mockImplementationOnce(async (request) => {
+      await from.raiseEra(7);
+      return from.range(request);
+    });
+    await expect(copy(from, to)).rejects.toMatchObject({ code: 'conflict' });
   });
 
   test.skipIf(!installed('etcd'))(

@@ -1,5 +1,8 @@
-import { expect, test } from 'vitest';
-import { checkFileSystem } from './directory.ts';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { checkFileSystem, prepareDirectory } from './directory.ts';
 
 const EXT4 = 0xef53;
 const GPFS = 0x47504653;
@@ -25,4 +28,17 @@ test.runIf(process.platform === 'linux')('so is a file system that is not known 
   expect(check(UNKNOWN)).toThrow('0x12345678');
   expect(check(UNKNOWN, true)).not.toThrow();
   expect(check(EXT4)).not.toThrow();
+});
+
+test('an empty directory holds no store, and gets one only if that is allowed', () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-directory-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const refusal = expect.objectContaining({ code: 'store-not-found' });
+  expect(() => prepareDirectory(path, { create: false })).toThrow(refusal);
+  expect(() => prepareDirectory(path, {})).not.toThrow();
+});
+
+test('a path with a zero byte is an invalid argument', () => {
+  const refusal = expect.objectContaining({ code: 'invalid-argument' });
+  expect(() => prepareDirectory('/store\0', {})).toThrow(refusal);
 });

@@ -9,6 +9,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
+import { open as openFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -18,6 +19,7 @@ import { utf8 } from '../../../base/bytes.ts';
 import { OrderedTable } from '../../table/ordered-table.ts';
 import { checkpointFile, draftCheckpointFile, heldFile, spareFile } from '../files.ts';
 import { Checkpoints } from './checkpoints.ts';
+import { loadCheckpoint, writeCheckpoint } from './format.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-checkpoints-'));
 beforeEach(() => mkdirSync(directory, { recursive: true }));
@@ -93,4 +95,40 @@ test('the larger file of a former owner never replaces a finished checkpoint', a
   await checkpoints.close();
   const file = readFileSync(join(directory, checkpointFile({ term: 2, sequence: 2 })));
   expect(file.subarray(0, 8).some((byte) => byte !== 0)).toBe(true);
+});
+
+const NAME = { term: 2, sequence: 1 };
+
+/** Writes a checkpoint with one record, and returns its bytes. */
+async function writeSmallCheckpoint(): Promise<Uint8Array> {
+  const table = new OrderedTable();
+  table.put(utf8('key'), utf8('value'));
+  await using file = await openFile(join(directory, checkpointFile(NAME)), 'w');
+  await writeCheckpoint(file, table, START, { directoryId: 7 });
+  return Uint8Array.from(readFileSync(join(directory, checkpointFile(NAME))));
+}
+
+function load(bytes: Uint8Array): Promise<unknown> {
+  // A file system may sync a file that is truncated and written again.
+  rmSync(join(directory, checkpointFile(NAME)));
+  writeFileSync(join(directory, checkpointFile(NAME)), bytes);
+  return loadCheckpoint(directory, NAME, new OrderedTable());
+}
+
+test('a checkpoint with a flipped bit in any byte is refused as damaged', async () => {
+  const bytes = await writeSmallCheckpoint();
+  expect(await load(bytes)).toMatchObject({ ...START, directoryId: 7 });
+  for (let at = 0; at < bytes.length; at++) {
+    const damaged = bytes.slice();
+    damaged[at]! ^= 1 << (at % 8);
+    await expect(load(damaged), `byte ${at}`).rejects.toMatchObject({ code: 'corrupt' });
+  }
+});
+
+test('a checkpoint that is cut off at any byte is refused as damaged', async () => {
+  const bytes = await writeSmallCheckpoint();
+  for (let length = 0; length < bytes.length; length++) {
+    const loading = load(bytes.subarray(0, length));
+    await expect(loading, `${length} bytes`).rejects.toMatchObject({ code: 'corrupt' });
+  }
 });
