@@ -129,6 +129,18 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
     expect(clock.pending).toBe(0);
   });
 
+  it.each([Number.NaN, Number.POSITIVE_INFINITY, undefined])(
+    'refuses a lease with the TTL %s, as an embedded store does',
+    async (ttlMs) => {
+      await using engine = await openPostgresEngine({ pool: direct });
+      await using memory = await openMemoryEngine();
+      for (const one of [memory, engine]) {
+        const granting = one.grantLease({ ttlMs: ttlMs as number });
+        await expect(granting).rejects.toMatchObject({ code: 'invalid-argument' });
+      }
+    },
+  );
+
   describe('pg through PgBouncer in transaction mode, polling, keeps the engine contract', () => {
     const throughBouncer = openOn(() => ({ pool: pooled }));
     for (const one of conformanceCases()) {

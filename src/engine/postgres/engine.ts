@@ -342,12 +342,14 @@ export class PostgresEngine implements Engine {
   }
 
   #grantedTtl(ttlMs: number): number {
+    if (!Number.isFinite(ttlMs)) {
+      throw new HoldfastError('invalid-argument', `a lease cannot live ${ttlMs} ms`);
+    }
     if (ttlMs > LEASE_TTL_MS_MAX) {
       const message = `a time to live of ${ttlMs} ms is beyond ${LEASE_TTL_MS_MAX} ms`;
       throw new HoldfastError('lease-ttl-too-large', message);
     }
-    const least = this.capabilities.leaseTtlMsMin;
-    return Number.isNaN(ttlMs) ? least : Math.max(least, Math.ceil(ttlMs));
+    return Math.max(this.capabilities.leaseTtlMsMin, Math.ceil(ttlMs));
   }
 
   #scheduleTick(): void {
