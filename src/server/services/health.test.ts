@@ -1,4 +1,6 @@
 import { expect, test } from 'vitest';
+import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
+import { HealthService } from '../../wire/messages/methods.ts';
 import type { Call } from '../call.ts';
 import { Shutdown } from '../shutdown.ts';
 import { healthService, Readiness } from './health.ts';
@@ -39,4 +41,16 @@ test('Watch reports each change, and removes its listener when the call ends', a
   over.abort(new Error('the client left'));
   await expect(last).rejects.toThrow('the client left');
   expect(readiness.listeners).toBe(0);
+});
+
+test('an unknown service is an error for Check, and a status for Watch', async () => {
+  await using fixture = await ServerFixture.open();
+  const client = fixture.client();
+  const known = await client.unary(HealthService.Check, { service: 'etcdserverpb.KV' });
+  expect(known).toEqual({ status: 1 });
+  const denial = await refusedCall(client, HealthService.Check, { service: 'other' });
+  expect(denial).toEqual({ code: 5, message: 'unknown service other' });
+  const watch = client.stream(HealthService.Watch);
+  watch.send({ service: 'other' });
+  expect((await watch.responses()[Symbol.asyncIterator]().next()).value).toEqual({ status: 3 });
 });
