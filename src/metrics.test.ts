@@ -174,7 +174,7 @@ test('stats count the live sessions and the keys held on them', async () => {
 
 test('a renewal counts as late if less than a third of the TTL was left', async () => {
   const clock = new ManualClock();
-  const advance = (ms: number) => advanceManualClock(clock)(ms, () => turn());
+  const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
   await using inner = await openMemoryEngine({ clock });
   const faulty = faultyEngine(inner, { clock });
   await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
