@@ -1,9 +1,11 @@
 /** Witnesses on real stores. */
+import { createHash } from 'node:crypto';
 import { cpSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { listening } from '../../test/support/listening.ts';
 import { ManualClock } from '../base/clock.ts';
 import { generateEd25519 } from '../base/node/ed25519.ts';
 import { openFileEngine } from '../engine/file/engine.ts';
@@ -14,6 +16,7 @@ import type { SealClaims } from '../model/seal.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
 import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from './note.ts';
 import { answer } from './requests.ts';
+import { witnessServer } from './server.ts';
 import { consistencyProof, EMPTY_TREE, hashLeaf, rootHash, treeOf } from './tree.ts';
 import { Witness } from './witness.ts';
 
@@ -134,4 +137,69 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   const body = `old 0\n\n${text}\n${signNote(text, empty)}\n`;
   const request = { method: 'POST', path: '/add-checkpoint', body };
   expect((await answer(other, [empty], request)).status).toBe(200);
+});
+
+test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
+  await using engine = await openMemoryEngine();
+  const witness = await Witness.open(engine, options);
+  const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
+  const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
+  const note = `${text}\n${signNote(text, log)}\n`;
+  const ask = (method: string, path: string, body = '') =>
+    answer(witness, [log], { method, path, body });
+  const path = `/${createHash('sha256').update(log.name).digest('hex')}/checkpoint`;
+  expect((await ask('POST', '/add-checkpoint', `new 0\n\n${note}`)).status).toBe(400);
+  expect((await ask('GET', '/add-checkpoint', `old 0\n\n${note}`)).status).toBe(404);
+  expect((await ask('GET', path)).status).toBe(404);
+  const added = await ask('POST', '/add-checkpoint', `old 0\n\n${note}`);
+  expect(await ask('GET', path)).toEqual({ status: 200, text: note + added.text });
+  expect((await ask('POST', path)).status).toBe(404);
+});
+
+test('the status of a refusal tells a forged token from a stale one and from a missing key', async () => {
+  await using engine = await openMemoryEngine();
+  const witness = await Witness.open(engine, options);
+  const withoutKeys = await Witness.open(engine, { clock });
+  const status = async (path: string, body: string, asked = witness): Promise<number> =>
+    (await answer(asked, [], { method: 'POST', path, body })).status;
+  expect(await status('/sign-token', seal(9n), withoutKeys)).toBe(404);
+  expect(await status('/sign-share', seal(9n))).toBe(404);
+  expect(await status('/sign-token', seal(9n, { expiresAtMs: 1 }))).toBe(403);
+  expect(await status('/sign-token', seal(5n))).toBe(200);
+  expect(await status('/sign-token', seal(4n))).toBe(409);
+});
+
+test('a witness gives no signature if it could not store its decision', async () => {
+  await using engine = await openMemoryEngine();
+  const witness = await Witness.open(engine, options);
+  const txn = engine.txn.bind(engine);
+  const spy = vi.spyOn(engine, 'txn');
+  const request = { method: 'POST', path: '/sign-token', body: seal(5n) };
+  // Only writes have conditions. This one never holds, as if other requests were always faster.
+  const never = { key: Uint8Array.of(1), target: 'mod', result: '=', value: 1 } as const;
+  spy.mockImplementation((asked) => txn(asked.compare ? { ...asked, compare: [never] } : asked));
+  expect(await answer(witness, [], request)).toEqual({
+    status: 503,
+    text: expect.stringContaining('try again'),
+  });
+  spy.mockRestore();
+  expect((await answer(witness, [], request)).status).toBe(200);
+});
+
+test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {
+  await using engine = await openMemoryEngine();
+  const closing: (() => unknown)[] = [];
+  onTestFinished(async () => void (await closing[0]?.()));
+  const server = witnessServer(await Witness.open(engine, options), { logs: [] });
+  const url = await listening(server, closing);
+  const post = async (body: string | Uint8Array<ArrayBuffer>): Promise<string> => {
+    const response = await fetch(`${url}/sign-token`, { method: 'POST', body });
+    return `${response.status} ${await response.text()}`;
+  };
+  expect(await post('x'.repeat(131_072))).toMatch(/^403 /);
+  expect(await post(Uint8Array.of(0xff))).toBe('400 the request is not text in UTF-8\n');
+  // A byte order mark is part of the text.
+  expect(await post(`\uFEFF${seal(5n)}`)).toMatch(/^403 /);
+  expect(await post(seal(5n))).toMatch(/^200 /);
+  expect(await post('x'.repeat(131_073))).toBe('413 the request is too long\n');
 });
