@@ -192,6 +192,33 @@ function behaves(run: With): void {
 describe('the job guard in memory', () => {
   const store = new MemoryJobs();
   behaves((body, options) => body(new JobGuard(store, options)));
+
+  /** A guard whose process is paused before its update of this number, while `meanwhile` runs. */
+  function pausedBefore(number: number, meanwhile: () => Promise<unknown>): JobGuard {
+    let updates = 0;
+    return new JobGuard({
+      async update(id, decide) {
+        if (++updates === number) await meanwhile();
+        return await store.update(id, decide);
+      },
+    });
+  }
+
+  it.each([
+    ['start', 2],
+    ['start', 3],
+    ['finish', 2],
+  ] as const)(
+    'refuses a %s that a newer holder overtakes before update %i',
+    async (step, number) => {
+      const [id, jobs] = [`overtaken/${step}/${number}`, new JobGuard(store)];
+      await jobs.start(held(id, 5n), id);
+      const older = pausedBefore(number, () => jobs.start(held(id, 7n), id));
+      const stale = { code: 'stale', details: { token: 5n, mark: 7n } };
+      await expect(older[step](held(id, 5n), id)).rejects.toMatchObject(stale);
+      expect(await jobs.state(id)).toMatchObject({ token: 7n, attempts: 2, done: false });
+    },
+  );
 });
 
 describe('the job guard on the embedded store', () => {

@@ -92,6 +92,27 @@ describe('the stream guard', () => {
     },
   );
 
+  it('refuses an unknown `onNewer`, and a device that is not open for writing', async () => {
+    const mistyped = start(new SlowDevice(), { onNewer: 'drop' as never });
+    await expect(mistyped).rejects.toMatchObject({ code: 'invalid-argument' });
+    for (const device of [new SlowDevice().end(), new SlowDevice().destroy()]) {
+      await expect(start(device)).rejects.toMatchObject({ code: 'resource-unsuitable' });
+    }
+  });
+
+  it('tells its client and later ones why the device has failed, and raises no mark', async () => {
+    const [device, marks] = [new SlowDevice(), new MemoryMarks()];
+    const { connect } = await start(device, {}, marks);
+    const client = await connect('holdfast 5\n');
+    await once(client.socket, 'data');
+    device.destroy(new Error('unplugged'));
+    await once(client.socket, 'close');
+    const late = await connect('holdfast 6\n');
+    await once(late.socket, 'close');
+    expect([client.heard(), late.heard()]).toEqual(['ok 5\n\nunplugged\n', 'unplugged\n']);
+    expect((await marks.mark('printer')).token).toBe(5n);
+  });
+
   it('begins no write after it was closed', async () => {
     const device = new SlowDevice();
     device.hold = true;

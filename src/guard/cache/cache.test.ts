@@ -361,6 +361,16 @@ it('purges of Varnish share a connection, also if its answers are long', async (
   expect(connections.size).toBeLessThan(5);
 });
 
+it.each([302, 405, 503])('a purge that Varnish answers with %i has failed', async (status) => {
+  const url = await listen(({ url }, response) =>
+    response.writeHead(url === '/page' ? status : 200, { location: '/other' }).end(),
+  );
+  await expect(varnishCache(url).purge('/page')).rejects.toMatchObject({
+    code: 'unavailable',
+    message: `Varnish answered ${status} to a purge`,
+  });
+});
+
 it('a purge is repeated while a cache serves stored content without a token', async () => {
   // The redirect is the content of the page; the other page has not been purged.
   const page = { location: '/other', 'cache-control': 'max-age=60' };

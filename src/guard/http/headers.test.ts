@@ -12,6 +12,14 @@ it('refuses a request with so many headers that Node.js may have left some out',
   expect(() => forwardedRequest(requestWith(headers))).toThrow('1000 headers or more');
 });
 
+it('refuses a request without `Host` in HTTP/1.1, but not in HTTP/1.0', () => {
+  const forward = (httpVersion: string, headers: object) => () =>
+    forwardedRequest(Object.assign(requestWith(headers), { httpVersion }));
+  expect(forward('1.1', {})).toThrow('`Host` is missing');
+  expect(forward('1.1', { host: 'shop.example' })).not.toThrow();
+  expect(forward('1.0', {})).not.toThrow();
+});
+
 it('drops headers that replace the method or the path, and all names with underscores', () => {
   const headers = {
     'x-original-url': '/admin',

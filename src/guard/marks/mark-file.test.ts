@@ -4,9 +4,12 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   readlinkSync,
   rmSync,
   statSync,
+  truncateSync,
+  writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -99,6 +102,55 @@ test.runIf(existsSync('/proc/self/fd'))(
     rmSync(root, { recursive: true });
   },
 );
+
+test.each([
+  ['deleted', 'refresh'],
+  ['deleted', 'commit'],
+  ['shorter', 'refresh'],
+  ['shorter', 'commit'],
+])('a file that is %s at a %s stays damaged, also if it comes back', async (damage, step) => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
+  const [file, path] = [new MarkFile(root), join(root, 'marks')];
+  await file.commit([['mark', 1]]);
+  const older = readFileSync(path);
+  await file.commit([['mark', 2]]);
+  if (damage === 'deleted') rmSync(path);
+  else truncateSync(path, statSync(path).size - 1);
+  const corrupt = { code: 'corrupt', message: expect.stringContaining(damage) };
+  const next = step === 'commit' ? file.commit([['mark', 3]]) : file.refresh();
+  await expect(next).rejects.toMatchObject(corrupt);
+  expect(file.isCurrent).toBe(false);
+  // This file is valid, but has lost the mark 2.
+  writeFileSync(path, older);
+  await expect(file.refresh()).rejects.toMatchObject(corrupt);
+  expect(openFiles().filter((open) => open.startsWith(root))).toEqual([]);
+  rmSync(root, { recursive: true });
+});
+
+test('a rewrite in several chunks keeps each value once', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
+  const [file, reader, path] = [new MarkFile(root), new MarkFile(root), join(root, 'marks')];
+  const large = 'x'.repeat(140_000);
+  const kept = ['a', 'b', 'c'].map((key) => [key, large] as const);
+  await file.commit([...kept, ['removed', large.repeat(4)]]);
+  await file.commit([['removed']]);
+  await file.commit([['d', 1]]);
+  expect(statSync(path).size).toBeLessThan(3 * large.length + 1_000);
+  await reader.refresh();
+  expect(kept.map(([key]) => reader.get(key) === large)).toEqual([true, true, true]);
+  expect(reader.get('d')).toBe(1);
+  for (const each of [file, reader]) each.close();
+  rmSync(root, { recursive: true });
+});
+
+test('a table whose directory cannot be created reports that nothing was stored', () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
+  writeFileSync(join(root, 'file'), '');
+  expect(() => MarkTable.open(join(root, 'file', 'marks'))).toThrow(
+    expect.objectContaining({ code: 'storage-failed', outcome: 'rejected' }),
+  );
+  rmSync(root, { recursive: true });
+});
 
 function openFiles(): string[] {
   const folder = '/proc/self/fd';

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { FencedDirectory } from '../file/index.ts';
+import { FileMarks } from './mark-store.ts';
 
 vi.mock('../../base/node/file-system.ts', () => ({ sharedFileSystem: () => ({ shared: 'Ceph' }) }));
 
@@ -12,5 +13,16 @@ test('a directory that other machines may write to is refused', async () => {
     code: 'resource-unsuitable',
     message: expect.stringContaining('Ceph'),
   });
+  rmSync(directory, { recursive: true });
+});
+
+test('marks that are kept apart from their resource are refused there, too', () => {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));
+  expect(() => FileMarks.open(directory)).toThrow(
+    expect.objectContaining({
+      code: 'resource-unsuitable',
+      message: expect.stringContaining('Ceph'),
+    }),
+  );
   rmSync(directory, { recursive: true });
 });

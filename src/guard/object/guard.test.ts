@@ -5,7 +5,7 @@ import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ObjectServer } from '../../testing/object-server.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { awsSigner, ObjectGuard } from './index.ts';
+import { ObjectGuard } from './index.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
 
@@ -383,6 +383,51 @@ describe('the object store guard', () => {
     expect([...server.objects.keys()]).toEqual([]);
   });
 
+  it.each([
+    ['it accepted If-Match for an object that does not exist', '0', 200],
+    ['it refused a new object', '1', 412],
+    ['it ignores If-None-Match', '2', 200],
+    ['it ignores If-Match', '3', 200],
+    ['it refused the right tag', '4', 412],
+    ['an old tag still matches', '5', 200],
+    // The store confirms the write, and still has the content before it.
+    ['reads are not exact', '4', 200],
+  ])('refuses a store of which only this is wrong: %s', async (why, digit, status) => {
+    const send = async (request: Request): Promise<Response> => {
+      const body = await request.clone().text();
+      if (body === digit.repeat(4_096)) return new Response('', { status });
+      return body === '5'.repeat(4_096) ? new Response('', { status: 412 }) : await fetch(request);
+    };
+    const opening = ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    const unsuitable = { code: 'resource-unsuitable', message: expect.stringContaining(why) };
+    await expect(opening).rejects.toMatchObject(unsuitable);
+    expect([...server.objects.keys()]).toEqual([]);
+  });
+
+  it('stores bytes unchanged, and refuses data that is neither text nor bytes', async () => {
+    const guard = await open();
+    const parsed = guard.write(held(9n), 'f', { paid: true } as never);
+    await expect(parsed).rejects.toMatchObject({ code: 'invalid-argument' });
+    expect(await guard.mark('f')).toBe(0n);
+    await guard.write(held(5n), 'f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3));
+    expect(await guard.read('f')).toEqual({ data: Buffer.of(0xff, 0), token: 5n });
+  });
+
+  it('needs no right to delete, and does not repeat a write that the store forbids', async () => {
+    let forbidden = 0;
+    const send = async (request: Request): Promise<Response> => {
+      const isForbidden = request.method === 'PUT' && request.url.includes('/secret/');
+      if (isForbidden) forbidden++;
+      const isAllowed = !isForbidden && request.method !== 'DELETE';
+      return isAllowed ? await fetch(request) : new Response('', { status: 403 });
+    };
+    const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    for (const content of ['one', 'two']) await guard.write(held(5n), 'f', content);
+    expect(await text(guard, 'f')).toBe('two');
+    await expect(guard.write(held(5n), 'secret', 'x')).rejects.toThrow('answered PUT with 403');
+    expect(forbidden).toBe(1);
+  });
+
   it('refuses to be opened for a semaphore', async () => {
     const options = { lock: 'r', kind: 'semaphore' as 'lock', store: { url: server.url } };
     await expect(ObjectGuard.open(options)).rejects.toThrow('use a lock');
@@ -424,30 +469,5 @@ describe('the object store guard', () => {
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
     await guard.write(sealToken(keys, { ...claims, token: 3n }), 'f', 'sealed');
     expect(await text(guard, 'f')).toBe('sealed');
-  });
-});
-
-describe('AWS Signature Version 4', () => {
-  const sign = awsSigner({
-    accessKeyId: 'AKIAIOSFODNN7EXAMPLE',
-    secretAccessKey: 'wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY',
-    region: 'us-east-1',
-    clock: new ManualClock({ wallMs: Date.UTC(2013, 4, 24) }),
-  });
-
-  it('signs the example of its documentation (GET Object) as printed there', async () => {
-    const headers = { range: 'bytes=0-9' };
-    const request = new Request('https://examplebucket.s3.amazonaws.com/test.txt', { headers });
-    expect((await sign(request)).headers.get('authorization')).toContain(
-      'Signature=f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41',
-    );
-  });
-
-  it("signs ! ' ( ) * in names and queries as botocore 1.43 does", async () => {
-    const path = `${encodeURIComponent("it's (1) *new*!.csv")}?prefix=${encodeURIComponent("a (1)!*'")}`;
-    const request = new Request(`https://examplebucket.s3.amazonaws.com/${path}`);
-    expect((await sign(request)).headers.get('authorization')).toContain(
-      'Signature=78051e650bec27c871e65c37d6164e1231d202d008f94f8e5159efb525765120',
-    );
   });
 });

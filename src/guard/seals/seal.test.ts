@@ -68,6 +68,21 @@ describe('a sealed token', () => {
     refusal(() => verifySeal(sealKeySet([next]), old, expected, 0));
   });
 
+  it.each([
+    ['an id with a dot', { id: 'a.b' }, 'is not a key id'],
+    ['a short public key', { public: 'AAAA' }, 'key 2026-11 is not an Ed25519 key'],
+    ['a short secret', { secret: 'AAAA' }, 'key 2026-11 is not an Ed25519 key'],
+  ])('cannot have a key with %s', (_, wrong, why) => {
+    expect(() => sealKeySet([{ ...key, ...wrong }])).toThrow(
+      expect.objectContaining({ code: 'invalid-argument', message: expect.stringContaining(why) }),
+    );
+  });
+
+  it('is signed with the first key that has a secret', () => {
+    const set = [{ id: 'next', public: key.public }, key, generateSealKey('older')];
+    expect(sealToken(sealKeySet(set), claims)).toContain('.2026-11.');
+  });
+
   it('is refused if it is malformed', () => {
     for (const rubbish of ['', 'hf1', 'hf1....', 'hf1.2026-11.e30.e30', 'x'.repeat(10_000)]) {
       refusal(() => verifySeal(keys, rubbish, expected, 0));

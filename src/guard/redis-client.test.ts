@@ -1,0 +1,60 @@
+/** The Redis guard with clients that give prepared answers, as unsuitable or failing servers do. */
+import { expect, it } from 'vitest';
+import { RedisGuard, type RedisWord } from './redis.ts';
+
+/** The verdicts of a correct server for the five tokens of the probe: 1 admits, and 0 refuses. */
+const CORRECT = [1, 0, 0, 0, 1];
+
+/** Answers scripts with `verdicts`, and then with 1. The commands in `failing` fail. */
+function prepared(verdicts: readonly number[], failing: Readonly<Record<string, string>> = {}) {
+  const sent: RedisWord[][] = [];
+  const left = [...verdicts];
+  const send = async (words: RedisWord[]): Promise<unknown> => {
+    sent.push(words);
+    const failure = failing[String(words[0])];
+    if (failure) throw new Error(failure);
+    return words[0] === 'INFO' ? 'maxmemory:0\r\n' : [left.shift() ?? 1];
+  };
+  return { send, sent };
+}
+
+it.each([
+  ['refused the first token', [0, 0, 0, 0, 1]],
+  ['admitted an older token', [1, 1, 0, 0, 1]],
+  ['admitted a token twice', [1, 0, 1, 0, 1]],
+  ['compares tokens as text', [1, 0, 0, 1, 1]],
+  ['forgot the mark', [1, 0, 0, 0, 0]],
+])('a Redis that %s is refused, and the mark of the probe is deleted', async (why, verdicts) => {
+  const { send, sent } = prepared(verdicts);
+  await expect(RedisGuard.open(send)).rejects.toMatchObject({
+    code: 'resource-unsuitable',
+    message: expect.stringContaining(why),
+  });
+  expect(sent.at(-1)).toEqual(['DEL', sent[1]![3]]);
+});
+
+it('a replica is refused with the error of the script, and not that of the cleanup', async () => {
+  const { send } = prepared([], { EVALSHA: 'NOSCRIPT', EVAL: 'READONLY', DEL: 'cleanup' });
+  const failure = { code: 'unavailable', message: 'Redis: READONLY' };
+  await expect(RedisGuard.open(send)).rejects.toMatchObject(failure);
+});
+
+it('a failed read of a mark is an error that has changed nothing', async () => {
+  const guard = await RedisGuard.open(prepared(CORRECT, { HGET: 'ECONNRESET' }).send);
+  await expect(guard.mark('r')).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+});
+
+it('numbers in a command are sent as exact decimal text', async () => {
+  const { send, sent } = prepared(CORRECT);
+  const guard = await RedisGuard.open(send);
+  const commands = [['HSET', '{r}', 7, 2n ** 53n + 1n]] as never;
+  await guard.run({ lock: 'r', token: 5n }, { resource: 'r', keys: ['{r}'], commands });
+  expect(sent.at(-1)!.slice(-5)).toEqual(['4', 'HSET', '{r}', '7', '9007199254740993']);
+});
+
+it('an object that is no client of Redis is refused', async () => {
+  await expect(RedisGuard.open({ host: 'localhost' } as never)).rejects.toMatchObject({
+    code: 'invalid-argument',
+    message: expect.stringContaining('ioredis or node-redis'),
+  });
+});
