@@ -100,6 +100,20 @@ describe('the stream guard', () => {
     }
   });
 
+  it('keeps 1 MiB of an incomplete frame, and hangs up at the next byte', async () => {
+    const device = new SlowDevice();
+    const { connect } = await start(device, { delimiter: 10 });
+    for (const [sizeBytes, reason] of [
+      [2 ** 20, 'the last frame has no delimiter'],
+      [2 ** 20 + 1, 'a frame is longer than 1048576 bytes'],
+    ] as const) {
+      const { socket, heard } = await connect(`holdfast 5\none\n${'x'.repeat(sizeBytes)}`);
+      await once(socket.end(), 'close');
+      expect(heard()).toMatch(new RegExp(`^ok 5\n\n${reason}.*\n$`));
+    }
+    expect(device.taken).toBe('one\none\n');
+  });
+
   it('tells its client and later ones why the device has failed, and raises no mark', async () => {
     const [device, marks] = [new SlowDevice(), new MemoryMarks()];
     const { connect } = await start(device, {}, marks);

@@ -279,7 +279,7 @@ export class StreamGuard {
         frames = client.frames.take(chunk);
       } catch (error) {
         client.isStopped = true;
-        this.#hangUp(socket, `${(error as Error).message}\n`);
+        this.#hangUp(socket, `\n${(error as Error).message}\n`);
         return;
       }
       // Only one chunk at a time is written, so that a newer client does not have to wait for many.
