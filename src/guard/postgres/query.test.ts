@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { drizzleQuery } from './query.ts';
+import { drizzleQuery, queryOf } from './query.ts';
 
 it('a query for Drizzle has its parameters in place, and a text without parameters is unchanged', async () => {
   const queries: unknown[] = [];
@@ -16,4 +16,13 @@ it('a query for Drizzle has its parameters in place, and a text without paramete
     ['select ?, ?', ['b', 'a']],
     ['create function f returns int as $$ select $1 $$', []],
   ]);
+});
+
+it('an object of an unknown driver, and a result without rows, are refused', async () => {
+  const invalid = { code: 'invalid-argument' };
+  expect(() => queryOf({ execute: () => [] } as never)).toThrow(expect.objectContaining(invalid));
+  for (const result of [{ rowCount: 1 }, { rows: 1 }, undefined, null]) {
+    const query = queryOf(async () => result as never);
+    await expect(query('select 1', []), JSON.stringify(result)).rejects.toMatchObject(invalid);
+  }
 });

@@ -102,7 +102,7 @@ export function endedError(): HoldfastError {
 }
 
 function rowsOf(result: unknown): readonly Row[] {
-  const rows = Array.isArray(result) ? result : (result as { rows?: unknown }).rows;
+  const rows = Array.isArray(result) ? result : (result as { rows?: unknown } | undefined)?.rows;
   if (Array.isArray(rows)) return rows as readonly Row[];
   throw new HoldfastError(
     'invalid-argument',
