@@ -55,7 +55,7 @@ test('only entries that witnesses have signed can be proved', async () => {
   await expect(log.prove(0)).rejects.toEqual(error('invalid-argument', 'not in the 0 entries'));
   await log.certify(policy);
   await log.add(['c']);
-  for (const index of [-1, 2, Number.NaN]) {
+  for (const index of [-1, 0.5, 2, Number.NaN]) {
     const refusal = error('invalid-argument', 'not in the 2 entries');
     await expect(log.prove(index), `${index}`).rejects.toEqual(refusal);
   }

@@ -193,7 +193,7 @@ export class CertifiedLog {
   async prove(index: number, extra?: string): Promise<string> {
     const stored = await this.#store.get(CERTIFIED);
     const size = readHead(stored)?.size ?? 0;
-    if (!stored || !(index >= 0 && index < size)) {
+    if (!stored || !(Number.isInteger(index) && index >= 0 && index < size)) {
       const why = `entry ${index} is not in the ${size} entries that witnesses have signed`;
       throw new HoldfastError('invalid-argument', why);
     }
