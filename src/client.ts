@@ -18,7 +18,7 @@ import { withoutCredentials } from './base/url.ts';
 import type { Engine } from './engine/contract.ts';
 import type { EtcdOptions } from './engine/etcd/config.ts';
 import type { PostgresUrlOptions } from './engine/postgres/open.ts';
-import { HoldfastError } from './model/errors.ts';
+import { HoldfastError, invalidArgument } from './model/errors.ts';
 import { checkOptions, type OptionNames, refuseOptions } from './model/options.ts';
 import type { Token } from './model/token.ts';
 import type { FileUrlOptions } from './multi-process/open.ts';
@@ -131,7 +131,7 @@ export async function connect(
     const hint =
       typeof target === 'object' ? ' A pool of pg needs openPostgresEngine({ pool })' : '';
     const text = `connect: expected a URL, a path or an engine, got ${target === '' ? '""' : target}; is a setting missing?${hint}`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   if (typeof target !== 'string') return new Client(target, options);
   return new Client(await openWithRetry(target, options), options, { ownsEngine: true });

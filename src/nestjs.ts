@@ -15,7 +15,7 @@ import {
 } from '@nestjs/common';
 import { DiscoveryModule, DiscoveryService } from '@nestjs/core';
 import { Client } from './client.ts';
-import { HoldfastError } from './model/errors.ts';
+import { invalidArgument } from './model/errors.ts';
 import type { Schedule } from './schedule/schedule.ts';
 import type { ScheduleOptions } from './schedule/scheduler.ts';
 import type { Job } from './schedule/tick.ts';
@@ -43,7 +43,7 @@ const CRON_METHODS = new WeakMap<object, CronMethod[]>();
 export function Cron(cron: string, options: CronOptions): MethodDecorator {
   if (typeof options?.name !== 'string') {
     const text = `@Cron('${cron}'): expected a name, the same in all instances: { name: 'report' }`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   return (prototype, method) => {
     const others = CRON_METHODS.get(prototype) ?? [];
@@ -81,7 +81,7 @@ export class HoldfastModule {
       if (cronMethodsOf(wrapper.instance).length === 0) continue;
       if (!wrapper.isDependencyTreeStatic()) {
         const text = `${wrapper.name} has a method with @Cron, but exists only during a request: use the default scope for it and for what it injects`;
-        throw new HoldfastError('invalid-argument', text);
+        throw invalidArgument(text);
       }
       instances.add(wrapper.instance);
     }

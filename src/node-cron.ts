@@ -7,7 +7,7 @@
  */
 import { text } from './base/bytes.ts';
 import type { Client } from './client.ts';
-import { HoldfastError } from './model/errors.ts';
+import { HoldfastError, invalidArgument } from './model/errors.ts';
 import { reservedKey } from './recipes/authority/keys.ts';
 import type { Grant } from './recipes/grant.ts';
 
@@ -104,12 +104,12 @@ async function tryLock(client: Client, task: string): Promise<Grant | undefined>
 function checkClocks(last: string, moment: string, lastRunKey: string): void {
   if (Date.parse(last) <= Date.parse(moment) + AHEAD_MS_MAX) return;
   const message = `the task does not run until ${last}: the clock of a process was ahead, or that of this machine is behind. Correct it, and then delete the moment of the last run: holdfast del '${lastRunKey}'`;
-  throw new HoldfastError('invalid-argument', message);
+  throw invalidArgument(message);
 }
 
 function parse(key: string): { readonly task: string; readonly moment: string } {
   const [, task, moment] = KEY.exec(key) ?? [];
   if (task && moment) return { task, moment };
   const message = `${JSON.stringify(key)} names no task: give it a name, the same in all processes`;
-  throw new HoldfastError('invalid-argument', message);
+  throw invalidArgument(message);
 }

@@ -1,7 +1,7 @@
 /** Opens the engine that a URL names. Only the module of that engine is loaded. */
 import { withoutCredentials } from './base/url.ts';
 import type { Engine, OnRetry } from './engine/contract.ts';
-import { HoldfastError } from './model/errors.ts';
+import { invalidArgument } from './model/errors.ts';
 import { checkOptions } from './model/options.ts';
 
 interface EngineModule {
@@ -36,8 +36,7 @@ export async function openEngine(
     const [, tls = '', server] = /^(?:http(s?):\/\/)?([^/:]+(?::\d+)?)\/?$/i.exec(url) ?? [];
     const serverUrl = scheme === 'unix' ? `etcd+${url}` : server && `etcd${tls}://${server}`;
     const advice = serverUrl ? `; for a server write ${serverUrl}` : '';
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `no engine for ${JSON.stringify(withoutCredentials(url))}; supported URL schemes: ${Object.keys(ENGINES).join(', ')}${advice}`,
     );
   }

@@ -3,7 +3,7 @@ import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { toPath } from '../base/node/directories.ts';
 import { type Client, type ClientOptions, connect } from '../client.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { isDirectory } from './command.ts';
 import { printInBackground } from './run/shared-output.ts';
 
@@ -38,7 +38,7 @@ export function openClient(values: ClientValues, options: ClientOptions = {}): P
   const url = urlOf(values);
   if (/^memory:/i.test(url)) {
     const text = `${url} is not shared with any other process: give a directory or a server`;
-    return Promise.reject(new HoldfastError('invalid-argument', text));
+    return Promise.reject(invalidArgument(text));
   }
   const wait = values.wait ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
   return connect(url, {
@@ -95,12 +95,12 @@ export function splitCommand(
   const at = args.indexOf('--');
   const command = at < 0 ? [] : args.slice(at + 1);
   if (command.length > 0) return [args.slice(0, at), command];
-  throw new HoldfastError('invalid-argument', `name the command after "--": ${usage}`);
+  throw invalidArgument(`name the command after "--": ${usage}`);
 }
 
 /** Errors: `invalid-argument`. */
 export function singleArgument(positionals: readonly string[], usage: string): string {
   const [name] = positionals;
   if (name && positionals.length === 1) return name;
-  throw new HoldfastError('invalid-argument', `expected one name: ${usage}`);
+  throw invalidArgument(`expected one name: ${usage}`);
 }

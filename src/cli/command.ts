@@ -1,7 +1,7 @@
 /** The interface of the commands, and helpers that several of them use. */
 
 import type { Engine } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { openEngine } from '../open-engine.ts';
 import { suggest } from './suggestion.ts';
 
@@ -42,7 +42,7 @@ export async function runVerb(
   const known = Object.keys(verbs);
   const hint = suggest(name ?? '', known);
   const text = `write one of these after the command: ${known.join(', ')}${hint}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** Prints a text for people, or with `--json` an object for programs. */
@@ -53,10 +53,7 @@ export function printResult(isJson: boolean | undefined, text: string, json: obj
 /** Parses `--era-at-least`. @default 0 */
 export function eraOption({ 'era-at-least': era = '0' }: { 'era-at-least'?: string }): number {
   if (/^\d+$/.test(era)) return Number(era);
-  throw new HoldfastError(
-    'invalid-argument',
-    `--era-at-least takes a whole number, not ${JSON.stringify(era)}`,
-  );
+  throw invalidArgument(`--era-at-least takes a whole number, not ${JSON.stringify(era)}`);
 }
 
 /** Refuses options that have no effect without another one. `needs` maps each option to the option that it requires. */
@@ -68,7 +65,7 @@ export function checkOptionDependencies(
   for (const [name, other] of Object.entries(needs)) {
     if (!given.has(name) || given.has(other)) continue;
     const text = `--${name} has no effect without --${other}: set both`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
 }
 

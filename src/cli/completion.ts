@@ -1,5 +1,5 @@
 /** `holdfast completion`: lets a shell complete commands, their options, and the names of live locks. */
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { openToRead } from './client-options.ts';
 import type { Command, Commands } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';
@@ -51,7 +51,7 @@ Then open a new shell.`,
       return 0;
     }
     const text = `name the shell: ${Object.keys(SCRIPTS).join(', ')}`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   },
 };
 

@@ -1,5 +1,5 @@
 /** `holdfast help`: lists the commands, or shows the help of one. */
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import type { Command, Commands } from './command.ts';
 import { suggest } from './suggestion.ts';
 
@@ -37,7 +37,7 @@ export const command: Command = {
 async function usageOf(name: string, commands: Commands): Promise<string> {
   if (Object.hasOwn(commands, name)) return (await commands[name]!()).command.usage;
   const hint = suggest(name, Object.keys(commands));
-  throw new HoldfastError('invalid-argument', `there is no command "${name}"${hint}`);
+  throw invalidArgument(`there is no command "${name}"${hint}`);
 }
 
 async function list(commands: Commands): Promise<string> {

@@ -2,7 +2,7 @@
 /** `holdfast COMMAND …`: runs the command, and converts its errors to messages and exit codes. */
 import { refProcess, unrefProcess } from '../base/node/system.ts';
 import { VERSION } from '../engine/embedded-options.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Commands } from './command.ts';
 import { EXIT, exitCodeOf } from './exit-codes.ts';
 import { keepOutputBlocking } from './run/shared-output.ts';
@@ -93,7 +93,7 @@ function refusePasswords(args: readonly string[]): void {
   if (!args.some((arg) => /^(--[\w-]+=)?[a-z+]+:\/\/[^/?]*:[^/?]*@/i.test(arg))) return;
   const text =
     'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD)';
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** `console.log` ignores errors, so a command would succeed although its result is lost, as on a full disk. */

@@ -13,7 +13,7 @@
 import type { Bytes } from '../base/bytes.ts';
 import { compareBytes } from '../base/bytes.ts';
 import { IdMap } from '../base/collections/id-map.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';
 import type { Header, KeyValue, LeaseId, Operation, Revision } from '../model/transaction.ts';
@@ -43,7 +43,7 @@ export async function copy(from: Engine, to: Engine, options: CopyOptions = {}):
   const before = await to.range({ key: ZERO, end: ZERO, limit: 3, keysOnly: true }, call);
   if (before.kvs.some(isUserData) && !options.intoNonEmpty) {
     const message = `the target holds ${before.count} keys; copy into an empty one, or set intoNonEmpty`;
-    throw new HoldfastError('invalid-argument', message);
+    throw invalidArgument(message);
   }
   const { header: source } = await from.status(call);
   // The users of a tenant may not raise the era. An administrator can do it before the copy.

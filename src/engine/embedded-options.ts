@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock } from '../base/clock.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 import type { LocalEngineOptions } from '../mvcc/local-engine.ts';
 
@@ -57,15 +57,11 @@ export function embeddedOptions(
 ): Omit<LocalEngineOptions, 'store' | 'term'> {
   const quotaBytes = (options.quotaBytes ?? QUOTA_BYTES) || QUOTA_BYTES_MAX;
   if (!(quotaBytes > 0 && quotaBytes <= QUOTA_BYTES_MAX)) {
-    throw new HoldfastError(
-      'invalid-argument',
-      `quotaBytes is ${quotaBytes}; it must be from 0 to ${QUOTA_BYTES_MAX}`,
-    );
+    throw invalidArgument(`quotaBytes is ${quotaBytes}; it must be from 0 to ${QUOTA_BYTES_MAX}`);
   }
   const { requestBytesMax = 1.5 * 2 ** 20 } = options;
   if (!(requestBytesMax > 0 && requestBytesMax <= REQUEST_BYTES_MAX)) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `requestBytesMax is ${requestBytesMax}; it must be from 1 to ${REQUEST_BYTES_MAX}`,
     );
   }

@@ -5,7 +5,7 @@
  * passes the mark, and then the token becomes the mark. So a mark never falls, and a stale holder that
  * wakes up stays refused. Guards differ only in how they make the mark and the effect one atomic step.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { orderOfHolder } from '../model/grant.ts';
 import { ERA_MAX, type Token, tokenEra } from '../model/token.ts';
 
@@ -21,7 +21,7 @@ export type TokenRule = 'reusable' | 'single-use';
 export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
   if (rule === 'reusable' || rule === 'single-use') return rule;
   const text = `rule: expected 'reusable' or 'single-use', got ${JSON.stringify(rule)}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** The mark of a resource that has admitted no token yet. Every token passes it. */

@@ -7,7 +7,7 @@
  * change the record and the effect in one transaction: a second such transaction then fails. Otherwise pass the token
  * to the guard of the effect.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { orderOfHolder } from '../model/grant.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
 import { NO_MARK } from './fence.ts';
@@ -113,7 +113,7 @@ export class JobGuard {
    */
   async finish(as: PresentedGrant, id: string, result?: string): Promise<void> {
     if (result !== undefined && typeof result !== 'string') {
-      throw new HoldfastError('invalid-argument', 'result: expected text, such as JSON');
+      throw invalidArgument('result: expected text, such as JSON');
     }
     const grant = await this.#verifier.verify(as, id);
     ensureCanWrite(grant);

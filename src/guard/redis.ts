@@ -9,7 +9,7 @@
 import { createHash } from 'node:crypto';
 import { toHex } from '../base/bytes.ts';
 import { systemRandom } from '../base/node/system.ts';
-import { errorMessage, HoldfastError, type Outcome } from '../model/errors.ts';
+import { errorMessage, HoldfastError, invalidArgument, type Outcome } from '../model/errors.ts';
 import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
@@ -200,7 +200,7 @@ export class RedisGuard {
     // Checked here, because in the script such a command would fail after the earlier ones were applied.
     if (commands.some(({ length }) => length === 0 || length > WORDS_MAX)) {
       const text = `a command has 1 to ${WORDS_MAX} words: divide it into several`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     const grant = await this.#verifier.verify(presented, resource);
     const { holder = '', order = '', authority = '', lock = '', permitOf = grant.resource } = grant;
@@ -277,7 +277,7 @@ export class RedisGuard {
 
 function listOf(list: unknown, what: string): unknown[] {
   if (Array.isArray(list)) return [...list];
-  throw new HoldfastError('invalid-argument', `${what}: expected a list, not ${typeof list}`);
+  throw invalidArgument(`${what}: expected a list, not ${typeof list}`);
 }
 
 /**
@@ -289,7 +289,7 @@ function wordsOf(list: unknown, what: string): RedisWord[] {
     if (typeof word === 'string' || Buffer.isBuffer(word)) return word;
     if (typeof word === 'number' || typeof word === 'bigint') return String(word);
     const text = `${what} may only contain strings and buffers: convert other values, for example with JSON.stringify`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   });
 }
 
@@ -307,16 +307,14 @@ function senderOf(client: RedisClient): Send {
   // ioredis also has a `sendCommand`, with other arguments, so `call` is checked first.
   const { call, sendCommand, options } = client as Partial<IoRedis & NodeRedis>;
   if (options?.keyPrefix?.length) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       'the client does not put its `keyPrefix` before the keys in guarded commands: give the guard a ' +
         "client without one, `client.duplicate({ keyPrefix: '' })`, and write the prefix into `keys` and `commands`",
     );
   }
   if (call) return ([command, ...words]) => call.call(client, String(command), words);
   if (sendCommand) return (words) => sendCommand.call(client, words);
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     'pass a client of ioredis or node-redis, or a function that sends a command',
   );
 }

@@ -20,7 +20,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { concatBytes } from '../base/bytes.ts';
 import { waitUntil } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { orderOfHolder } from '../model/grant.ts';
 import type { OptionNames } from '../model/options.ts';
 import { formatToken, type Token } from '../model/token.ts';
@@ -115,20 +115,17 @@ export class StreamGuard {
     refuseSemaphore(options, 'a stream');
     checkMarkStore(marks);
     if (!options.resource) {
-      throw new HoldfastError('invalid-argument', 'resource: expected the name of the device');
+      throw invalidArgument('resource: expected the name of the device');
     }
     if (typeof device?.resume !== 'function') {
-      throw new HoldfastError(
-        'invalid-argument',
-        'device: expected a duplex stream, such as a socket',
-      );
+      throw invalidArgument('device: expected a duplex stream, such as a socket');
     }
     if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
-      throw new HoldfastError('invalid-argument', 'onNewer: expected drain or abort');
+      throw invalidArgument('onNewer: expected drain or abort');
     }
     const { delimiter = 0 } = options;
     if ((delimiter & 0xff) !== delimiter) {
-      throw new HoldfastError('invalid-argument', 'delimiter: expected one byte, from 0 to 255');
+      throw invalidArgument('delimiter: expected one byte, from 0 to 255');
     }
     if (!device.writable || device.destroyed) {
       throw new HoldfastError('resource-unsuitable', 'the device is not open for writing');
@@ -455,7 +452,7 @@ async function readGreeting(
 }
 
 function notAGreeting(): HoldfastError {
-  return new HoldfastError('invalid-argument', 'expected a line "holdfast GRANT [HOLDER]"');
+  return invalidArgument('expected a line "holdfast GRANT [HOLDER]"');
 }
 
 class FrameReader {

@@ -1,5 +1,5 @@
 /** Checks the names and types of options. In JavaScript, a mistyped option would otherwise have no effect. */
-import { HoldfastError } from './errors.ts';
+import { type HoldfastError, invalidArgument } from './errors.ts';
 
 /** The result of `typeof` that a value must have, or `true` if the value is checked where it is used. */
 export type OptionCheck = 'number' | 'string' | 'boolean' | 'function' | true;
@@ -51,7 +51,7 @@ export function checkOptions<T extends object>(options: T, ofType: OptionNames<T
     if (check === true || (typeof value === check && !(check === 'number' && !(value >= 0))))
       continue;
     const text = `${name}: expected a ${check}${typeof value === check ? ' from 0' : ''}, got the ${typeof value} ${String(value)}`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
 }
 
@@ -60,12 +60,12 @@ function invalidOptions(
   names: Readonly<Record<string, OptionCheck>>,
 ): HoldfastError {
   const known = Object.keys(names).join(', ');
-  return new HoldfastError('invalid-argument', `${problem}; the options are: ${known}`);
+  return invalidArgument(`${problem}; the options are: ${known}`);
 }
 
 /** Refuses options for a recipe that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
 export function refuseOptions(recipe: string, extra: readonly unknown[]): void {
   if (extra.every((argument) => argument === undefined)) return;
   const text = `hf.${recipe}() takes no options: pass them to its calls, or to connect()`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }

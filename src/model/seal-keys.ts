@@ -3,7 +3,7 @@
  * (RFC 8037).
  */
 import { fromBase64url } from '../base/base64url.ts';
-import { HoldfastError } from './errors.ts';
+import { invalidArgument } from './errors.ts';
 import { isKeyId } from './seal.ts';
 
 /** The path at which a server publishes its keys. No login is needed. */
@@ -34,7 +34,7 @@ export function writeSealKeys(keys: readonly PublicSealKey[]): string {
 export function readSealKeys(document: string): PublicSealKey[] {
   const listed = keysIn(document);
   if (!Array.isArray(listed) || listed.length > KEYS_MAX) {
-    throw new HoldfastError('invalid-argument', 'this is not a set of public keys');
+    throw invalidArgument('this is not a set of public keys');
   }
   return listed.flatMap((entry: unknown) => {
     const { kty, crv, kid, x } = Object(entry) as Record<string, unknown>;

@@ -9,7 +9,7 @@
  */
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import { HoldfastError, type SealFault } from './errors.ts';
+import { HoldfastError, invalidArgument, type SealFault } from './errors.ts';
 import { formatToken, parseToken, type Token } from './token.ts';
 import type { LeaseId } from './transaction.ts';
 
@@ -132,19 +132,19 @@ export function writeSeal(
   const signed = `${VERSION}.${keyId}.${toBase64url(utf8(body))}`;
   const sealed = `${signed}.${toBase64url(sign(utf8(signed)))}`;
   if (sealed.length <= SEAL_LENGTH_MAX) return sealed;
-  throw new HoldfastError('invalid-argument', 'the names in these claims are too long for a seal');
+  throw invalidArgument('the names in these claims are too long for a seal');
 }
 
 function checkClaims({ tenant, resource, holder, authority = '', expiresAtMs }: SealClaims): void {
   for (const name of [tenant, resource, holder, authority]) {
     if (name.length > CLAIM_LENGTH_MAX) {
       const message = `a name in a seal may have at most ${CLAIM_LENGTH_MAX} characters`;
-      throw new HoldfastError('invalid-argument', message);
+      throw invalidArgument(message);
     }
   }
-  if (resource === '') throw new HoldfastError('invalid-argument', 'a seal needs a resource');
+  if (resource === '') throw invalidArgument('a seal needs a resource');
   if (Number.isSafeInteger(expiresAtMs)) return;
-  throw new HoldfastError('invalid-argument', `${expiresAtMs} is not a time in milliseconds`);
+  throw invalidArgument(`${expiresAtMs} is not a time in milliseconds`);
 }
 
 /** Verifies a seal and returns its claims. Errors: `token-unsealed` with the reason. */

@@ -20,7 +20,7 @@ import { detachLease } from '../engine/embedded.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
-import { abortError, engineClosed, HoldfastError } from '../model/errors.ts';
+import { abortError, engineClosed, HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
   Header,
@@ -388,8 +388,7 @@ function takeoverDeadline({ unresponsiveMs = UNRESPONSIVE_MS }: MultiProcessOpti
 function joinOptions(options: InternalOptions, unresponsiveSocket?: string): JoinOptions {
   const { unresponsiveMs = UNRESPONSIVE_MS } = options;
   if (!(unresponsiveMs >= UNRESPONSIVE_MS_MIN && Number.isFinite(unresponsiveMs))) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `unresponsiveMs is ${unresponsiveMs}; it must be ${UNRESPONSIVE_MS_MIN} or more`,
     );
   }

@@ -9,7 +9,7 @@ import {
   fromBinaryString,
   printable,
 } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { includesKey, interval, isEmptyInterval, isSingle, type KeyRange } from '../model/range.ts';
 import type {
   Compare,
@@ -44,10 +44,10 @@ export function checkRange(request: RangeRequest): void {
   checkNumber(request.maxCreateRevision, 'maxCreateRevision');
   const { sortTarget, sortOrder } = request;
   if (sortTarget !== undefined && !SORT_TARGETS.has(sortTarget)) {
-    throw new HoldfastError('invalid-argument', `"${sortTarget}" is not a sort target`);
+    throw invalidArgument(`"${sortTarget}" is not a sort target`);
   }
   if (sortOrder !== undefined && sortOrder !== 'ascend' && sortOrder !== 'descend') {
-    throw new HoldfastError('invalid-argument', `"${sortOrder}" is not a sort order`);
+    throw invalidArgument(`"${sortOrder}" is not a sort order`);
   }
 }
 
@@ -166,7 +166,7 @@ class TxnCheck implements TxnCounts {
       case 'txn':
         return this.level(operation, nestedMax);
       default:
-        throw new HoldfastError('invalid-argument', 'a transaction holds an unknown operation');
+        throw invalidArgument('a transaction holds an unknown operation');
     }
   }
 }
@@ -194,10 +194,10 @@ function checkPut(put: PutOperation, limits: Limits): number {
 function checkCompare(condition: Compare): number {
   checkKeyRange(condition);
   if (!RESULTS.has(condition.result)) {
-    throw new HoldfastError('invalid-argument', `"${condition.result}" is not a comparison`);
+    throw invalidArgument(`"${condition.result}" is not a comparison`);
   }
   if (!TARGETS.has(condition.target)) {
-    throw new HoldfastError('invalid-argument', `"${condition.target}" cannot be compared`);
+    throw invalidArgument(`"${condition.target}" cannot be compared`);
   }
   const { key, target, value } = condition;
   if (target === 'value') checkBytes(value, 'a value');
@@ -210,23 +210,17 @@ function checkCompare(condition: Compare): number {
 
 function checkBytes(value: Bytes, what: string): void {
   if (value instanceof Uint8Array) return;
-  throw new HoldfastError(
-    'invalid-argument',
-    `${what} must be a Uint8Array, not a ${typeof value}`,
-  );
+  throw invalidArgument(`${what} must be a Uint8Array, not a ${typeof value}`);
 }
 
 export function checkLease(id: LeaseId): void {
   if (typeof id === 'bigint') return;
-  throw new HoldfastError('invalid-argument', `a lease id must be a bigint, not a ${typeof id}`);
+  throw invalidArgument(`a lease id must be a bigint, not a ${typeof id}`);
 }
 
 export function checkNumber(value: number | undefined, name: string): void {
   if (value === undefined || Number.isInteger(value)) return;
-  throw new HoldfastError(
-    'invalid-argument',
-    `${name} must be a whole number, not the ${typeof value} ${value}`,
-  );
+  throw invalidArgument(`${name} must be a whole number, not the ${typeof value} ${value}`);
 }
 
 function checkKeyRange({ key, end }: KeyRange): void {

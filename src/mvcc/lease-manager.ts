@@ -6,7 +6,7 @@ import type { Clock } from '../base/clock.ts';
 import { IdMap } from '../base/collections/id-map.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { LEASE_ID_MAX, LEASE_TTL_MS_MAX, randomLeaseId } from '../model/lease.ts';
 import { DETACHED_LEASES } from '../model/own-keys.ts';
 import { prefixEnd } from '../model/range.ts';
@@ -231,7 +231,7 @@ export class LeaseManager {
 
   #ttl(ttlMs: number): number {
     if (!Number.isFinite(ttlMs)) {
-      throw new HoldfastError('invalid-argument', `a lease cannot live ${ttlMs} ms`);
+      throw invalidArgument(`a lease cannot live ${ttlMs} ms`);
     }
     if (ttlMs > LEASE_TTL_MS_MAX) {
       throw new HoldfastError(
@@ -367,9 +367,6 @@ function needsNewCountdown(since: ClockReading, now: ClockReading): boolean {
 function checkId(id: LeaseId): void {
   checkLease(id);
   if (id < 0n || id > LEASE_ID_MAX) {
-    throw new HoldfastError(
-      'invalid-argument',
-      `${id} is not a lease id: 1 to 2^63-1, or 0 for any`,
-    );
+    throw invalidArgument(`${id} is not a lease id: 1 to 2^63-1, or 0 for any`);
   }
 }

@@ -2,7 +2,7 @@
  * A set that only grows (G-Set), for copies that change while they are offline and are merged later. Merging in any order, and
  * more than once, gives the same set everywhere.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 export class GrowOnlySet implements Iterable<string> {
   readonly #elements = new Set<string>();
@@ -51,10 +51,7 @@ export class GrowOnlySet implements Iterable<string> {
 
 export function checkElement(element: string): string {
   if (typeof element === 'string') return element;
-  throw new HoldfastError(
-    'invalid-argument',
-    `the elements of a set must be strings, got ${element}`,
-  );
+  throw invalidArgument(`the elements of a set must be strings, got ${element}`);
 }
 
 export function isStringArray(value: unknown): value is readonly string[] {

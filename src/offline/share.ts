@@ -5,7 +5,7 @@
  * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the authority reclaims the share of
  * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { formatGrant, parseGrant, validateGrant } from '../model/grant.ts';
 import { formatToken, type Token } from '../model/token.ts';
 
@@ -54,7 +54,7 @@ export class Share {
       throw new HoldfastError('token-invalid', 'this is not the text of a share');
     }
     if (!Number.isSafeInteger(used)) {
-      throw new HoldfastError('invalid-argument', `used: expected a whole number, got ${used}`);
+      throw invalidArgument(`used: expected a whole number, got ${used}`);
     }
     return new Share({ lock, token, authorityName, holder, size }, used);
   }
@@ -132,5 +132,5 @@ function isAmount(value: unknown): value is number {
 /** Errors: `invalid-argument`. */
 export function checkAmount(amount: number): number {
   if (isAmount(amount)) return amount;
-  throw new HoldfastError('invalid-argument', `expected a whole number from 0, got ${amount}`);
+  throw invalidArgument(`expected a whole number from 0, got ${amount}`);
 }

@@ -1,7 +1,7 @@
 /** A shared counter. Each change is applied once, even if its response is lost. */
 import { type Bytes, text } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
-import { HoldfastError, withOutcome } from '../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
 import { type ClientContext, readWithRetry, withWaitOptions } from './call/context.ts';
@@ -56,10 +56,7 @@ export class Counter {
 function toBigInt(value: bigint | number): bigint {
   if (typeof value === 'bigint') return value;
   if (Number.isSafeInteger(value)) return BigInt(value);
-  throw new HoldfastError(
-    'invalid-argument',
-    `a counter counts in whole numbers, not in the ${typeof value} ${value}`,
-  );
+  throw invalidArgument(`a counter counts in whole numbers, not in the ${typeof value} ${value}`);
 }
 
 function parseNumber(kv: KeyValue | undefined): bigint {

@@ -10,7 +10,7 @@
 
 import { abortable, onAbort } from '../base/abort.ts';
 import { type Bytes, text } from '../base/bytes.ts';
-import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
+import { HoldfastError, invalidArgument, type LossReason, withOutcome } from '../model/errors.ts';
 import {
   formatGrant,
   type GrantKind,
@@ -267,7 +267,7 @@ export class Grant implements AsyncDisposable {
     checkOptions(options, DETACH_OPTIONS);
     const ttlMs =
       options.ttl === undefined ? session.ttlMs : parseDurationStrict(options.ttl, 'ttl');
-    if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'ttl: expected more than 0');
+    if (ttlMs === 0) throw invalidArgument('ttl: expected more than 0');
     this.ensureHeld();
     if (!closeAttempt) {
       const text = `"${name}": this kind of grant cannot be detached, only a simple lock, read-write lock or permit`;

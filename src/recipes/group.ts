@@ -5,7 +5,7 @@
  * session was lost.
  */
 import { type Bytes, binaryString, toHex, utf8 } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken, type Token } from '../model/token.ts';
@@ -163,10 +163,7 @@ export class Membership extends Grant {
 
 function encodeMember(session: Session, value: string, leaving = false): Bytes {
   if (typeof value !== 'string') {
-    throw new HoldfastError(
-      'invalid-argument',
-      `the value of a member: expected text, got ${value}`,
-    );
+    throw invalidArgument(`the value of a member: expected text, got ${value}`);
   }
   const { identity, era } = session;
   return utf8(JSON.stringify({ ...identity, era, value, ...(leaving ? { leaving } : {}) }));

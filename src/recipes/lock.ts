@@ -4,7 +4,7 @@
  * Each acquire is a separate claim, so tasks of one process and one session exclude each other as well. With
  * the option `reentrant`, the current owner can acquire the lock again.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { ANSWER_MS_MAX } from './authority/authority.ts';
@@ -93,7 +93,7 @@ export class Lock {
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // Requires a unit: a cooldown often lasts minutes or hours, so even a large number may be meant as seconds.
     const ttlMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
-    if (ttlMs === 0) throw new HoldfastError('invalid-argument', 'cooldown: expected more than 0');
+    if (ttlMs === 0) throw invalidArgument('cooldown: expected more than 0');
     if (this.#reentrant || this.#delayMs > 0) {
       const message = `"${this.name}": call \`cooldown\` on a lock without the options \`reentrant\` and \`lockDelay\``;
       throw new HoldfastError('unsupported', message);

@@ -1,5 +1,5 @@
 /** Several locks at once, all or nothing. Single locks of the same names wait in the same lines. */
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 import { checkName, linePrefix } from './authority/keys.ts';
@@ -58,10 +58,7 @@ export class MultiGrant extends Grant {
 
   /** One comparison could only show that one of the locks is held. */
   override readonly ownership = (): never => {
-    throw new HoldfastError(
-      'invalid-argument',
-      'a grant of several locks has a comparison for each: use `ownerships()`',
-    );
+    throw invalidArgument('a grant of several locks has a comparison for each: use `ownerships()`');
   };
 }
 
@@ -71,12 +68,12 @@ export class MultiLock {
 
   constructor(names: readonly string[], context: ClientContext) {
     if (!Array.isArray(names)) {
-      throw new HoldfastError('invalid-argument', "locks(names) takes a list: locks(['a', 'b'])");
+      throw invalidArgument("locks(names) takes a list: locks(['a', 'b'])");
     }
     const { namespace } = context.authority;
     this.names = [...new Set(names.map((name) => checkName(name, namespace)))].sort();
     if (this.names.length === 0 || this.names.length > NAMES_MAX) {
-      throw new HoldfastError('invalid-argument', `expected 1 to ${NAMES_MAX} names`);
+      throw invalidArgument(`expected 1 to ${NAMES_MAX} names`);
     }
     this.#context = context;
   }

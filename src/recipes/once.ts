@@ -4,7 +4,7 @@
  * revision may be below the marks of guards, so the token uses the new era to stay above them.
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { makeToken, type Token } from '../model/token.ts';
 import type { KeyValue, OperationResult } from '../model/transaction.ts';
 import { readWithEra } from './authority/authority.ts';
@@ -81,7 +81,7 @@ export class Once {
 function checkClaimant(by: string): void {
   if (typeof by === 'string' && by !== '') return;
   const text = `by: expected the name of the claimant as text, got ${by === '' ? '""' : by}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function keyIn([read]: readonly OperationResult[]): KeyValue | undefined {

@@ -6,7 +6,7 @@
  */
 import { type Bytes, concatBytes, text, toHex, utf8 } from '../base/bytes.ts';
 import type { Random } from '../base/random.ts';
-import { HoldfastError, withOutcome } from '../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import type { GrantRecord } from '../model/grant.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken } from '../model/token.ts';
@@ -77,7 +77,7 @@ export class Semaphore {
   constructor(name: string, permits: number, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     if (!Number.isSafeInteger(permits) || permits < 1) {
-      throw new HoldfastError('invalid-argument', 'permits: expected a whole number from 1 on');
+      throw invalidArgument('permits: expected a whole number from 1 on');
     }
     this.permits = permits;
     this.#context = context;
@@ -343,8 +343,7 @@ export class Semaphore {
     for (const kv of kvs) {
       const limit = parseRecord(kv.value)?.permits;
       if (typeof limit !== 'number' || limit === this.permits) continue;
-      throw new HoldfastError(
-        'invalid-argument',
+      throw invalidArgument(
         `"${this.name}" is used with ${limit} permits elsewhere, here with ${this.permits}`,
       );
     }

@@ -8,7 +8,7 @@
  */
 import { backOff } from '../base/backoff.ts';
 import { type Bytes, text, toHex } from '../base/bytes.ts';
-import { HoldfastError, withOutcome } from '../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { makeToken } from '../model/token.ts';
 import type { KeyValue, Operation, Revision } from '../model/transaction.ts';
@@ -54,7 +54,7 @@ export class Stock {
       const free = parseFree(await transaction.get(this.#key()));
       const sum = free + amount;
       if (!Number.isSafeInteger(sum)) {
-        throw new HoldfastError('invalid-argument', `expected a whole number, got ${amount}`);
+        throw invalidArgument(`expected a whole number, got ${amount}`);
       }
       if (sum < 0) throw this.#tooFewError(free);
       transaction.put(this.#key(), String(sum));
@@ -280,7 +280,7 @@ export class Stock {
     if (share instanceof Share && share.lock === `${namespace}${this.name}/${share.id}`) {
       return share.id;
     }
-    throw new HoldfastError('invalid-argument', `expected a share of "${this.name}"`);
+    throw invalidArgument(`expected a share of "${this.name}"`);
   }
 
   #tooFewError(free: number): HoldfastError {

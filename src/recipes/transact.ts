@@ -5,7 +5,7 @@
  */
 import { backOff } from '../base/backoff.ts';
 import { type Bytes, binaryString, concatBytes, fromBinaryString, utf8 } from '../base/bytes.ts';
-import { HoldfastError, withOutcome } from '../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import type {
   Compare,
   KeyValue,
@@ -170,7 +170,7 @@ class Run implements Transaction {
     } else if (typeof condition?.target === 'string') this.#requirements.push(condition);
     else {
       const text = 'require: expected a grant or a comparison; for a tick, pass `tick.grant`';
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
   }
 
@@ -282,7 +282,7 @@ export class Cell {
   ): Promise<Revision | undefined> {
     if (!(Number.isSafeInteger(revision) && revision >= 0)) {
       const text = `compareAndSet(revision, value): expected the revision from \`get\`, or 0 for a new key, got the ${typeof revision} ${revision}`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     const request = {
       compare: [{ key: this.#key, target: 'mod', result: '=', value: revision } as const],

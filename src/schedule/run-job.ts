@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { onAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Grant } from '../recipes/grant.ts';
 import { atomicJobs, type Job, type Tick } from './tick.ts';
 
@@ -49,7 +49,7 @@ export async function runJob(
     const value = await Promise.race([working, abandoned.promise]);
     if (typeof value === 'function') {
       const text = 'the job returned a function instead of running it: call it with the tick';
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     // The job may have ended early because of its signal.
     if (!atomicJobs.has(job)) stop.signal.throwIfAborted();

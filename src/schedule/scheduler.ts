@@ -6,7 +6,7 @@ import { binaryString, utf8 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
 import { sleep } from '../base/clock.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
@@ -345,5 +345,5 @@ function parseTimeLimit(timeLimit: Duration): number {
 }
 
 function invalidSchedule(message: string): HoldfastError {
-  return new HoldfastError('invalid-argument', `schedule: ${message}`);
+  return invalidArgument(`schedule: ${message}`);
 }

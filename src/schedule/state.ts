@@ -13,7 +13,7 @@
  *
  * An open tick is in `open`. It is started while a process holds its lock, and otherwise it waits for a process.
  */
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { type Expression, newestMoments, nextMoment } from './expression.ts';
 
 export interface OpenTick {
@@ -321,7 +321,7 @@ export function periodOf(dates: { readonly from: Date; readonly until: Date }): 
   const [fromMs, untilMs] = [Number(dates.from), Number(dates.until)];
   if (fromMs > 0 && fromMs <= untilMs) return { fromMs, untilMs };
   const text = 'backfill: expected two dates since 1970, the earlier one first';
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /**
@@ -336,7 +336,7 @@ export function backfill(
   const { open, forgottenMs = 0, nextMs = Number.POSITIVE_INFINITY } = present;
   if (fromMs <= forgottenMs) {
     const text = `ticks up to ${new Date(forgottenMs).toISOString()} may have run, but their history was removed: begin after it`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   const lastMs = Math.min(untilMs, about.nowMs, nextMs - 1);
   const moments = momentsOf(present, { fromMs, untilMs: lastMs });
@@ -360,7 +360,7 @@ export function backfill(
 function ensureSpace(count: number, added: number): void {
   if (count + added <= OPEN_MAX) return;
   const text = `${count} ticks are waiting or running, and at most ${OPEN_MAX} can: try again when they have ended`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function momentsOf(expression: Expression, { fromMs, untilMs }: Period): number[] {
@@ -368,7 +368,7 @@ function momentsOf(expression: Expression, { fromMs, untilMs }: Period): number[
   for (let atMs = nextMoment(expression, fromMs - 1); atMs !== undefined && atMs <= untilMs; ) {
     if (moments.length === OPEN_MAX) {
       const text = `this period has more than ${OPEN_MAX} ticks: end it before ${new Date(atMs).toISOString()}, and continue from there afterwards`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     moments.push(atMs);
     atMs = nextMoment(expression, atMs);

@@ -1,6 +1,6 @@
 /** Reads and changes the records of schedules on the authority. */
 import { type Bytes, text } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
 import { parseRecord, retryUntilAnswered } from '../recipes/authority/authority.ts';
@@ -89,7 +89,7 @@ export function changeState(
 export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
   if (state && !state.isRemoved) return state;
   const text = `there is no schedule "${name}" in this namespace: use the namespace of its program (on the command line, --namespace)`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** Whether a tick is neither open nor in the history, because the authority has lost it in a failover or a restore. */

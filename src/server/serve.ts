@@ -12,7 +12,7 @@ import { type Clock, inBackground, sleep, waitAtMost } from '../base/clock.ts';
 import { Metrics } from '../base/metrics.ts';
 import { systemClock } from '../base/node/system.ts';
 import type { Tracer } from '../base/tracer.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
@@ -139,8 +139,7 @@ function isExposed({ listen, tls, insecure }: ServeOptions): boolean {
 }
 
 function unprotected({ listen }: ServeOptions): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
+  return invalidArgument(
     `other machines can reach ${listen?.host}: use TLS with client certificates (--client-ca) or authentication, or allow this with --insecure`,
   );
 }
@@ -165,8 +164,7 @@ function hostNames({ listen, probes, advertise = [] }: ServeOptions): Set<string
 function advertisedName(url: string): string {
   // Require a scheme. Without one, the URL parser would take the host name for the scheme.
   if (/^(https?|unixs?):/i.test(url) && URL.canParse(url)) return new URL(url).hostname;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `"${url}" is not a URL of this server for clients: write http://HOST:PORT or https://HOST:PORT`,
   );
 }

@@ -6,7 +6,7 @@ import { text } from '../base/bytes.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import { readBody } from '../base/read-body.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { VerifierKey } from './note.ts';
 import { isQuorum, type KnownWitness, type Policy } from './policy.ts';
 
@@ -73,7 +73,7 @@ async function send(
   request: RequestInit,
   fetch: typeof globalThis.fetch,
 ): Promise<string> {
-  if (!url) throw new HoldfastError('invalid-argument', `the policy has no URL of ${name}`);
+  if (!url) throw invalidArgument(`the policy has no URL of ${name}`);
   const ask = (): Promise<Response> => fetch(`${url}/${path}`, request);
   // Retry once, because the witness may just have closed an idle connection. Its requests are safe to repeat.
   const response = await ask().catch((error: unknown) => {

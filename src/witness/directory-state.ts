@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto';
 import { type Bytes, text, toHex } from '../base/bytes.ts';
 import type { FileState } from '../guard/file/index.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { parseHashes } from './checkpoint.ts';
 import type { CertifiedLog } from './log.ts';
 import { toBase64 } from './note.ts';
@@ -59,7 +59,7 @@ export function entryOfFile(extra: Bytes, content: Bytes): { file: string; entry
   const leaf = hashFile({ name: file, sizeBytes: content.length, sha256 });
   const root = rootFromProof(leaf, { index, size }, parseHashes(hashes));
   if (root) return { file, entry: entryOf({ size, root }) };
-  throw new HoldfastError('invalid-argument', 'the proof of this file is damaged');
+  throw invalidArgument('the proof of this file is damaged');
 }
 
 export function isFileProof(extra: Bytes): boolean {
@@ -77,7 +77,7 @@ function parseFileProof(extra: Bytes): FileProof {
   } catch {
     // Reported below.
   }
-  throw new HoldfastError('invalid-argument', 'the proof of this file is damaged');
+  throw invalidArgument('the proof of this file is damaged');
 }
 
 function entryOf({ size, root }: TreeHead): string {

@@ -4,7 +4,7 @@
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import type { Engine } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { KeyValue, Operation } from '../model/transaction.ts';
 import { type AskOptions, askWitnesses, type Post } from './ask.ts';
 import {
@@ -146,7 +146,7 @@ export class CertifiedLog {
   ): Promise<string> {
     const known = typeof policy === 'string' ? parsePolicy(policy) : policy;
     const head = await this.#store.get(HEAD);
-    if (!head) throw new HoldfastError('invalid-argument', 'this log has no entries yet');
+    if (!head) throw invalidArgument('this log has no entries yet');
     const checkpoint = parseCheckpoint(text(head.value));
     const lines = await askWitnesses(
       known,
@@ -195,7 +195,7 @@ export class CertifiedLog {
     const size = readHead(stored)?.size ?? 0;
     if (!stored || !(Number.isInteger(index) && index >= 0 && index < size)) {
       const why = `entry ${index} is not in the ${size} entries that witnesses have signed`;
-      throw new HoldfastError('invalid-argument', why);
+      throw invalidArgument(why);
     }
     const read: ReadNode = (level, at) => this.#read(level, at);
     const hashes = await inclusionProof(index, size, read);

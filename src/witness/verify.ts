@@ -1,6 +1,6 @@
 /** Checks proof files offline. */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { parseProofFile } from './checkpoint.ts';
 import { entryOfFile, isFileProof } from './directory-state.ts';
 import { parsePolicy, verifyCheckpoint } from './policy.ts';
@@ -47,5 +47,5 @@ function findEntry(
   }
   const entry = content ?? (isFile ? undefined : extra);
   if (entry) return { entry };
-  throw new HoldfastError('invalid-argument', 'the content that the proof is about is needed, too');
+  throw invalidArgument('the content that the proof is about is needed, too');
 }

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers';
 import { parseArgs } from 'node:util';
 import { type EtcdConfig, parseEtcdUrl } from '../../engine/etcd/config.ts';
 import { EtcdEngine } from '../../engine/etcd/engine.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { URL_OPTION } from '../client-options.ts';
 import { runVerb, SERVER_MS_MAX, serverUrl } from '../command.ts';
@@ -58,7 +58,7 @@ async function runOne(name: string, verb: Verb, args: readonly string[]): Promis
   });
   if (positionals.length !== verb.takes.length || positionals.includes('')) {
     const message = `write ${[name, ...verb.takes].join(' ')}`;
-    throw new HoldfastError('invalid-argument', message);
+    throw invalidArgument(message);
   }
   const url = serverUrl(values.url);
   if (!/^etcd/.test(url)) {
@@ -112,7 +112,7 @@ export async function readPassword(name: string): Promise<string> {
     ? await askPassword(name)
     : (await text(stdin)).replace(/\r?\n$/, '');
   if (password) return password;
-  throw new HoldfastError('invalid-argument', 'the password on standard input is empty');
+  throw invalidArgument('the password on standard input is empty');
 }
 
 async function askPassword(name: string): Promise<string> {

@@ -1,6 +1,6 @@
 /** `holdfast role`: roles, and the keys that they may read and write. */
 import { text, utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import type { Command } from '../command.ts';
@@ -42,7 +42,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
       const permType = RIGHTS.indexOf(right);
       if (permType < 0) {
         const message = `the right is one of ${RIGHTS.join(', ')}, not ${JSON.stringify(right)}`;
-        throw new HoldfastError('invalid-argument', message);
+        throw invalidArgument(message);
       }
       const perm = { permType, ...keysOf(key, isPrefix) };
       await call(AuthService.RoleGrantPermission, { name, perm }, WRITE);

@@ -1,5 +1,5 @@
 /** `holdfast tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import type { Command } from '../command.ts';
 import {
@@ -36,7 +36,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
     needsTenants: true,
     async run(call, [tenant = '']) {
       if (tenant.includes('/')) {
-        throw new HoldfastError('invalid-argument', 'the name of a tenant has no slash');
+        throw invalidArgument('the name of a tenant has no slash');
       }
       const name = `${tenant}/admin`;
       const password = await readPassword(name);

@@ -15,7 +15,7 @@ import {
   writeAnchor,
   writeExport,
 } from '../../model/audit/export.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { readSealKeys } from '../../model/seal-keys.ts';
 import { type Command, checkOptionDependencies, runVerb, serverUrl } from '../command.ts';
 import { readFile } from '../read-file.ts';
@@ -143,12 +143,12 @@ async function verifyLog(args: readonly string[]): Promise<number> {
   const expected = values.expect.map((value) => {
     const anchor = readAnchor(value);
     if (anchor) return anchor;
-    throw new HoldfastError('invalid-argument', `--expect takes SEQ:HASH, not ${value}`);
+    throw invalidArgument(`--expect takes SEQ:HASH, not ${value}`);
   });
   const keys = values.keys === undefined ? {} : { keys: readSealKeys(`${readFile(values.keys)}`) };
   const { file, server } = values;
   if (file !== undefined && server !== undefined) {
-    throw new HoldfastError('invalid-argument', 'use --file or --server, not both');
+    throw invalidArgument('use --file or --server, not both');
   }
   const log = file === undefined ? await withAuditor(server, fetchLog) : readFile(file);
   return report(checkExport(log, { ...CRYPTO, ...keys, expected }));
@@ -190,7 +190,7 @@ async function exportLog(args: readonly string[]): Promise<number> {
   const parsed = parseArgs({ args: [...args], options: SERVER, allowPositionals: true });
   const [target, ...more] = parsed.positionals;
   if (target === undefined || more.length > 0) {
-    throw new HoldfastError('invalid-argument', 'name one file: holdfast audit export FILE');
+    throw invalidArgument('name one file: holdfast audit export FILE');
   }
   const log = await withAuditor(parsed.values.server, fetchLog);
   const verdict = checkExport(log, CRYPTO);
@@ -201,7 +201,7 @@ async function exportLog(args: readonly string[]): Promise<number> {
 async function prune(args: readonly string[]): Promise<number> {
   const { server, before } = parseArgs({ args: [...args], options: PRUNE_OPTIONS }).values;
   if (before === undefined) {
-    throw new HoldfastError('invalid-argument', 'name the first entry to keep with --before SEQ');
+    throw invalidArgument('name the first entry to keep with --before SEQ');
   }
   const seq = number(before, 'before', 0);
   const removed = await withAuditor(server, (auditor) => auditor.prune(seq));
@@ -214,7 +214,7 @@ async function certify(args: readonly string[]): Promise<number> {
   const { values, positionals } = parseArgs(options);
   const [log, ...more] = positionals;
   if (log === undefined || more.length > 0) {
-    throw new HoldfastError('invalid-argument', 'name one directory: holdfast audit certify DIR');
+    throw invalidArgument('name one directory: holdfast audit certify DIR');
   }
   checkOptionDependencies(values, { prove: 'save', save: 'prove' });
   checkOptionDependencies(values, { prove: 'policy' });
@@ -236,5 +236,5 @@ async function certify(args: readonly string[]): Promise<number> {
 function number(value: string | undefined, name: string, otherwise: number): number {
   if (value === undefined) return otherwise;
   if (/^\d{1,15}$/.test(value)) return Number(value);
-  throw new HoldfastError('invalid-argument', `--${name} takes a number, not ${value}`);
+  throw invalidArgument(`--${name} takes a number, not ${value}`);
 }

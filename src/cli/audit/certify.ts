@@ -2,7 +2,7 @@
 import { utf8 } from '../../base/bytes.ts';
 import type { Auditor } from '../../engine/etcd/auditor.ts';
 import { type AuditEntry, writeEntry } from '../../model/audit/entry.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { type CertifiedLog, openLog } from '../../witness.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
@@ -29,7 +29,7 @@ export async function certifyAudit(auditor: Auditor, options: CertifyOptions): P
   if (prove === undefined || save === undefined) return;
   const [entry] = await auditor.list(prove, 1);
   if (entry?.seq !== prove) {
-    throw new HoldfastError('invalid-argument', `the server has no entry ${prove} any more`);
+    throw invalidArgument(`the server has no entry ${prove} any more`);
   }
   await saveFile(save, [utf8(await log.prove(prove - 1, writeEntry(entry)))], { mode: 0o644 });
 }
@@ -41,7 +41,7 @@ async function addEntries(auditor: Auditor, log: CertifiedLog): Promise<void> {
     if (entries.length === 0) return;
     if (entries[0]!.seq !== size + 1) {
       const why = `the entries from ${size + 1} to ${entries[0]!.seq - 1} were pruned before they were certified: begin a new log before the next pruning`;
-      throw new HoldfastError('invalid-argument', why);
+      throw invalidArgument(why);
     }
     await log.add(entries.map(writeEntry), size);
     size += entries.length;

@@ -10,7 +10,7 @@ import { utf8 } from '../../base/bytes.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { pathOf } from '../../engine/directory-url.ts';
 import { openFileEngine } from '../../engine/file/engine.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { requiredSigners } from '../../witness/certificate.ts';
 import { parseVerifierKey } from '../../witness/note.ts';
 import { parsePolicy } from '../../witness/policy.ts';
@@ -66,13 +66,13 @@ a witness that forgets may sign twice.
     });
     const [directory, ...more] = positionals;
     if (!directory || more.length > 0) {
-      throw new HoldfastError('invalid-argument', 'name one directory: holdfast witness DIR');
+      throw invalidArgument('name one directory: holdfast witness DIR');
     }
     checkOptionDependencies(values, { share: 'seal-keys' });
     const { 'seal-keys': place, name, log } = values;
     if (place === undefined && log.length === 0) {
       const text = 'say what to sign: tokens with --seal-keys, or checkpoints with --log';
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     const logs = log.map(parseVerifierKey);
     const tls = tlsFrom(values);
@@ -105,7 +105,7 @@ async function deal(args: readonly string[]): Promise<number> {
   const { save } = values;
   if (!file || more.length > 0 || save === undefined) {
     const text = 'name the policy file and a new directory: holdfast witness deal FILE --save DIR';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   const policy = parsePolicy(`${readFile(file)}`);
   const keys = policy.witnesses.map(({ key }) => key);

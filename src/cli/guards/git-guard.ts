@@ -12,7 +12,7 @@ import { isAbsolute, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { makeDirectory } from '../../base/node/directories.ts';
 import { checkPlaceholders, lockOf } from '../../guard/grants/guard-options.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 const HOOK = 'reference-transaction';
 
@@ -30,11 +30,11 @@ export async function guardBranches(args: readonly string[]): Promise<number> {
   const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
   checkPlaceholders(values);
   if (positionals.length === 0) {
-    throw new HoldfastError('invalid-argument', 'name the branches: holdfast guard git main');
+    throw invalidArgument('name the branches: holdfast guard git main');
   }
   for (const branch of positionals) {
     if (git('check-ref-format', `refs/heads/${branch}`) !== undefined) continue;
-    throw new HoldfastError('invalid-argument', `${branch} cannot be the name of a branch`);
+    throw invalidArgument(`${branch} cannot be the name of a branch`);
   }
   installHook(findHooks());
   for (const branch of positionals) {

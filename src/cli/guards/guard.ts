@@ -13,7 +13,7 @@ import { isPlain } from '../../guard/http/target.ts';
 import { FileMarks } from '../../guard/marks/mark-store.ts';
 import { StreamGuard } from '../../guard/stream.ts';
 import { type GuardHooks, holdfastMetrics } from '../../metrics.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Command, checkOptionDependencies, runVerb } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
 import { openDevice } from './device.ts';
@@ -165,13 +165,13 @@ function milliseconds(name: string, value: string): number {
   const ms = Number(value) * 1_000;
   if (ms >= 0 && value.trim() !== '') return ms;
   const text = `--${name} takes a number of seconds, not ${value}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function httpGuard(values: HttpValues, marks: FileMarks, common: Common): Running {
   const { upstream } = values;
   if (upstream === undefined || !URL.canParse(upstream)) {
-    throw new HoldfastError('invalid-argument', '--upstream takes the URL of the service to guard');
+    throw invalidArgument('--upstream takes the URL of the service to guard');
   }
   const graceMs = milliseconds('grace', values.grace);
   const guard = new HttpGuard(marks, common);
@@ -201,20 +201,17 @@ function parseRoute(text: string): HttpRoute {
   const [methods = '', path = '', resource = '', ...rest] = text.trim().split(/\s+/);
   const rule = rest.join(' ');
   if (!path.startsWith('/') || resource === '' || (rule !== '' && rule !== 'single-use')) {
-    throw new HoldfastError(
-      'invalid-argument',
-      `--route takes 'METHODS /path/* NAME [single-use]', not ${text}`,
-    );
+    throw invalidArgument(`--route takes 'METHODS /path/* NAME [single-use]', not ${text}`);
   }
   if (/[*${}]/.test(resource)) {
     const text = `--route takes one fixed lock, not ${resource}: for a lock per path, use createGuardProxy in a program`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   // Routes are compared with the decoded path.
   const glob = decode(path);
   if (!isPlain(glob.replaceAll('*', 'x')) || path.includes('/:')) {
     const text = `--route ${path} would match no request: write * for a part that varies, and leave out the query`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   return {
     methods: methods.toUpperCase().split(','),
@@ -230,29 +227,23 @@ async function deviceGuard(
   common: Common,
 ): Promise<Running> {
   if (values.device === undefined) {
-    throw new HoldfastError(
-      'invalid-argument',
-      '--device takes a path, tcp:HOST:PORT or unix:PATH',
-    );
+    throw invalidArgument('--device takes a path, tcp:HOST:PORT or unix:PATH');
   }
   const onNewer = values['on-newer'] ?? 'drain';
   if (onNewer !== 'drain' && onNewer !== 'abort') {
-    throw new HoldfastError('invalid-argument', `--on-newer is drain or abort, not ${onNewer}`);
+    throw invalidArgument(`--on-newer is drain or abort, not ${onNewer}`);
   }
   const delimiter = values.delimiter === undefined ? undefined : Number(values.delimiter);
   if (
     delimiter !== undefined &&
     !(/^(\d+|0x[\da-f]+)$/i.test(values.delimiter!) && delimiter < 256)
   ) {
-    throw new HoldfastError(
-      'invalid-argument',
-      `--delimiter is a byte from 0 to 255, not ${values.delimiter}`,
-    );
+    throw invalidArgument(`--delimiter is a byte from 0 to 255, not ${values.delimiter}`);
   }
   const drainMs = milliseconds('drain', values.drain);
   const { resource = 'device' } = values;
   // Checked before the device is opened, because an open device keeps the process running.
-  if (resource === '') throw new HoldfastError('invalid-argument', '--resource takes a name');
+  if (resource === '') throw invalidArgument('--resource takes a name');
   const { stream: device, close } = await openDevice(values.device, {
     directory: marks.directory,
     delimiter,

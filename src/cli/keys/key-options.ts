@@ -1,6 +1,6 @@
 /** Options and helpers for the commands that read and write keys. */
 import { type Bytes, toHex, utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
 import type { KeyValue } from '../../model/transaction.ts';
 import { URL_USAGE } from '../client-options.ts';
@@ -17,11 +17,11 @@ ${URL_USAGE}`;
 /** Errors: `invalid-argument`. */
 export function rangeOf([key, ...more]: readonly string[], isPrefix: boolean): KeyRange {
   if (key === undefined || more.length > 0) {
-    throw new HoldfastError('invalid-argument', 'expected one key; quote it if it has spaces');
+    throw invalidArgument('expected one key; quote it if it has spaces');
   }
   if (key === '') {
     const text = 'the key is empty; is a variable of your script missing?';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   return isPrefix ? prefixRange(utf8(key)) : { key: utf8(key) };
 }

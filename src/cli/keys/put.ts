@@ -2,7 +2,7 @@
 import { buffer } from 'node:stream/consumers';
 import { parseArgs } from 'node:util';
 import { type Bytes, utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { openClient, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { rangeOf } from './key-options.ts';
@@ -34,5 +34,5 @@ ${URL_USAGE}`,
 
 async function readInput(): Promise<Bytes> {
   if (!process.stdin.isTTY) return await buffer(process.stdin);
-  throw new HoldfastError('invalid-argument', 'name the value: holdfast put KEY VALUE');
+  throw invalidArgument('name the value: holdfast put KEY VALUE');
 }

@@ -1,7 +1,7 @@
 /** `holdfast watch`: prints the changes of keys until it is stopped. */
 import { parseArgs } from 'node:util';
 import { text } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Event } from '../../model/watch/watch.ts';
 import { openToRead } from '../client-options.ts';
 import type { Command } from '../command.ts';
@@ -24,7 +24,7 @@ Each line has "put", a key and its value, or "delete" and a key, with tabs betwe
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
     if (!/^\d{1,15}$/.test(values.from)) {
       const problem = `--from takes the number of a revision, not ${JSON.stringify(values.from)}`;
-      throw new HoldfastError('invalid-argument', problem);
+      throw invalidArgument(problem);
     }
     const range = rangeOf(positionals, values.prefix);
     await using hf = await openToRead(values);

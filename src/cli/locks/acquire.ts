@@ -1,7 +1,7 @@
 /** Acquires a lock of the kind that the options of `holdfast run` and `holdfast take` choose. */
 import { utf8 } from '../../base/bytes.ts';
 import type { Client } from '../../client.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { parseGrant } from '../../model/grant.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Grant } from '../../recipes/grant.ts';
@@ -78,7 +78,7 @@ function chooseKind(
 ): (options: AcquireOptions) => Promise<Grant> {
   if ([shared, exclusive, permits].filter(Boolean).length > 1 || (isTry && wait !== undefined)) {
     const text = 'use only one of --shared, --exclusive and --permits, and one of --try and --wait';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   if (permits !== undefined) {
     const semaphore = hf.semaphore(name, Number(permits));
@@ -117,5 +117,5 @@ async function refuseOtherKinds(
   if (!other) return;
   await grant.release();
   const text = `"${name}" is in use ${other}: use the same kind of lock everywhere`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }

@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util';
 import { utf8 } from '../../base/bytes.ts';
 import type { Client } from '../../client.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Claim } from '../../recipes/line/find-lines.ts';
 import { releaseRequest } from '../../recipes/line/inspect.ts';
@@ -35,7 +35,7 @@ code is ${EXIT.free}.`,
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
     const name = singleArgument(positionals, 'holdfast break LOCK --reason TEXT');
     const { reason, token } = values;
-    if (!reason) throw new HoldfastError('invalid-argument', 'give the reason with --reason TEXT');
+    if (!reason) throw invalidArgument('give the reason with --reason TEXT');
     await using hf = await openToRead(values);
     const broken: Claim[] = [];
     for (const { prefix, holders } of await readLocksNamed(hf.engine, name)) {

@@ -1,6 +1,6 @@
 /** `holdfast cooldown`: takes a lock for a fixed time, for work that may happen once in this time. */
 import { parseArgs } from 'node:util';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { openClient, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
@@ -22,7 +22,7 @@ at once, use holdfast break.`,
     const [name, time, ...more] = positionals;
     if (!name || !time || more.length > 0) {
       const text = 'expected a name and a time: holdfast cooldown LOCK 1h';
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     await using hf = await openClient(values);
     const first = await hf.lock(name).cooldown(time);

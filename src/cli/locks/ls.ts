@@ -1,6 +1,6 @@
 /** `holdfast ls`: lists the locks that are held. */
 import { parseArgs } from 'node:util';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { claimantName } from '../../recipes/line/find-lines.ts';
 import { openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
@@ -20,10 +20,7 @@ ${URL_USAGE}`,
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
     const [prefix = '', ...more] = positionals;
     if (more.length > 0) {
-      throw new HoldfastError(
-        'invalid-argument',
-        'expected at most one prefix: holdfast ls [PREFIX]',
-      );
+      throw invalidArgument('expected at most one prefix: holdfast ls [PREFIX]');
     }
     await using hf = await openToRead(values);
     const lines = await readLocks(hf.engine, prefix);

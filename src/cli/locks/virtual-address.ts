@@ -6,7 +6,7 @@
 import { execFile } from 'node:child_process';
 import { isIP } from 'node:net';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Grant } from '../../recipes/grant.ts';
 
 export interface VirtualAddress {
@@ -39,7 +39,7 @@ export function parseVirtualAddress(text: string): VirtualAddress {
     return { address: `${ip}/${prefix}`, device };
   }
   const advice = `--address takes an address, its prefix length and a device in quotes: "10.0.0.1/24 dev eth0"`;
-  throw new HoldfastError('invalid-argument', `${advice}, not ${JSON.stringify(text)}`);
+  throw invalidArgument(`${advice}, not ${JSON.stringify(text)}`);
 }
 
 /**
@@ -53,7 +53,7 @@ export async function runWithAddresses<T>(
 ): Promise<T> {
   if (addresses.length > 0 && grant.session.ttlMs < TTL_MS_MIN) {
     const text = `--ttl: an address needs at least ${TTL_MS_MIN / 1_000}s`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   /** Serializes the changes, so that the removal is the last one. */
   let change = Promise.resolve();

@@ -1,12 +1,12 @@
 /** Explains why a command cannot be started. */
 import { accessSync, constants, existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 
 /** Checks a command that is started later. Errors: `invalid-argument` if it is certain that it cannot start. */
 export function checkCommand(program: string): void {
   const problem = findProblem(program);
-  if (problem) throw new HoldfastError('invalid-argument', `${program} ${problem}`);
+  if (problem) throw invalidArgument(`${program} ${problem}`);
 }
 
 /** Continues a sentence that begins with the program. `code` is the error of its start. */

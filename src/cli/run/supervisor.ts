@@ -8,7 +8,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Command } from '../command.ts';
 import { hasOtherMembers, signalSession } from './process-groups.ts';
 
@@ -76,7 +76,7 @@ class Supervisor {
   #cancelTimers = (): void => {};
 
   run(): Promise<number> {
-    if (!process.connected) throw new HoldfastError('invalid-argument', command.usage);
+    if (!process.connected) throw invalidArgument(command.usage);
     // `pkill -f holdfast` and `killall node` must miss this process, or it would assume that the command got the signal.
     process.title = 'lock-supervisor';
     // Signals to the group also reach this process, because it is a member.

@@ -1,7 +1,7 @@
 /** `holdfast cron`: runs commands on schedules, and shows and controls the schedules of running programs. */
 import { parseArgs } from 'node:util';
 import type { Client } from '../../client.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { describeAttempts, type ScheduleStatus } from '../../schedule/records.ts';
 import type { TickReport } from '../../schedule/state.ts';
 import { openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
@@ -126,7 +126,7 @@ ${URL_USAGE}`,
 };
 
 function usageError(message: string): HoldfastError {
-  return new HoldfastError('invalid-argument', `${message}: see holdfast cron --help`);
+  return invalidArgument(`${message}: see holdfast cron --help`);
 }
 
 /** Without `Z` or an offset, the result would depend on the zone of the machine. A day begins in UTC. */

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { systemClock } from '../../base/node/system.ts';
 import { holdfastMetrics } from '../../metrics.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { firstTickAfter } from '../../schedule/expression.ts';
 import { parseSettings, type ScheduleOptions } from '../../schedule/scheduler.ts';
 import type { Job } from '../../schedule/tick.ts';
@@ -61,7 +61,7 @@ export async function runSchedules(
   const entryOption = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
   if (file !== undefined && entryOption) {
     const text = `--${entryOption} does not apply to --file: write the options of each schedule in ${file}`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   const entries =
     file === undefined
@@ -133,7 +133,7 @@ function entryOf(
 ): Readonly<Record<string, Entry>> {
   if (more.length > 0 || cron === '' || command.length === 0) {
     const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   const timeZone = values['time-zone'];
   const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
@@ -153,10 +153,7 @@ function entryOf(
 function readEntries(file: string, argumentCount: number): Readonly<Record<string, Entry>> {
   const refuse = (why: string): never => {
     const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
-    throw new HoldfastError(
-      'invalid-argument',
-      `${file}: ${why}. Expected, for example, ${example}`,
-    );
+    throw invalidArgument(`${file}: ${why}. Expected, for example, ${example}`);
   };
   if (argumentCount > 0) refuse('with --file, the expressions and commands are in the file');
   let entries: Readonly<Record<string, Entry>>;
@@ -188,6 +185,6 @@ function checkedNextTickMs(name: string, { cron, command, ...options }: Entry): 
     return firstTickAfter(parseSettings(name, cron, options), systemClock.wall());
   } catch (error) {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
-    throw new HoldfastError('invalid-argument', `${name}: ${error.message}`);
+    throw invalidArgument(`${name}: ${error.message}`);
   }
 }

@@ -1,7 +1,7 @@
 /** Reads certificates, keys and revocation lists from files, and again when the files change. */
 import { createSecureContext, type TlsOptions } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { checkOptionDependencies } from '../command.ts';
 import { readFile } from '../read-file.ts';
 import { expiryWarnings, validityPeriods } from './certificate-expiry.ts';
@@ -102,10 +102,7 @@ export function followCertificates(
 function readCaFile(path: string): Buffer {
   const bytes = readFile(path);
   if (bytes.includes('CERTIFICATE-----')) return bytes;
-  throw new HoldfastError(
-    'invalid-argument',
-    `--client-ca: ${path} contains no certificate in PEM format`,
-  );
+  throw invalidArgument(`--client-ca: ${path} contains no certificate in PEM format`);
 }
 
 function fingerprint({ cert, key, ca, crl }: TlsOptions): string {

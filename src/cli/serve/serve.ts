@@ -6,7 +6,7 @@ import type { Engine } from '../../engine/contract.ts';
 import { pathOf } from '../../engine/directory-url.ts';
 import { ownerOf, ownerText } from '../../engine/file/owner.ts';
 import { isServer, storeInUse } from '../../engine/file/take-directory.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts';
 import { openEngine } from '../../open-engine.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
@@ -194,10 +194,7 @@ function serverOptions(settings: Values): Omit<ServeOptions, 'engine'> {
 
 function thresholdFrom({ 'log-level': word = 'info' }: Values): Threshold {
   if (Object.hasOwn(LEVELS, word)) return word as Threshold;
-  throw new HoldfastError(
-    'invalid-argument',
-    `a log level is one of ${Object.keys(LEVELS).join(', ')}, not ${word}`,
-  );
+  throw invalidArgument(`a log level is one of ${Object.keys(LEVELS).join(', ')}, not ${word}`);
 }
 
 function fromEnvironment(): Values {
@@ -213,10 +210,7 @@ function fromEnvironment(): Values {
 function isOn(name: string, value: string): boolean {
   if (/^(true|yes|on|1)$/i.test(value)) return true;
   if (/^(false|no|off|0)$/i.test(value)) return false;
-  throw new HoldfastError(
-    'invalid-argument',
-    `the setting for --${name} is true or false, not ${value}`,
-  );
+  throw invalidArgument(`the setting for --${name} is true or false, not ${value}`);
 }
 
 export function listenOn(value: string | undefined): NonNullable<ServeOptions['listen']> {
@@ -270,8 +264,7 @@ function storeOptions(url: string, settings: Values): Record<string, number> {
     const value = count(settings, name, least, most);
     if (value === undefined) continue;
     if (engines?.test(url) === false) {
-      throw new HoldfastError(
-        'invalid-argument',
+      throw invalidArgument(
         `--${name} cannot be set here: set it at the store that --engine names`,
       );
     }
@@ -291,8 +284,7 @@ function count(
   if (text === undefined) return undefined;
   const value = Number(text);
   if (/^\d{1,16}$/.test(String(text)) && value >= least && value <= most) return value;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `--${name} takes a whole number from ${least} to ${most}, not ${String(text).slice(0, 40)}`,
   );
 }

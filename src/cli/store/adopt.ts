@@ -1,7 +1,7 @@
 /** `holdfast adopt`: lets a new store replace a lost one. */
 import { parseArgs } from 'node:util';
 import { systemClock } from '../../base/node/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { eraByClock } from '../../model/new-history.ts';
 import { adoptAuthority } from '../../recipes/authority/authority-name.ts';
 import { type Command, eraOption, openExisting, printResult } from '../command.ts';
@@ -30,10 +30,7 @@ that was in use as --era-at-least.`,
     });
     const [store, name, ...more] = positionals;
     if (!store || !name || more.length > 0) {
-      throw new HoldfastError(
-        'invalid-argument',
-        'name the store and the authority: holdfast adopt STORE AUTHORITY',
-      );
+      throw invalidArgument('name the store and the authority: holdfast adopt STORE AUTHORITY');
     }
     const eraAtLeast = Math.max(eraOption(values), eraByClock(systemClock.wall()) + 1);
     await using engine = await openExisting(store);

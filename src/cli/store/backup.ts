@@ -3,7 +3,7 @@ import { parseArgs } from 'node:util';
 import { pathOf } from '../../engine/directory-url.ts';
 import { parseEtcdUrl } from '../../engine/etcd/config.ts';
 import { EtcdEngine } from '../../engine/etcd/engine.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts';
 import { type Command, isDirectory, printResult, serverUrl } from '../command.ts';
 import { saveFile } from '../save-file.ts';
@@ -27,10 +27,7 @@ See holdfast restore.`,
     });
     const [target, ...more] = positionals;
     if (!target || more.length > 0) {
-      throw new HoldfastError(
-        'invalid-argument',
-        'name the file to write: holdfast backup FILE [--from DIR]',
-      );
+      throw invalidArgument('name the file to write: holdfast backup FILE [--from DIR]');
     }
     const bytes = await saveFile(target, source(serverUrl(values.from)));
     const text = `${target}: ${bytes.toLocaleString('en-US')} bytes`;

@@ -1,7 +1,7 @@
 /** `holdfast copy`: copies a store to another one, with any engines. */
 import { parseArgs } from 'node:util';
 import { copy } from '../../engine/copy.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { type Command, openExisting, openPatiently, printResult } from '../command.ts';
 
 export const command: Command = {
@@ -24,7 +24,7 @@ programs that use the first store: if it changes during the copy, the copy fails
     });
     const [from, to, ...more] = positionals;
     if (!from || !to || more.length > 0) {
-      throw new HoldfastError('invalid-argument', 'name both stores: holdfast copy FROM TO');
+      throw invalidArgument('name both stores: holdfast copy FROM TO');
     }
     await using source = await openExisting(from);
     await using target = await openPatiently(to);

@@ -1,6 +1,6 @@
 /** `holdfast era`: shows the era of an authority, or raises it. */
 import { parseArgs } from 'node:util';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { openClient, openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 
@@ -25,7 +25,7 @@ ${URL_USAGE}`,
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
     if (positionals.length > 0) {
       const text = `unexpected ${JSON.stringify(positionals[0])}; did you mean --raise?`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     await using hf = await (values.raise ? openClient : openToRead)(values);
     const { header } = await hf.engine.status();

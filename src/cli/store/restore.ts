@@ -3,7 +3,7 @@ import { open } from 'node:fs/promises';
 import { parseArgs } from 'node:util';
 import { pathOf } from '../../engine/directory-url.ts';
 import { restore } from '../../engine/file/restore.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Command, eraOption, printResult } from '../command.ts';
 
 export const command: Command = {
@@ -27,10 +27,7 @@ era above every one that was in use as --era-at-least. The era of a token is tok
     });
     const [file, directory, ...more] = positionals;
     if (!file || !directory || more.length > 0) {
-      throw new HoldfastError(
-        'invalid-argument',
-        'name the backup and the directory: holdfast restore FILE DIR',
-      );
+      throw invalidArgument('name the backup and the directory: holdfast restore FILE DIR');
     }
     const path = pathOf(directory);
     const eraAtLeast = eraOption(values);

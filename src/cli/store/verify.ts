@@ -3,7 +3,7 @@ import { statSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { pathOf } from '../../engine/directory-url.ts';
 import { verifyStore } from '../../engine/file/verify.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { verifyProof } from '../../witness/verify.ts';
 import { type Command, checkOptionDependencies, printResult } from '../command.ts';
 import { readFile } from '../read-file.ts';
@@ -38,10 +38,7 @@ A proof is a file that shows that an entry is in a log. It is checked without a 
     const [place = './holdfast-data', ...more] = positionals;
     checkOptionDependencies(values, { content: 'policy' });
     if (more.length > 0) {
-      throw new HoldfastError(
-        'invalid-argument',
-        'name one directory or proof: holdfast verify DIR',
-      );
+      throw invalidArgument('name one directory or proof: holdfast verify DIR');
     }
     if (values.policy !== undefined) {
       verifyFile(place, values.policy, values);
@@ -49,7 +46,7 @@ A proof is a file that shows that an entry is in a log. It is checked without a 
     }
     if (statSync(place, { throwIfNoEntry: false })?.isFile()) {
       const text = `${place} is a file: to check a proof, say whom to trust with --policy FILE`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     const found = await verifyStore(pathOf(place));
     const facts = Object.entries(found).map(([name, value]) => `${name} ${value}`);

@@ -4,7 +4,7 @@ import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
 import type { Tracer } from '../../base/tracer.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { OnRetry } from '../contract.ts';
 
@@ -108,8 +108,7 @@ export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig
   }
   const match = /^(etcds?):\/\/(?:([^/]*)@)?([^/?#@]+)\/?$/.exec(url);
   if (!match) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `${JSON.stringify(url.replace(/\/\/.*@/s, '//…@'))} is not an etcd URL; write etcd://host:2379 or etcd://a:2379,b:2379,c:2379, and %2F for a slash in a password`,
     );
   }
@@ -128,7 +127,7 @@ function parseEndpoint(text: string): Endpoint {
   const port = Number(match?.[2] ?? DEFAULT_PORT);
   const host = match?.[1]?.replace(/^\[|\]$/g, '');
   if (!host || port < 1 || port > 65_535) {
-    throw new HoldfastError('invalid-argument', `${JSON.stringify(text)} is not host:port`);
+    throw invalidArgument(`${JSON.stringify(text)} is not host:port`);
   }
   return { host, port };
 }

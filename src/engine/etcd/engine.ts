@@ -8,7 +8,13 @@ import { abortable } from '../../base/abort.ts';
 import { compareBytes } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import { refProcess, systemClock, unrefProcess } from '../../base/node/system.ts';
-import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import {
+  abortError,
+  engineClosed,
+  HoldfastError,
+  invalidArgument,
+  withOutcome,
+} from '../../model/errors.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -229,13 +235,10 @@ export class EtcdEngine implements Engine {
     const start = this.#enter(signal);
     const { id = 0n, ttlMs } = request;
     if (!Number.isFinite(ttlMs)) {
-      throw new HoldfastError('invalid-argument', `a lease cannot live ${ttlMs} ms`);
+      throw invalidArgument(`a lease cannot live ${ttlMs} ms`);
     }
     if (id < 0n || id > LEASE_ID_MAX) {
-      throw new HoldfastError(
-        'invalid-argument',
-        `${id} is not a lease id: 1 to 2^63-1, or 0 for any`,
-      );
+      throw invalidArgument(`${id} is not a lease id: 1 to 2^63-1, or 0 for any`);
     }
     if (ttlMs > LEASE_TTL_MS_MAX) {
       throw new HoldfastError('lease-ttl-too-large', 'the lease would live too long');

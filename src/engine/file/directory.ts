@@ -3,7 +3,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { foreignOwnerAdvice, isOwnerInGroup, makeDirectory } from '../../base/node/directories.ts';
 import { sharedFileSystem } from '../../base/node/file-system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { ERA_FILE, readEraFile } from './era-file.ts';
 import { checkpointsIn, HARMLESS, segmentsIn } from './files.ts';
 
@@ -22,7 +22,7 @@ export function prepareDirectory(
   { create = true, allowFuse = false, isReplaced = false }: DirectoryOptions,
 ): void {
   if (path.includes('\0')) {
-    throw new HoldfastError('invalid-argument', 'the path of a store has a zero byte in it');
+    throw invalidArgument('the path of a store has a zero byte in it');
   }
   if (!existsSync(path)) {
     if (!create) throw notFound(path);

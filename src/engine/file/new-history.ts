@@ -1,6 +1,6 @@
 /** Begins a new history for data from a backup or a copied directory; see `model/new-history.ts`. */
 import type { Bytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { eraByClock, revisionByClock } from '../../model/new-history.ts';
 import { ERA_MAX } from '../../model/token.ts';
 import { restoredState } from '../../mvcc/backup.ts';
@@ -35,7 +35,7 @@ export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs
   const highest = Math.max(state.era, known.era);
   const era = Math.max(highest + (isClockBehind ? 1 : 0), eraByClock(wallMs));
   if (era > ERA_MAX) {
-    throw new HoldfastError('invalid-argument', `there is no era after ${ERA_MAX}`);
+    throw invalidArgument(`there is no era after ${ERA_MAX}`);
   }
   const next = restoredState(state, era, wallMs);
   table.put(STATE_KEY, encodeState(next));

@@ -19,7 +19,7 @@
  */
 
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { interval, type KeyRange } from '../../model/range.ts';
 import type {
   Compare,
@@ -155,7 +155,7 @@ function clampInt64(value: bigint): string {
  * Clamps a number to 2^53. This changes no result, because revisions, versions and counts are much smaller.
  */
 function clampNumber(value: number): number {
-  if (Number.isNaN(value)) throw new HoldfastError('invalid-argument', 'NaN is not a number here');
+  if (Number.isNaN(value)) throw invalidArgument('NaN is not a number here');
   return Math.max(-(2 ** 53), Math.min(2 ** 53, Math.trunc(value)));
 }
 

@@ -8,7 +8,7 @@
 import { abortable } from '../../base/abort.ts';
 import { type Clock, inBackground, sleep, waitAtMost } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
-import { abortError, engineClosed, HoldfastError } from '../../model/errors.ts';
+import { abortError, engineClosed, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -343,7 +343,7 @@ export class PostgresEngine implements Engine {
 
   #grantedTtl(ttlMs: number): number {
     if (!Number.isFinite(ttlMs)) {
-      throw new HoldfastError('invalid-argument', `a lease cannot live ${ttlMs} ms`);
+      throw invalidArgument(`a lease cannot live ${ttlMs} ms`);
     }
     if (ttlMs > LEASE_TTL_MS_MAX) {
       const message = `a time to live of ${ttlMs} ms is beyond ${LEASE_TTL_MS_MAX} ms`;
@@ -434,9 +434,9 @@ function valueBytes(request: TxnRequest): number {
 
 function clamp(revision: Revision): number {
   if (Number.isInteger(revision)) return Math.max(-1, Math.min(2 ** 53, revision));
-  throw new HoldfastError('invalid-argument', `${revision} is not a revision`);
+  throw invalidArgument(`${revision} is not a revision`);
 }
 
 function notAnEra(era: number): HoldfastError {
-  return new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
+  return invalidArgument(`era ${era} is not in 0..${ERA_MAX}`);
 }

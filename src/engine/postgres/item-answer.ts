@@ -1,5 +1,5 @@
 /** The answer of the database to one request, and the errors for its refusals. */
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Json, ResultJson } from './encode.ts';
 import type { Reply } from './request-batcher.ts';
 import { TXN_BYTES_MAX } from './weigh.ts';
@@ -50,8 +50,7 @@ export function accept(reply: Reply<ItemAnswer>, json: Json): Reply<ItemAnswer> 
         'the space alarm is on: delete, compact, then disarm the alarm',
       );
     case 'too-large':
-      throw new HoldfastError(
-        'invalid-argument',
+      throw invalidArgument(
         `a transaction that writes or is nested may read and delete ${TXN_BYTES_MAX} bytes, about 100,000 short keys: ` +
           'delete smaller ranges, and read in another request',
       );

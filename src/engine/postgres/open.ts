@@ -5,7 +5,7 @@ import { type Clock, sleep } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { ownerAdvice } from '../../base/schema-owner.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { type Driver, type PgPool, pgDriver } from './driver.ts';
@@ -143,19 +143,18 @@ function checkUrl(Client: PgModule['Client'], connectionString: string): void {
   } catch (error) {
     // The error has no `cause`, because that may contain the password.
     const text = `cannot use the PostgreSQL URL (${(error as Error).message}): check the files that it names, and percent-encode / # ? and % in a password`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
 }
 
 function driverOf({ pool, direct }: PostgresConnection): Driver {
   if (typeof pool?.connect !== 'function') {
-    throw new HoldfastError('invalid-argument', 'pool: expected a Pool of the package "pg"');
+    throw invalidArgument('pool: expected a Pool of the package "pg"');
   }
   const listener = direct === true ? pool : direct || undefined;
   for (const each of [pool, listener]) if (each) requireConnectionTimeout(each);
   if (listener === pool && pool.options?.max === 1) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       'direct: LISTEN would take the only connection of this pool: set its max to 2 or more, or give another pool',
     );
   }
@@ -168,8 +167,7 @@ function driverOf({ pool, direct }: PostgresConnection): Driver {
  */
 function requireConnectionTimeout(pool: PgPool): void {
   if (!pool.options || (pool.options.connectionTimeoutMillis ?? 0) > 0) return;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     'this pool would wait for ever for a server that does not answer: create it with ' +
       'new Pool({ connectionTimeoutMillis: 5_000, … })',
   );

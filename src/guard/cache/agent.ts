@@ -21,7 +21,7 @@ import { unescape as decode } from 'node:querystring';
 import { toHex } from '../../base/bytes.ts';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
@@ -108,7 +108,7 @@ export class CacheAgent {
     this.#marks = marks;
     this.#options = options;
     if (serviceAddress(options.origin).protocol !== 'http:') {
-      throw new HoldfastError('invalid-argument', 'origin: expected an address with http://');
+      throw invalidArgument('origin: expected an address with http://');
     }
   }
 
@@ -314,7 +314,7 @@ export class CacheAgent {
 function checkCaches(caches: readonly CacheTarget[]): void {
   if (Array.isArray(caches) && caches.every((cache) => typeof cache?.purge === 'function')) return;
   const text = "caches: expected a list such as [varnishCache('http://127.0.0.1:6081')]";
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** Normalizes a path, so that the floor of a page applies to all its usual spellings. */
@@ -336,11 +336,11 @@ export function purgeablePath(target: string): string {
   const path = pagePath(target);
   const shown = JSON.stringify(target.slice(0, 200));
   if (!path.startsWith('/')) {
-    throw new HoldfastError('invalid-argument', `${shown} is not a path: begin it with a slash`);
+    throw invalidArgument(`${shown} is not a path: begin it with a slash`);
   }
   if (canBePurged(path) && !hasQuery(target)) return path;
   const text = `caches store nothing for the path ${shown}, so it needs no purge: it has a query, is longer than ${NAME_LENGTH_MAX} characters, or has others than letters, digits and _ - . : @ ~`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /**
@@ -358,7 +358,7 @@ function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor < grant.token)
     return Object.assign(grant, { token: floor, order: Number.MAX_SAFE_INTEGER });
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Sends a purge to the cache agents of several regions, and names the caches that have not confirmed it. */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
@@ -55,7 +55,7 @@ export async function purgeRegions(
 ): Promise<readonly UnconfirmedCache[]> {
   checkOptions(options, { withinMs: 'number', floor: true, clock: true });
   if (typeof grant !== 'string' || !/^[\x20-\x7e]+$/.test(grant)) {
-    throw new HoldfastError('invalid-argument', 'grant: expected the text String(grant)');
+    throw invalidArgument('grant: expected the text String(grant)');
   }
   if (options.floor !== undefined) parseToken(options.floor);
   const path = encodeURI(purgeablePath(target));
@@ -63,7 +63,7 @@ export async function purgeRegions(
     serviceAddress(url);
     if (caches.length > 0) continue;
     // Without a list of caches, a failed purge would look confirmed.
-    throw new HoldfastError('invalid-argument', `caches: name those of the region "${name}"`);
+    throw invalidArgument(`caches: name those of the region "${name}"`);
   }
   const purges = regions.map(async (region) => {
     const url = new URL(path, region.url);
@@ -124,7 +124,7 @@ async function purgeOnce(
     const isFinal = response.status < 500 && type?.startsWith('urn:holdfast:');
     const text = `the cache agent at ${url.origin} answered ${response.status}: ${body.slice(0, 500)}`;
     const error = isFinal
-      ? new HoldfastError('invalid-argument', text)
+      ? invalidArgument(text)
       : new HoldfastError('unavailable', text, { outcome: 'unknown' });
     return { caches: named, error };
   } catch (cause) {

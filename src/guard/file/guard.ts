@@ -19,7 +19,7 @@ import { syncDirectory } from '../../base/node/directories.ts';
 import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
@@ -166,7 +166,7 @@ export class FencedDirectory {
     if (!Array.isArray(changes)) {
       const text =
         "commit(grant, changes): expected a list such as [{ type: 'write', path, data }]";
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     // A copy, because the caller may reuse the list for its next commit.
     const own = changes.map((change) => ({ ...change }));
@@ -281,7 +281,7 @@ export class FencedDirectory {
     // Otherwise two spellings of the name of one file would have two locks.
     if (this.#ignoresCase && hasLockForEach(this.#lock) && path !== foldCase(path)) {
       const text = `this disk ignores case, so ${path} and ${foldCase(path)} are one file: use the latter name`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     return lockOfPath(this.#lock, path);
   }
@@ -298,7 +298,7 @@ export class FencedDirectory {
       throw fileError(cause, path);
     }
     const text = `${path} is a link, a folder or a device: the guard changes plain files only`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
 
   /** Marks belong to locks, not to files. */

@@ -2,7 +2,7 @@
  * The lock that a guard of files or objects declares. It is stored beside the marks, because two guards with different
  * locks would each admit a holder.
  */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkPlaceholders, type GuardOptions, hasLockForEach, lockOf } from './guard-options.ts';
 
@@ -17,8 +17,7 @@ export function declaredLock({ lock, kind = 'lock' }: GuardOptions, place: strin
     checkPlaceholders({ lock });
     return { lock, kind };
   }
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `say which lock protects ${place}: lock: 'orders/{name}' for one each, or lock: 'orders' for all`,
   );
 }
@@ -27,8 +26,7 @@ export function declaredLock({ lock, kind = 'lock' }: GuardOptions, place: strin
 export function ensureSameLock(stored: unknown, declared: DeclaredLock, place: string): void {
   const { lock, kind } = stored as DeclaredLock;
   if (lock === declared.lock && kind === declared.kind) return;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `${place} is protected by the ${kind} "${lock}", not by the ${declared.kind} "${declared.lock}": open it with the same lock everywhere`,
   );
 }
@@ -40,5 +38,5 @@ export function ensureSameLock(stored: unknown, declared: DeclaredLock, place: s
 export function lockOfPath(declared: DeclaredLock, path: string): string {
   const name = path.replace(/(?<=[^/])\.[^./]*$/, '');
   if (name !== '' || !hasLockForEach(declared)) return lockOf(declared, name).lock;
-  throw new HoldfastError('invalid-argument', `name the file: its lock is "${declared.lock}"`);
+  throw invalidArgument(`name the file: its lock is "${declared.lock}"`);
 }

@@ -5,7 +5,7 @@
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { Attributes, Span } from '../../base/tracer.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { orderOfHolder } from '../../model/grant.ts';
 import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { formatToken, type Token } from '../../model/token.ts';
@@ -105,7 +105,7 @@ export class GrantVerifier {
     const { kind = 'lock' } = this.#options;
     if ((kind === 'semaphore') === (slot !== undefined)) return;
     const expected = slot === undefined ? 'the number of a permit' : `nothing for a ${kind}`;
-    throw new HoldfastError('invalid-argument', `slot: expected ${expected}, got ${slot}`);
+    throw invalidArgument(`slot: expected ${expected}, got ${slot}`);
   }
 
   /** Calls the hook, and ends the span. */
@@ -236,21 +236,17 @@ function shorten(holder: string | undefined): string | undefined {
 
 function checkResource(resource: string): void {
   if (typeof resource !== 'string') {
-    throw new HoldfastError(
-      'invalid-argument',
-      `resource: expected a name, got ${typeof resource}`,
-    );
+    throw invalidArgument(`resource: expected a name, got ${typeof resource}`);
   }
   checkLength(resource);
   if (!resource.startsWith(RESERVED)) return;
   const text = `${JSON.stringify(resource)}: names that begin with ${RESERVED} are reserved for the marks of locks`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function checkLength(resource: string): void {
   if (resource.length > 0 && resource.length <= NAME_LENGTH_MAX) return;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `the name of a resource has 1 to ${NAME_LENGTH_MAX} characters, not ${resource.length}`,
   );
 }

@@ -1,7 +1,7 @@
 /** The options that all guards have in common. */
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
@@ -96,14 +96,14 @@ export function checkGuardOptions<T extends GuardOptions>(
   const { kind = 'lock' } = options;
   if (Object.hasOwn(KINDS, kind)) return;
   const text = `kind: expected ${Object.keys(KINDS).join(', ')}, got ${JSON.stringify(kind)}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function checkSealRule(rule: SealRule): void {
   checkOptions(rule, SEAL_RULE);
   if (rule.keys?.verifiers) return;
   const text = 'seal.keys: expected the result of `sealKeySet(…)` or of `await fetchSealKeys(…)`';
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /**
@@ -113,7 +113,7 @@ function checkSealRule(rule: SealRule): void {
 export function refuseSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources: string): void {
   if (kind !== 'semaphore') return;
   const text = `a semaphore cannot protect ${resources}, because its holders overwrite each other: use a lock`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 const NAME = '{name}';
@@ -131,7 +131,7 @@ export function checkPlaceholders({ lock = NAME }: Pick<GuardOptions, 'lock'>): 
   const [unknown] = lock.match(/\$\{\w*\}/) ?? lock.replaceAll(NAME, '').match(/\{\w*\}/) ?? [];
   if (unknown === undefined) return;
   const text = `lock: ${unknown} in "${lock}" is not known; write {name} for the name of the resource`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** Whether each resource has a lock of its own. */

@@ -8,7 +8,7 @@
 import type { IncomingHttpHeaders } from 'node:http';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { HoldfastError, type Outcome } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { parseToken } from '../../model/token.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
@@ -125,7 +125,7 @@ function headersOf(request: RequestWithHeaders): IncomingHttpHeaders {
   const headers = request?.headers;
   if (typeof headers !== 'object') {
     const text = 'expected a request with `headers` (with Hono, write `c.req.raw`)';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   return isFetchHeaders(headers) ? Object.fromEntries(headers) : headers;
 }
@@ -178,7 +178,7 @@ function withUnknownOutcome(error: unknown): unknown {
 export function checkResource(name: unknown): void {
   if (typeof name === 'string' && !GAP.test(name)) return;
   const text = `expected the name of a resource, got ${JSON.stringify(name)}: a route parameter is missing or empty`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** Returns the grant that a request carries. */

@@ -6,7 +6,7 @@
  */
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 
 export type Headers = Record<string, string | string[]>;
 
@@ -101,7 +101,7 @@ const HEADERS_MAX = 1_000;
 /** Errors: `invalid-argument`. */
 export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   if (request.rawHeaders.length >= 2 * HEADERS_MAX) {
-    throw new HoldfastError('invalid-argument', `the request has ${HEADERS_MAX} headers or more`);
+    throw invalidArgument(`the request has ${HEADERS_MAX} headers or more`);
   }
   const headers = endToEndHeaders(request);
   for (const name of Object.keys(headers)) {
@@ -109,14 +109,14 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   }
   const { method = '', headers: received, httpVersion } = request;
   if (httpVersion === '1.1' && received.host === undefined) {
-    throw new HoldfastError('invalid-argument', 'the header `Host` is missing');
+    throw invalidArgument('the header `Host` is missing');
   }
   checkOrigin(headers);
   const coding = received['transfer-encoding'];
   const hasBody = coding !== undefined || Number(received['content-length'] ?? 0) > 0;
   if (hasBody && SAFE_METHODS.includes(method)) {
     const text = `a ${method} with a body is not forwarded, because many services do not read it: send a POST`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   if (coding === undefined) {
     // Otherwise Node.js would send an empty body in chunks, which not all services read.
@@ -125,7 +125,7 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   }
   if (coding.trim().toLowerCase() !== 'chunked') {
     const text = `the transfer coding ${JSON.stringify(coding)} is not supported: send "chunked"`;
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   // The length is unknown, so the body is forwarded in chunks.
   delete headers['content-length'];
@@ -136,7 +136,7 @@ function checkOrigin(headers: Headers): void {
   for (const [name, pattern] of Object.entries(ORIGIN_HEADERS)) {
     const value = headers[name];
     if (value === undefined || pattern.test(String(value))) continue;
-    throw new HoldfastError('invalid-argument', `the header \`${name}\` is not valid`);
+    throw invalidArgument(`the header \`${name}\` is not valid`);
   }
 }
 

@@ -5,7 +5,7 @@
  * in the protection.
  */
 import { type IncomingMessage, METHODS } from 'node:http';
-import { HoldfastError } from '../../model/errors.ts';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { checkResource } from './guard.ts';
@@ -68,8 +68,7 @@ export class RouteTable {
     if (destination === undefined) return target;
     const overwritten = this.#find('PUT', String(destination));
     if (overwritten?.resource === target?.resource) return target;
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `the path of the request belongs to ${nameOf(target)}, and its header Destination to ${nameOf(overwritten)}: write to the destination with PUT, under its own grant`,
     );
   }
@@ -88,8 +87,7 @@ export class RouteTable {
     const isSame = (one?: Target): boolean =>
       nameIn(one) === nameIn(target) && one?.rule === target?.rule;
     if (others.every(isSame)) return target;
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `the path ${JSON.stringify(paths[0])} can be read in several ways, which are different resources: send it in the letter case of its route, without encoded slashes, and without a slash at its end`,
     );
   }
@@ -97,7 +95,7 @@ export class RouteTable {
 
 function refuse({ input }: RegExpExecArray): never {
   const text = `no route is for this method and the path ${JSON.stringify(input)}: add one, or the option \`resource\` for all other paths`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function nameOf(target: Target | undefined): string {
@@ -181,7 +179,7 @@ function checkRoute(route: HttpRoute): HttpRoute {
 }
 
 function invalidRoute(problem: string): HoldfastError {
-  return new HoldfastError('invalid-argument', `a route of the HTTP guard: ${problem}`);
+  return invalidArgument(`a route of the HTTP guard: ${problem}`);
 }
 
 /** Adds a flag to the pattern. Removes `g` and `y`, with which a match would depend on the previous request. */

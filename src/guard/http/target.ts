@@ -5,7 +5,7 @@
  * twice, or takes `//x` for a host. So guards decide only about plain paths, which all services read alike.
  */
 import { unescape as decode } from 'node:querystring';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 
 /** Scheme and host of an absolute target. Services disagree on where the path begins if the host has other characters. */
 const ORIGIN = /^https?:\/\/([\w.-]+|\[[\da-f:.]+\])(:\d+)?(?=\/)/i;
@@ -25,14 +25,11 @@ const PLAIN = /^(\/(?! )[\p{L}\p{M}0-9_.:@~ -]+(?<![ .]))*\/?$/u;
  */
 export function serviceAddress(text: string): URL {
   if (!/^https?:\/\//i.test(text) || !URL.canParse(text)) {
-    throw new HoldfastError('invalid-argument', 'expected an address such as http://HOST:PORT');
+    throw invalidArgument('expected an address such as http://HOST:PORT');
   }
   const url = new URL(text);
   if (url.pathname === '/' && url.search === '') return url;
-  throw new HoldfastError(
-    'invalid-argument',
-    `${text} has a path, but requests keep their own: give only ${url.origin}`,
-  );
+  throw invalidArgument(`${text} has a path, but requests keep their own: give only ${url.origin}`);
 }
 
 /** Returns the target without scheme and host, as a service behind a proxy receives it. */
@@ -60,8 +57,7 @@ export function pathReadings(target: string): readonly string[] {
     const slashesKept = decode(sent.replace(/%2f/gi, '%252F'));
     return [...new Set([path, slashesKept].map(withoutLastSlash))];
   }
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `the path ${JSON.stringify(sent.slice(0, 200))} can be read in several ways: use only letters, digits and _ - . : @ ~ between its slashes, or spaces, no dot or space at an end, and no escapes for A-Z or 0-9`,
   );
 }

@@ -2,7 +2,7 @@
  * Stores marks for resources that cannot keep them: HTTP services, devices and caches. Such a guard raises the mark
  * durably *before* the effect begins, so the mark is never behind the effects.
  */
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { orderOfHolder } from '../../model/grant.ts';
 import { NO_MARK } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
@@ -33,7 +33,7 @@ export interface MarkStore {
 export function checkMarkStore(marks: MarkStore): void {
   if (typeof marks?.raise === 'function') return;
   const text = `marks: expected a store such as FileMarks.open('./marks'), got ${JSON.stringify(marks)}`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** Access to the stored marks while one is raised. */

@@ -7,7 +7,7 @@ import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 export interface ObjectStoreOptions {
   /** The address of the bucket: `https://s3.eu-central-1.amazonaws.com/bucket`. */
@@ -56,7 +56,7 @@ export class ObjectStore {
   constructor(options: ObjectStoreOptions) {
     if (!/^https?:\/\//i.test(options.url) || !URL.canParse(options.url)) {
       const text = 'store.url: expected the address of a bucket, with https:// or http://';
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     this.#options = options;
   }
@@ -105,7 +105,7 @@ export class ObjectStore {
     const segments = key.split('/');
     if (!segments.every(isPlainSegment)) {
       const text = `${JSON.stringify(key)} is not the name of an object: a segment is empty, "." or "..", or has a backslash or a control character`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     const path = segments.map(encodeURIComponent).join('/');
     return new Request(`${url.replace(/\/$/, '')}/${path}`, {
@@ -204,7 +204,7 @@ export function awsSigner(credentials: AwsCredentials): (request: Request) => Pr
   const { accessKeyId, secretAccessKey, sessionToken, region } = credentials;
   if (!accessKeyId || !secretAccessKey || !region) {
     const text = 'awsSigner needs accessKeyId, secretAccessKey and region';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   const clock = credentials.clock ?? systemClock;
   return async (request) => {

@@ -10,7 +10,7 @@
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { formatToken, parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
@@ -130,7 +130,7 @@ export class ObjectGuard {
   ): Promise<void> {
     checkOptions(options, { rule: true });
     if (typeof data !== 'string' && !ArrayBuffer.isView(data)) {
-      throw new HoldfastError('invalid-argument', 'data: expected text or bytes');
+      throw invalidArgument('data: expected text or bytes');
     }
     const rule = checkRule(options.rule);
     const grant = await this.#verify(as, name);
@@ -193,7 +193,7 @@ export class ObjectGuard {
   #verify(as: PresentedGrant, name: string): Promise<VerifiedGrant> {
     if (name.startsWith(this.#prefix)) {
       const text = `the guard keeps its own objects below ${this.#prefix}`;
-      throw new HoldfastError('invalid-argument', text);
+      throw invalidArgument(text);
     }
     return this.#verifier.verify(as, name, { lock: lockOfPath(this.#lock, name) });
   }

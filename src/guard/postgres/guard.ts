@@ -9,7 +9,7 @@
  * so a forgotten grant is an error. Nothing is stored in the session.
  */
 import { ownerAdvice } from '../../base/schema-owner.ts';
-import { type ErrorCode, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { type ErrorCode, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import { orderOfHolder } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { formatToken, parseToken, type Token } from '../../model/token.ts';
@@ -262,7 +262,7 @@ function admission(
 function checkLock(lock: string | undefined): void {
   if (!lock || !/\{\w*\}/.test(lock)) return;
   const text = `lock: "${lock}" is no single lock: declare the lock of each row with protectTable, and leave this option out`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 const WRONG_RIGHTS =

@@ -2,7 +2,7 @@
  * Runs SQL in the user's own transaction, with any of the common drivers. No driver is imported: each is recognised by
  * its methods.
  */
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 export type Row = Readonly<Record<string, unknown>>;
 export type QueryFunction = (text: string, params: readonly unknown[]) => Promise<readonly Row[]>;
@@ -50,8 +50,7 @@ export function queryOf(target: Transaction): QueryFunction {
   if (typeof target === 'function') {
     return async (text, params) => rowsOf(await (target as AnyQuery)(text, [...params]));
   }
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     'pass a transaction of pg, postgres.js, Kysely or PGlite, or a function that runs a query',
   );
 }
@@ -67,8 +66,7 @@ export function ensureTransaction(target: Transaction): void {
   const plainKysely = isTransaction === false;
   const plainPostgresJs = typeof begin === 'function';
   if (!pgPool && !plainKysely && !plainPostgresJs) return;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     'pass the client of your transaction, not the pool: the token must be admitted in the same ' +
       'transaction as the writes',
   );
@@ -104,8 +102,5 @@ export function endedError(): HoldfastError {
 function rowsOf(result: unknown): readonly Row[] {
   const rows = Array.isArray(result) ? result : (result as { rows?: unknown } | undefined)?.rows;
   if (Array.isArray(rows)) return rows as readonly Row[];
-  throw new HoldfastError(
-    'invalid-argument',
-    'the query function must return rows, or an object with `rows`',
-  );
+  throw invalidArgument('the query function must return rows, or an object with `rows`');
 }

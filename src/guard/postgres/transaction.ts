@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { runOnKysely } from './kysely.ts';
 import { endedError, queryOf, type Transaction } from './query.ts';
 
@@ -77,7 +77,7 @@ export async function runTransaction<D extends Database, T>(
     });
   }
   if (idleMsMax !== undefined) {
-    throw new HoldfastError('invalid-argument', '`idleMsMax` needs a pool of pg');
+    throw invalidArgument('`idleMsMax` needs a pool of pg');
   }
   if (typeof it.begin === 'function') {
     return await runOnPostgresJs(database as PostgresJs, work);
@@ -89,8 +89,7 @@ export async function runTransaction<D extends Database, T>(
     const run = (tx: Any): Promise<T> => runThenCheck(tx, () => runOnPgLite(tx, work));
     return await (database as PgLite).transaction(run);
   }
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     'expected a pool of pg, the sql of postgres.js, Kysely, or something with a method `transaction`. In a transaction of your own, call `admit`',
   );
 }
@@ -243,7 +242,7 @@ function refuseQuery(refusal: HoldfastError, args: readonly Any[]): unknown {
 function refuseRelease(): never {
   const text =
     '`release` and `end` are not allowed here: the guard returns the connection to the pool when the work has ended';
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 /** postgres.js passes a separate `sql` to the work of a savepoint. */
@@ -279,7 +278,7 @@ function readFirst(query: Any, path: string, send: (query: Any) => void): unknow
 
 function controlError(text: string): HoldfastError {
   const advice = `${JSON.stringify(text.trim().slice(0, 40))} is not allowed here: the guard has begun this transaction, and commits it when the work returns. Use a savepoint, or run this after the transaction`;
-  return new HoldfastError('invalid-argument', advice);
+  return invalidArgument(advice);
 }
 
 /** Begins, sets the limits and reads the id in one message, to save round trips. */
@@ -289,7 +288,7 @@ function beginSql(idleMsMax: number): string {
     return `begin; set local idle_in_transaction_session_timeout = ${idleMsMax};
       set local tcp_user_timeout = ${idleMsMax}; ${TRANSACTION_ID}`;
   }
-  throw new HoldfastError('invalid-argument', 'idleMsMax: expected whole milliseconds below 2^31');
+  throw invalidArgument('idleMsMax: expected whole milliseconds below 2^31');
 }
 
 async function runOnPool<T>(

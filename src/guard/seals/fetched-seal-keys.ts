@@ -9,7 +9,7 @@ import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { keyIdOf } from '../../model/seal.ts';
 import { type PublicSealKey, readSealKeys, SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
@@ -68,11 +68,10 @@ export async function fetchSealKeys(
 function keysAddress(url: string, insecure: boolean): URL {
   const address = URL.canParse(url) ? new URL(url) : undefined;
   if (!address || !/^https?:$/.test(address.protocol)) {
-    throw new HoldfastError('invalid-argument', `${JSON.stringify(url)} is not an http address`);
+    throw invalidArgument(`${JSON.stringify(url)} is not an http address`);
   }
   if (address.protocol === 'http:' && !LOOPBACK.test(address.hostname) && !insecure) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `keys from ${address.host} over plain HTTP could be forged: use https, or set \`insecure\``,
     );
   }
@@ -163,7 +162,7 @@ export class FetchedSealKeys implements SealKeySet {
         throw new HoldfastError('unavailable', `it answered with status ${response.status}`);
       }
       const body = await readBody(response, timeout.signal, DOCUMENT_BYTES_MAX);
-      if (!body) throw new HoldfastError('invalid-argument', 'this is too long for a set of keys');
+      if (!body) throw invalidArgument('this is too long for a set of keys');
       const { verifiers } = sealKeySet(readSealKeys(text(body)));
       return { verifiers, maxAgeMs: maxAgeOf(response.headers.get('cache-control')) };
     } finally {

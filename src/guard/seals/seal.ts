@@ -4,7 +4,7 @@
  */
 import { createPrivateKey, createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
 import { generateEd25519 } from '../../base/node/ed25519.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
   isKeyId,
   readSeal,
@@ -39,7 +39,7 @@ export function sealKeySet(keys: readonly SealKey[]): SealKeySet {
   let signer: SealKeySet['signer'];
   for (const { id, public: x, secret: d } of keys) {
     if (!isKeyId(id)) {
-      throw new HoldfastError('invalid-argument', `${JSON.stringify(id)} is not a key id`);
+      throw invalidArgument(`${JSON.stringify(id)} is not a key id`);
     }
     try {
       const jwk = { kty: 'OKP', crv: 'Ed25519', x };
@@ -56,7 +56,7 @@ export function sealKeySet(keys: readonly SealKey[]): SealKeySet {
 
 /** For other authorities and for tests. A Holdfast server seals its tokens itself. */
 export function sealToken({ signer }: SealKeySet, claims: SealClaims): string {
-  if (!signer) throw new HoldfastError('invalid-argument', 'no key of this set can sign');
+  if (!signer) throw invalidArgument('no key of this set can sign');
   return writeSeal(claims, signer.id, (signed) => sign(null, signed, signer.key));
 }
 

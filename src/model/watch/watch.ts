@@ -1,5 +1,5 @@
 /** Watches: events in the order of their revisions. The events of one revision always come together. */
-import { HoldfastError } from '../errors.ts';
+import { type HoldfastError, invalidArgument } from '../errors.ts';
 import { type Interval, interval, isEmptyInterval, type KeyRange } from '../range.ts';
 import type { Header, KeyValue, Revision } from '../transaction.ts';
 
@@ -33,7 +33,7 @@ export function watchedInterval(request: WatchRequest): Interval {
 /** The reason why no engine creates this watch, if there is one. */
 export function refusalOfWatch(request: WatchRequest): HoldfastError | undefined {
   if (!isEmptyInterval(watchedInterval(request))) return undefined;
-  return new HoldfastError('invalid-argument', 'the range to watch is empty');
+  return invalidArgument('the range to watch is empty');
 }
 
 export interface WatchBatch {

@@ -1,6 +1,6 @@
 /** Limits how much one request changes, because all other requests wait for it. */
 import type { Bytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 /** The largest change in one revision, including the former values. The log stores it in one record. */
 const BYTES_MAX = 64 * 1024 * 1024;
@@ -69,24 +69,21 @@ export function writtenBytes(stored: Bytes, record: Bytes | undefined): number {
 }
 
 function tooMuchChanged(bytesMax: number): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
+  return invalidArgument(
     `one request may change at most ${KEYS_MAX} keys and write at most ${bytesMax} bytes, former ` +
       'values included: change them in parts, such as smaller ranges',
   );
 }
 
 function readsBesideLargeChange(): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
+  return invalidArgument(
     `a transaction that changes more than ${UNDONE_KEYS_MAX} keys, or replaces more than ${UNDONE_BYTES_MAX} bytes, ` +
       'may read only one range: read the others in another request',
   );
 }
 
 function tooMuchKept(bytesMax: number): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
+  return invalidArgument(
     `the puts of one request may have values of at most ${bytesMax} bytes, including those that ignoreValue ` +
       'keeps: change the keys in several requests',
   );

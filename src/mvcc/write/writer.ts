@@ -8,7 +8,7 @@
 import { copyBytes } from '../../base/allocate.ts';
 import { type Bytes, EMPTY, equalBytes } from '../../base/bytes.ts';
 import type { LeaseKeys } from '../../engine/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
   contains,
   type Interval,
@@ -484,8 +484,7 @@ function leaseOf(record: Bytes | undefined): LeaseId {
 }
 
 function tooMuchCompared(): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
+  return invalidArgument(
     `a transaction that writes may compare at most ${COMPARED_KEYS_MAX} keys in ranges, and ${COMPARED_BYTES_MAX} ` +
       'bytes of their values: compare smaller ranges, or a single key that each writer of the range also changes',
   );

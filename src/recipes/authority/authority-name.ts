@@ -8,7 +8,7 @@
  */
 import { text, toHex, utf8 } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { AUTHORITY_KEY } from '../../model/own-keys.ts';
 import type { Header, Operation, RangeOperation } from '../../model/transaction.ts';
 import { withTimeout } from '../call/interruption.ts';
@@ -74,8 +74,7 @@ export async function adoptAuthority(
   eraAtLeast: number,
 ): Promise<Header> {
   if (!NAME.test(name)) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `${JSON.stringify(name)} is not the name of an authority: take it from the guard's error message`,
     );
   }

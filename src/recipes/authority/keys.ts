@@ -10,7 +10,7 @@
  */
 import { allocate } from '../../base/allocate.ts';
 import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { LeaseId } from '../../model/transaction.ts';
@@ -35,8 +35,7 @@ export function checkName(name: string, namespace: string): string {
     // The keys of a lock begin with its name and a slash.
     !isReservedName(`${namespace}${name}/`);
   if (isValid) return name;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `${JSON.stringify(name)} is not a name: expected 1 to ${NAME_LENGTH_MAX} characters of well-formed text with the namespace, without a slash at either end, and without "${RESERVED}"`,
   );
 }
@@ -45,7 +44,7 @@ export function checkName(name: string, namespace: string): string {
 export function toBytes(given: string | Bytes): Bytes {
   if (typeof given === 'string') return utf8(given);
   if (given instanceof Uint8Array) return given;
-  throw new HoldfastError('invalid-argument', `expected text or bytes, got ${given}`);
+  throw invalidArgument(`expected text or bytes, got ${given}`);
 }
 
 /** The prefix of all claims on a lock or an election. */
@@ -104,7 +103,7 @@ function escapeName(name: string): string {
   try {
     return encodeURIComponent(name);
   } catch {
-    throw new HoldfastError('invalid-argument', 'a name must be well-formed text');
+    throw invalidArgument('a name must be well-formed text');
   }
 }
 

@@ -1,5 +1,5 @@
 /** Parses durations. */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 
 /** Milliseconds, or text such as `'250ms'`, `'15s'`, `'2m'`, `'1h'`, `'7d'`. */
 export type Duration = number | string;
@@ -21,7 +21,7 @@ export function parseDuration(duration: Duration, what: string): number {
     ? 'a number with its unit, such as "500ms", "15s", "5m" or "1h"'
     : 'milliseconds, or text such as "15s"';
   const got = isText ? JSON.stringify(duration) : duration;
-  throw new HoldfastError('invalid-argument', `${what}: expected ${expected}, got ${got}`);
+  throw invalidArgument(`${what}: expected ${expected}, got ${got}`);
 }
 
 /** Like `parseDuration`, but refuses a bare number between 0 and `unitRequiredBelowMs`: the caller probably meant seconds. */
@@ -33,7 +33,7 @@ export function parseDurationStrict(
   const ms = parseDuration(duration, what);
   if (typeof duration === 'string' || ms === 0 || ms >= unitRequiredBelowMs) return ms;
   const text = `${what}: ${ms} means ${ms} ms; write '${ms}s' for seconds or '${ms}ms' for milliseconds`;
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }
 
 function parseText(duration: string): number | undefined {

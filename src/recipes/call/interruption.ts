@@ -6,7 +6,7 @@
  */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
 import { type Duration, parseDuration } from './duration.ts';
 
@@ -25,7 +25,7 @@ export const WAIT_OPTIONS: OptionNames<WaitOptions> = { wait: true, signal: true
 /** Errors: `invalid-argument`. */
 export function checkSignal(signal: AbortSignal | undefined): void {
   if (!signal || typeof signal.addEventListener === 'function') return;
-  throw new HoldfastError('invalid-argument', 'signal: expected an AbortSignal');
+  throw invalidArgument('signal: expected an AbortSignal');
 }
 
 /** The time that the authority has to answer a call that does not wait for other holders. */

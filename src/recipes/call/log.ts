@@ -1,5 +1,5 @@
 /** The log of a client. It shows why a process waits, and why sessions ended. */
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
 export type LogFields = Readonly<Record<string, unknown>>;
@@ -46,13 +46,13 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
   if (!target) return warnOnce();
   if (typeof target !== 'function' && typeof target.warn !== 'function') {
     const text = 'log: expected a function (level, message, fields) => …, or a logger such as pino';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   // A winston logger has the same method names, but takes the message first.
   if ('transports' in target) {
     const text =
       'log: for winston, pass (level, message, fields) => logger.log(level, message, fields)';
-    throw new HoldfastError('invalid-argument', text);
+    throw invalidArgument(text);
   }
   return (level, message, fields) => {
     try {

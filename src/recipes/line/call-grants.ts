@@ -4,7 +4,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
-import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { ClientContext } from '../call/context.ts';
 import type { Grant } from '../grant.ts';
 import type { Line } from './line.ts';
@@ -88,5 +88,5 @@ export async function runWithGrant<G extends Grant, T>(
 export function checkWork(work: unknown): void {
   if (typeof work === 'function') return;
   const text = 'expected the work, a function, as the first argument, and the options after it';
-  throw new HoldfastError('invalid-argument', text);
+  throw invalidArgument(text);
 }

@@ -2,7 +2,7 @@
 import { type Bytes, binaryString, utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type LeaseInfo, leaseHex } from '../../model/lease.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
@@ -160,7 +160,7 @@ export function forceRelease(
 ): Promise<boolean> {
   if (typeof options?.reason !== 'string') {
     const text = 'forceRelease({ reason }): give the reason, which the holder gets with its error';
-    return Promise.reject(new HoldfastError('invalid-argument', text));
+    return Promise.reject(invalidArgument(text));
   }
   const release = (interruption: Interruption): Promise<boolean> =>
     releaseFirst(context, prefix, options, interruption);

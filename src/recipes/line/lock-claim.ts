@@ -6,7 +6,7 @@
  * them. It waits only for older claims. So claims on several locks cannot deadlock with each other.
  */
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
-import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { GrantKind } from '../../model/grant.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { OptionNames } from '../../model/options.ts';
@@ -95,7 +95,7 @@ export function withAcquireLimits<T>(
 
 function tryWithWaitError(): HoldfastError {
   const text = 'wait: this call never waits for the lock; use acquire({ wait }) to wait for a time';
-  return new HoldfastError('invalid-argument', text);
+  return invalidArgument(text);
 }
 
 /** Reports the loss of the session to `onWait`. */

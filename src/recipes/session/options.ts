@@ -1,5 +1,5 @@
 /** The options of a session, and their defaults. */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Identity } from '../authority/authority.ts';
 import type { Duration } from '../call/duration.ts';
 import type { Log } from '../call/log.ts';
@@ -29,5 +29,5 @@ const DRIFT_DEFAULT = 0.05;
 export function validateDrift(options: SessionOptions): number {
   const drift = options.drift ?? DRIFT_DEFAULT;
   if (drift >= 0 && drift < 0.5) return drift;
-  throw new HoldfastError('invalid-argument', 'drift: expected a fraction from 0 to below 0.5');
+  throw invalidArgument('drift: expected a fraction from 0 to below 0.5');
 }

@@ -8,7 +8,12 @@
 
 import { backOff } from '../../base/backoff.ts';
 import { UnorderedSet } from '../../base/collections/unordered-set.ts';
-import { HoldfastError, type LossReason, withOutcome } from '../../model/errors.ts';
+import {
+  HoldfastError,
+  invalidArgument,
+  type LossReason,
+  withOutcome,
+} from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { Header, LeaseId, Operation, TxnResult } from '../../model/transaction.ts';
 import {
@@ -119,7 +124,7 @@ export class Session implements AsyncDisposable {
   /** Tries once, for at most half of the TTL. Errors: `unavailable`. */
   static async open(authority: Authority, options: SessionOptions): Promise<Session> {
     const ttlMs = parseDuration(options.ttl ?? TTL_MS_DEFAULT, 'ttl');
-    if (ttlMs <= 0) throw new HoldfastError('invalid-argument', 'ttl: must be more than 0');
+    if (ttlMs <= 0) throw invalidArgument('ttl: must be more than 0');
     validateDrift(options);
     const opened = await openLease(authority, ttlMs, options.log);
     return new Session(authority, options, opened, await options.startWatchdog?.());

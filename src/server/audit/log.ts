@@ -29,7 +29,7 @@ import {
   UNKNOWN_ACTOR,
   writeEntry,
 } from '../../model/audit/entry.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { prefixEnd } from '../../model/range.ts';
 import type { Header } from '../../model/transaction.ts';
 import type { MakeTxnAddition, TxnAddition } from './txn-addition.ts';
@@ -185,10 +185,7 @@ export class AuditLog {
     const { first, seq } = stored.head;
     if (before <= first || before > seq + 1) {
       const here = seq === 0 ? 'no entries' : `entries ${first} to ${seq}`;
-      throw new HoldfastError(
-        'invalid-argument',
-        `cannot prune the audit log before entry ${before}: it has ${here}`,
-      );
+      throw invalidArgument(`cannot prune the audit log before entry ${before}: it has ${here}`);
     }
     const [last] = await this.entries(before - 1, 1);
     if (last?.seq !== before - 1) throw damaged();

@@ -1,6 +1,6 @@
 /** etcd's Lock and Election recipes on any engine. The server waits on behalf of the client. */
 import type { Bytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../model/transaction.ts';
@@ -35,10 +35,7 @@ export function lock(
 export async function unlock(engine: ScheduledEngine, key: Bytes): Promise<Header> {
   const lease = leaseOf(key);
   if (lease === undefined) {
-    throw new HoldfastError(
-      'invalid-argument',
-      'not the key of a lock: expected <name>/<lease in hex>',
-    );
+    throw invalidArgument('not the key of a lock: expected <name>/<lease in hex>');
   }
   const { header } = await engine.txn({
     compare: [{ key, target: 'lease', result: '=', value: lease }],

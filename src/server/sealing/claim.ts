@@ -6,7 +6,7 @@
  * that accepted it too early would reject the holder.
  */
 import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { makeToken, type Token } from '../../model/token.ts';
@@ -82,10 +82,7 @@ function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
   const prefix = key.subarray(0, slash + 1);
   const named = slash > 0 ? leaseOfClaim(prefix, key) : undefined;
   if (named === undefined || named === 0n) {
-    throw new HoldfastError(
-      'invalid-argument',
-      'not the key of a lock or an election: expected <name>/<lease in hex>',
-    );
+    throw invalidArgument('not the key of a lock or an election: expected <name>/<lease in hex>');
   }
   // Check the name before the lease, because the slot in the key of a permit looks like a lease.
   const resource = resourceOf(key.subarray(0, slash));
@@ -102,14 +99,12 @@ function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
 function resourceOf(name: Bytes): string {
   const resource = text(name);
   if (!equalBytes(utf8(resource), name) || resource.length > NAME_LENGTH_MAX) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be sealed`,
     );
   }
   if (isReservedName(resource)) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       'only locks and elections can be sealed, not permits or read-write locks',
     );
   }

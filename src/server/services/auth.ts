@@ -1,5 +1,5 @@
 /** The Auth service: users, roles and logins. The rules are in `access/users.ts`. */
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { LAST_TOKEN_HEADER } from '../../model/last-token.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import type { Permission as WirePermission } from '../../wire/messages/gen/auth.ts';
@@ -147,8 +147,7 @@ export function authService(backend: Backend): Handler[] {
 }
 
 function needsAccessControl(): HoldfastError {
-  return new HoldfastError(
-    'invalid-argument',
+  return invalidArgument(
     'other machines can reach this server, and only access control keeps them out: to turn it off, ' +
       'restart the server with --insecure, with client certificates (--client-ca), or on 127.0.0.1',
   );
@@ -206,10 +205,7 @@ async function newUser(backend: Backend, request: AuthUserAddRequest): Promise<u
 function validPassword(backend: Backend, password: string): string {
   const lengthMin = backend.options.passwordLengthMin ?? PASSWORD_LENGTH_MIN;
   if (password.length >= lengthMin && password.length <= PASSWORD_LENGTH_MAX) return password;
-  throw new HoldfastError(
-    'invalid-argument',
-    `a password must have ${lengthMin} to ${PASSWORD_LENGTH_MAX} characters`,
-  );
+  throw invalidArgument(`a password must have ${lengthMin} to ${PASSWORD_LENGTH_MAX} characters`);
 }
 
 function permissionToModel({ permType, key, rangeEnd }: WirePermission): Permission {

@@ -1,5 +1,5 @@
 /** The Lock and Election services. */
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
 import type { LeaseId } from '../../model/transaction.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
@@ -50,7 +50,7 @@ function electionService(backend: Backend, leases: ConnectionLeases): Handler[] 
     call: Call,
   ): { readonly own: elections.LeaderKey; readonly view: ScheduledEngine } => {
     if (!own) {
-      throw new HoldfastError('invalid-argument', '"leader" field must be provided');
+      throw invalidArgument('"leader" field must be provided');
     }
     // Read permission is required, too, because the outcome reveals the create revision of the key.
     return { own, view: backend.authorizedView(call, readAndWrite({ key: own.key })) };

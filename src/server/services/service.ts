@@ -2,7 +2,7 @@
  * How services are written: one function per method, with decoded messages. The functions do not
  * depend on the transport, which is gRPC or the JSON gateway.
  */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { ReadVersion } from '../../wire/grpc/response-cache.ts';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
@@ -61,5 +61,5 @@ export function stream<M extends Method>(
 /** Returns the request of a server stream. Errors: `invalid-argument`. */
 export async function singleRequest<T>(requests: AsyncIterable<T>): Promise<T> {
   for await (const request of requests) return request;
-  throw new HoldfastError('invalid-argument', 'the call has no message: send one request');
+  throw invalidArgument('the call has no message: send one request');
 }

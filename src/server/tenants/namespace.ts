@@ -6,7 +6,7 @@
  */
 import { type Bytes, concatBytes, escapedLength, startsWith } from '../../base/bytes.ts';
 import type { CallOptions, Engine, LeaseKeys, TxnOptions } from '../../engine/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../../model/lease.ts';
 import { isSingle, type KeyRange, prefixEnd } from '../../model/range.ts';
 import type {
@@ -174,8 +174,7 @@ export class PublicNamespace extends Namespace {
 
   storedKey(key: Bytes): Bytes {
     if (this.owns(key)) return key;
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       'keys that begin with a zero byte are reserved for the server; choose another key',
     );
   }

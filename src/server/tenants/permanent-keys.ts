@@ -5,7 +5,7 @@
  * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
  */
 import { equalBytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../../model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../model/range.ts';
@@ -56,8 +56,7 @@ function keepInOne(operation: Operation): Operation {
   if (operation.type === 'txn') return keepIn(operation);
   if (operation.type === 'delete') return deleteAround(operation);
   if (operation.type === 'put' && changesPermanentKey(operation)) {
-    throw new HoldfastError(
-      'invalid-argument',
+    throw invalidArgument(
       'the server keeps its era and its name under these keys: raise the era with raiseEra, and set a name without a lease, of at most 64 bytes',
     );
   }

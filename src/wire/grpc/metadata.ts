@@ -1,5 +1,5 @@
 /** gRPC metadata: the custom headers of a call. Binary values (names that end in `-bin`) are not supported. */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Header } from '../http2/headers.ts';
 
 /** The values are printable ASCII. */
@@ -24,6 +24,6 @@ export function metadataFields(metadata: Metadata): Header[] {
     const trimmed = value.trim();
     if (NAME.test(name) && !RESERVED.has(name) && VALUE.test(trimmed)) return [name, trimmed];
     const problem = `${JSON.stringify(name)} is not a valid name for metadata, or its value is not printable ASCII`;
-    throw new HoldfastError('invalid-argument', problem);
+    throw invalidArgument(problem);
   });
 }

@@ -1,5 +1,5 @@
 /** The request headers of a gRPC call: parsed by the server, built by the client. */
-import { HoldfastError } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { type Header, type HeaderList, headerValue } from '../http2/headers.ts';
 import { INTERNAL, type RpcStatus, UNIMPLEMENTED } from '../messages/status.ts';
 import { type Metadata, metadataFields } from './metadata.ts';
@@ -87,7 +87,7 @@ export interface ClientHead {
 /** The request headers of a call. The list is frozen, so that its encoding can be cached. */
 export function clientHeaders(head: ClientHead): HeaderList {
   if (!head.path.startsWith('/')) {
-    throw new HoldfastError('invalid-argument', `${JSON.stringify(head.path)} is not a gRPC path`);
+    throw invalidArgument(`${JSON.stringify(head.path)} is not a gRPC path`);
   }
   return frozen([
     [':method', 'POST'],

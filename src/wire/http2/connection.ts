@@ -22,7 +22,7 @@
  */
 
 import { type Bytes, EMPTY, utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { EarlyFlush } from './early-flush.ts';
 import {
   CANCEL,
@@ -430,7 +430,7 @@ export class Connection {
   #checkOutgoing(headers: HeaderList): void {
     if (this.#sender.encoder.knows(headers)) return;
     const problem = outgoingProblem(headers);
-    if (problem) throw new HoldfastError('invalid-argument', `invalid headers: ${problem}`);
+    if (problem) throw invalidArgument(`invalid headers: ${problem}`);
   }
 
   /** Calls `onOutput`, at most once until the next `takeOutput`. */

@@ -7,7 +7,7 @@
  * authorization checks exactly what the caller sent.
  */
 import { EMPTY } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { LEASE_ID_MAX } from '../../model/lease.ts';
 import { REVISION_MAX } from '../../model/token.ts';
 import type {
@@ -263,7 +263,7 @@ function compareToModel(compare: WireCompare): Compare {
   const result = COMPARE_RESULTS[compare.result];
   const target = COMPARE_TARGETS[compare.target];
   if (result === undefined || target === undefined) {
-    throw new HoldfastError('invalid-argument', 'a comparison has an unknown target or result');
+    throw invalidArgument('a comparison has an unknown target or result');
   }
   const value = comparedValue(compare, target);
   return { key: compare.key, end: compare.rangeEnd, result, target, value } as Compare;

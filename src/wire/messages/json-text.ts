@@ -5,7 +5,7 @@
  * `__proto__`, and does not limit the depth. Here numbers keep their text, and objects are Maps.
  */
 import type { Bytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { GatheredBytes } from './gathered-bytes.ts';
 import { tooManyFields } from './reader.ts';
 
@@ -31,7 +31,7 @@ const JSON_DEPTH_MAX = 100;
 const NAME_LENGTH_MAX = 1_024;
 
 function malformed(problem: string, at: number): HoldfastError {
-  return new HoldfastError('invalid-argument', `malformed JSON: ${problem} at ${at}`);
+  return invalidArgument(`malformed JSON: ${problem} at ${at}`);
 }
 
 const NUMBER = /-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?/y;
@@ -191,7 +191,7 @@ export function decodeJsonBytes(bytes: Bytes): string {
   try {
     return strictDecoder.decode(bytes);
   } catch {
-    throw new HoldfastError('invalid-argument', 'malformed JSON: not UTF-8');
+    throw invalidArgument('malformed JSON: not UTF-8');
   }
 }
 
@@ -242,7 +242,7 @@ export class JsonObjectSplitter {
       const byte = chunk[i]!;
       if (this.#depth === 0) {
         if (byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09) continue;
-        if (byte !== OPEN) throw new HoldfastError('invalid-argument', 'expected a JSON object');
+        if (byte !== OPEN) throw invalidArgument('expected a JSON object');
         this.#depth = 1;
         start = i;
       } else if (this.#closes(byte)) {
@@ -257,7 +257,7 @@ export class JsonObjectSplitter {
   /** Call this at the end of the body. Throws if an object is incomplete. */
   end(): void {
     if (this.#depth > 0) {
-      throw new HoldfastError('invalid-argument', 'the body ended within a JSON object');
+      throw invalidArgument('the body ended within a JSON object');
     }
   }
 

@@ -7,7 +7,7 @@
  * field. Unknown fields are ignored. Malformed input throws `invalid-argument`.
  */
 import { type Bytes, binaryString, decodeBase64 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { EnumType, Field, MessageType } from './descriptor.ts';
 import { JsonNumber, type JsonValue, parseJson } from './json-text.ts';
 import { isLong } from './parts.ts';
@@ -151,7 +151,7 @@ function fieldsOf(type: MessageType<object>): ReadonlyMap<string, Field> {
 }
 
 function wrong(path: string, expected: string): HoldfastError {
-  return new HoldfastError('invalid-argument', `${path}: expected ${expected}`);
+  return invalidArgument(`${path}: expected ${expected}`);
 }
 
 function messageIn(type: MessageType<object>, value: JsonValue, path: string): object {

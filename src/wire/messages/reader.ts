@@ -8,7 +8,7 @@
  */
 import { copyBytes } from '../../base/allocate.ts';
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 const DEPTH_MAX = 100;
 const NO_LIMIT = 2 ** 30;
@@ -43,7 +43,7 @@ const cachedHigh = new Uint32Array(CACHE_SIZE);
 const cached: bigint[] = new Array(CACHE_SIZE).fill(0n);
 
 function malformed(problem: string): HoldfastError {
-  return new HoldfastError('invalid-argument', `malformed message: ${problem}`);
+  return invalidArgument(`malformed message: ${problem}`);
 }
 
 /**

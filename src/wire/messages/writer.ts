@@ -5,7 +5,7 @@
  * Finished messages are views of a shared buffer. Their bytes are never overwritten.
  */
 import type { Bytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { split, splitHigh, splitLow } from './reader.ts';
 
 const SLAB_BYTES = 65_536;
@@ -185,5 +185,5 @@ export class Writer {
 }
 
 function unsafe(value: number): HoldfastError {
-  return new HoldfastError('invalid-argument', `${value} is not an integer that fits in 64 bits`);
+  return invalidArgument(`${value} is not an integer that fits in 64 bits`);
 }

@@ -1,6 +1,6 @@
 /** Reads and raises the era of the cluster, and repeats requests that fail because the era was raised. */
 
-import { HoldfastError } from '../../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { ERA_KEY } from '../../../model/own-keys.ts';
 import { ERA_MAX } from '../../../model/token.ts';
 import type {
@@ -84,7 +84,7 @@ export class Eras {
     await this.readEnd().catch(() => {});
     const wanted = Math.max(era, this.#history.eraWanted);
     if (!Number.isInteger(era) || era < 0 || wanted > ERA_MAX) {
-      throw new HoldfastError('invalid-argument', `era ${wanted} is not in 0..${ERA_MAX}`);
+      throw invalidArgument(`era ${wanted} is not in 0..${ERA_MAX}`);
     }
     if (!this.#history.serverSendsEra) return this.#raiseKey(wanted, signal);
     const { header } = await this.#channel.unary(

@@ -11,7 +11,7 @@
  * when it opens, so its database user does not need the right to create tables.
  */
 import { untrustedOwner } from '../../../base/schema-owner.ts';
-import { HoldfastError } from '../../../model/errors.ts';
+import { invalidArgument } from '../../../model/errors.ts';
 import { procedures } from './procedures.ts';
 import { queries } from './queries.ts';
 
@@ -55,8 +55,7 @@ insert into ${s}.meta
 /** Accepts only names that need no quoting, and that are short enough for derived names. */
 export function checkSchema(name: string): string {
   if (/^[a-z_][a-z0-9_]{0,40}$/.test(name) && !name.startsWith('pg_')) return name;
-  throw new HoldfastError(
-    'invalid-argument',
+  throw invalidArgument(
     `"${name.slice(0, 60)}" cannot be a schema: lower-case letters, digits and _, at most 41`,
   );
 }

@@ -9,7 +9,7 @@ import type { Bytes } from '../../../base/bytes.ts';
 import type { Clock } from '../../../base/clock.ts';
 import { AsyncQueue } from '../../../base/collections/queue.ts';
 import { type Deferred, deferred } from '../../../base/deferred.ts';
-import { HoldfastError } from '../../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { Connection } from '../../http2/connection.ts';
 import { CANCEL, ENHANCE_YOUR_CALM, errorName, REFUSED_STREAM } from '../../http2/errors.ts';
 import { type HeaderList, outgoingProblem } from '../../http2/headers.ts';
@@ -262,7 +262,7 @@ export class ClientSession {
       );
     }
     const problem = outgoingProblem(headers);
-    if (problem) throw new HoldfastError('invalid-argument', problem);
+    if (problem) throw invalidArgument(problem);
     this.#queue.push(call);
     return call;
   }
