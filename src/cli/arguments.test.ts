@@ -3,12 +3,19 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
+import { failed, runCommand } from '../../test/support/commands.ts';
+import { hostAndPort } from './address.ts';
 import { command as audit } from './audit/audit.ts';
+import { command as witness } from './audit/witness.ts';
+import { command as completion } from './completion.ts';
+import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
+import { command as cron } from './schedules/cron.ts';
 import { command as backup } from './store/backup.ts';
 import { command as restore } from './store/restore.ts';
 import { command as verify } from './store/verify.ts';
+import { suggest } from './suggestion.ts';
 
 test.each([
   ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],
@@ -48,4 +55,53 @@ test('a log is verified from a file or from a server', async () => {
 
 test.each([[sealKeys], [audit], [guard]])('an unknown verb is refused', async (command) => {
   await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
+});
+
+test.each([
+  ['--limit takes a number, not ten', audit, 'list --limit ten'],
+  ['--expect takes SEQ:HASH, not 5', audit, 'verify --expect 5'],
+  ['name one file', audit, 'export'],
+  ['name one file', audit, 'export a b'],
+  ['with --before SEQ', audit, 'prune'],
+  ['name one directory', audit, 'certify a b'],
+  ['--prove has no effect without --save', audit, 'certify a --prove 1'],
+  ['--save has no effect without --prove', audit, 'certify a --save b'],
+  ['--prove has no effect without --policy', audit, 'certify a --prove 1 --save b'],
+  ['name one directory', witness, 'a b'],
+  ['say what to sign', witness, 'a'],
+  ['--share has no effect without --seal-keys', witness, 'a --share b'],
+  ['deal FILE --save DIR', witness, 'deal a'],
+  ['deal FILE --save DIR', witness, 'deal a b --save c'],
+  ['name the shell: bash, zsh, fish', completion, 'toString'],
+  ['name the shell: bash, zsh, fish', completion, 'bash zsh'],
+  ['with the name of a schedule', cron, 'ls billing'],
+  ['with the name of a schedule', cron, 'pause'],
+  ['with the name of a schedule', cron, 'pause a b'],
+  ['the name and two dates', cron, 'backfill billing 2027-01-01'],
+  ['--limit takes a whole number from 1', cron, 'history billing --limit 0'],
+])('wrong arguments get the message "%s" (%#)', async (text, command, line) => {
+  expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
+});
+
+test('an address has a port up to 65535, and may have a host', () => {
+  expect(hostAndPort('listen', '65535')).toStrictEqual({ port: 65_535 });
+  expect(hostAndPort('listen', ':80')).toStrictEqual({ port: 80 });
+  expect(hostAndPort('listen', '[::1]:80')).toEqual({ host: '::1', port: 80 });
+  for (const wrong of ['65536', 'host', '::1:80']) {
+    expect(() => hostAndPort('listen', wrong)).toThrow(`--listen takes HOST:PORT, not ${wrong}`);
+  }
+});
+
+test.each([
+  ['rnu', 'run'],
+  ['urn', 'run'],
+  ['ru', 'run'],
+  ['runn', 'run'],
+  ['ran', 'run'],
+  ['releas', 'release'],
+  ['rxx', undefined],
+  ['', undefined],
+])('for the word "%s" the suggestion is %s', (given, meant) => {
+  const hint = meant ? ` (did you mean "${meant}"?)` : '';
+  expect(suggest(given, ['relays', 'release', 'run'])).toBe(hint);
 });

@@ -5,7 +5,11 @@ import { expect, test, vi } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { startEtcd } from '../../../test/servers/etcd.ts';
 import { MAIN, serving } from '../../../test/servers/holdfast.ts';
+import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { EXIT } from '../exit-codes.ts';
+import { command as role } from './role.ts';
+import { command as tenant } from './tenant.ts';
+import { command as user } from './user.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
@@ -83,4 +87,68 @@ test.skipIf(!installed('etcd'))('users and roles of etcd are managed', async () 
   } finally {
     await etcd.stop();
   }
+});
+
+test('the rights of a role are granted and revoked, for a key and for a prefix', async () => {
+  const { run } = await serveMemory();
+  await run(role, 'add', 'orders');
+  await run(role, 'grant', 'orders', 'read', 'a');
+  await run(role, 'grant', 'orders', 'write', 'b/', '--prefix');
+  expect(await run(role, 'show', 'orders')).toEqual(printed('read a\nwrite b/ b0\n'));
+  expect(await run(role, 'revoke', 'orders', 'b/', '--prefix')).toEqual(printed());
+  expect(await run(role, 'show', 'orders')).toEqual(printed('read a\n'));
+  expect(await run(role)).toEqual(printed('orders\n'));
+  expect(await run(role, 'rm', 'orders')).toEqual(printed());
+  expect(await run(role, 'ls', '--json')).toEqual(printed('[]\n'));
+});
+
+test('a user loses a role, and is removed', async () => {
+  const { run, url } = await serveMemory();
+  await runCommand(user, ['add', 'ann', '--url', url], 'secret');
+  await run(role, 'add', 'orders');
+  await run(user, 'grant', 'ann', 'orders');
+  const shown = printed('[{"name":"ann","roles":["orders"]}]\n');
+  expect(await run(user, 'show', 'ann', '--json')).toEqual(shown);
+  expect(await run(user, 'revoke', 'ann', 'orders')).toEqual(printed());
+  expect(await run(user, 'ls')).toEqual(printed('ann\n'));
+  expect(await run(user, 'rm', 'ann')).toEqual(printed());
+  expect(await run(user, 'ls')).toEqual(printed());
+});
+
+test('a changed password logs in, without the line end of its file', async () => {
+  const { run, url } = await serveMemory();
+  await runCommand(user, ['add', 'root', '--url', url], 'old');
+  await runCommand(user, ['password', 'root', '--url', url], 'new\r\n');
+  await run(user, 'grant', 'root', 'root');
+  await run(user, 'auth-enable');
+  const root = ['--url', url.replace('//', '//root:new@')];
+  expect(await runCommand(user, ['auth', ...root])).toEqual(printed('true\n'));
+  expect(await runCommand(user, ['auth-disable', ...root])).toEqual(printed());
+  expect(await run(user, 'auth', '--json')).toEqual(printed('[{"auth":false}]\n'));
+});
+
+test('a second tenant is added, and a tenant shows only its own users', async () => {
+  const { run, url } = await serveMemory();
+  for (const name of ['acme2', 'acme']) {
+    expect(await runCommand(tenant, ['add', name, '--url', url], 'secret')).toEqual(printed());
+  }
+  expect(await run(tenant, 'ls')).toEqual(printed('acme\nacme2\n'));
+  expect(await run(tenant, 'show', 'acme')).toEqual(printed('acme/admin tenant-admin\n'));
+  expect((await run(role, 'show', 'tenant-admin')).out).toMatch(/^readwrite /);
+});
+
+test.each([
+  ['write holdfast user grant USER ROLE', user, ['grant', 'ann']],
+  ['write holdfast user rm USER', user, ['rm', 'ann', 'bob']],
+  ['write holdfast role add ROLE', role, ['add', '']],
+  ['one of read, write, readwrite, not "all"', role, ['grant', 'orders', 'all', 'a']],
+  ['has no slash', tenant, ['add', 'a/b']],
+])('wrong arguments get the message "%s"', async (text, command, args) => {
+  const { run } = await serveMemory();
+  expect(await run(command, ...args)).toEqual(failed(EXIT.usage, text));
+});
+
+test('a directory has no users', async () => {
+  const refused = failed(EXIT.unavailable, 'only a server has users');
+  expect(await runCommand(user, ['ls', '--url', './locks'])).toEqual(refused);
 });

@@ -78,6 +78,12 @@ test('list shows the newest entries, or those from a given one', async () => {
   ]);
   expect((await on('--from', '1', '--limit', '1')).out).toContain('user.add  root  done');
   expect(JSON.parse((await on('list', '--limit', '1', '--json')).out)).toMatchObject({ seq: 5 });
+  const page = await on('list', '--from', '2', '--limit', '2');
+  expect(page.out.split('\n')).toEqual([
+    expect.stringMatching(/^2 {2}20\S+Z {2}era 0 {2}-@\S+ {2}user\.add {2}ann {2}done$/),
+    expect.stringMatching(/^3 /),
+  ]);
+  expect(await on('list', '--from', '99')).toEqual({ code: 0, out: '' });
 });
 
 test('verify accepts a former head, for a server and for an export', async () => {
@@ -165,4 +171,11 @@ test('a store from a backup shows its new era, and does not contain later heads 
   } finally {
     await copy.stop();
   }
+});
+
+test('certify refuses a log whose entries were pruned before they were certified', async () => {
+  await on('prune', '--before', '3');
+  await expect(on('certify', file('log'), '--name', 'example.com/audit')).rejects.toThrow(
+    'the entries from 1 to 2 were pruned',
+  );
 });

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPgBouncer, startPostgres } from '../../../test/servers/postgres.ts';
+import { runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { connect } from '../../client.ts';
 import { FencedDirectory } from '../../guard/file/index.ts';
 import { EXIT } from '../exit-codes.ts';
@@ -97,4 +98,35 @@ test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognize
     await bouncer.stop();
     await server.stop();
   }
+});
+
+test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
+  const clock = { beforeMs: 100_000, afterMs: 100_500, precisionMs: 1_000 };
+  const states = [96_999, 97_000, 102_500, 102_501].map(
+    (serverMs) => checkClock({ ...clock, serverMs }).state,
+  );
+  expect(states).toEqual(['warning', 'ok', 'ok', 'warning']);
+  expect(checkDisk('/x', 2 ** 30)).toMatchObject({ state: 'ok', text: '1.0 GiB are free at /x' });
+  expect(checkDisk('/x', 2 ** 30 - 1).state).toBe('warning');
+});
+
+test('without --json the advice follows the table', async () => {
+  const { out } = await runCommand(command, ['--url', join(home, 'missing')]);
+  expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: no lock can be .*\n$/);
+});
+
+test('a directory without marks gets a warning, which is not a fault', async () => {
+  const { url } = await serveMemory();
+  const { code, findings } = await doctor('--url', url, '--guard', home);
+  const text = `${home} has no marks of a guard`;
+  expect(find(findings, 'guard')).toMatchObject({ state: 'warning', text });
+  expect(find(findings, 'store')).toBeUndefined();
+  expect(code).toBe(0);
+});
+
+test('a token without the name of an authority is compared with those of any store', () => {
+  const fresh = { token: 5n, authorityName: 'a' };
+  expect(compareWithGuard('x', [{ token: 9n }], fresh).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9n, authority: 'b' }], { token: 5n }).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9n, authority: 'b' }], fresh).state).toBe('warning');
 });

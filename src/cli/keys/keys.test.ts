@@ -1,15 +1,21 @@
-/** Runs the commands for keys as processes. */
+/** Runs the commands for keys, as processes and in the process of the test. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { MAIN } from '../../../test/servers/holdfast.ts';
+import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
+import { utf8 } from '../../base/bytes.ts';
 import { type Client, connect } from '../../client.ts';
 import { eventually } from '../../testing/waiting.ts';
 import { EXIT } from '../exit-codes.ts';
+import { command as del } from './del.ts';
+import { command as get } from './get.ts';
+import { command as put } from './put.ts';
+import { command as watch } from './watch.ts';
 
 interface Ran {
   readonly code: number | null;
@@ -85,9 +91,11 @@ test('a prefix is deleted in one revision, and a watch prints each change', asyn
   const env = { ...process.env, HOLDFAST_URL: directory };
   const { header } = await owner.engine.status();
   const from = String(header.revision + 1);
-  const watch = spawn(process.execPath, [MAIN, 'watch', 'w/', '--prefix', '--from', from], { env });
+  const watcher = spawn(process.execPath, [MAIN, 'watch', 'w/', '--prefix', '--from', from], {
+    env,
+  });
   let changes = '';
-  watch.stdout.on('data', (part) => (changes += part));
+  watcher.stdout.on('data', (part) => (changes += part));
   try {
     for (const name of ['w/a', 'w/b']) await holdfast(['put', name, '1']);
     const { out } = await holdfast(['del', 'w/', '--prefix', '--json']);
@@ -95,9 +103,9 @@ test('a prefix is deleted in one revision, and a watch prints each change', asyn
     const expected = 'put\tw/a\t1\nput\tw/b\t1\ndelete\tw/a\ndelete\tw/b\n';
     await eventually(() => changes === expected, 'all changes', 50_000);
   } finally {
-    watch.kill('SIGINT');
+    watcher.kill('SIGINT');
   }
-  expect(await new Promise((resolve) => watch.once('close', resolve))).toBe(0);
+  expect(await new Promise((resolve) => watcher.once('close', resolve))).toBe(0);
 });
 
 test('the era is shown, and raised only on request', async () => {
@@ -115,4 +123,76 @@ test('a cooldown begins once, until it is broken', async () => {
   await holdfast(['break', 'reminders/42', '--reason', 'send it again']);
   expect(await said(...cooldown, '--json')).toBe('{"first":true}\n');
   expect(await holdfast(['cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
+});
+
+test('put reports its revision, and del the number of deleted keys', async () => {
+  const { run, engine } = await serveMemory();
+  for (const key of ['a', 'ab']) await run(put, key, '1');
+  const { out } = await run(put, 'ac', '2', '--json');
+  expect(JSON.parse(out)).toEqual({ revision: (await engine.status()).header.revision });
+  expect(await run(del, 'a')).toEqual({ code: 0, out: '', said: 'holdfast: deleted 1 key\n' });
+  expect(await run(get, 'a', '--prefix')).toEqual(printed('ab\t1\nac\t2\n'));
+  expect((await run(del, 'a', '--prefix')).said).toBe('holdfast: deleted 2 keys\n');
+});
+
+test('get prints each of more than a thousand keys once', async () => {
+  const { run, engine } = await serveMemory();
+  const names = Array.from({ length: 1_001 }, (_, i) => `k/${1_000 + i}`);
+  for (let i = 0; i < names.length; i += 100) {
+    const keys = names.slice(i, i + 100).map((name) => utf8(name));
+    await engine.txn({ success: keys.map((key) => ({ type: 'put', key, value: utf8('v') })) });
+  }
+  const lines = names.map((name) => `${name}\tv\n`);
+  expect(await run(get, 'k/', '--prefix')).toEqual(printed(lines.join('')));
+});
+
+test('JSON has the lease, keeps a byte order mark, and shows binary data in hexadecimal', async () => {
+  const { run, engine } = await serveMemory();
+  const { id } = await engine.grantLease({ ttlMs: 600_000 });
+  const {
+    header: { revision },
+  } = await engine.txn({
+    success: [
+      { type: 'put', key: utf8('a'), value: Uint8Array.of(0xff, 0), lease: id },
+      { type: 'put', key: Uint8Array.of(0x61, 0xff), value: utf8('\ufeffx') },
+    ],
+  });
+  const lines = (await run(get, 'a', '--prefix', '--json')).out.trimEnd().split('\n');
+  expect(lines.map((line) => JSON.parse(line))).toEqual([
+    { key: 'a', valueHex: 'ff00', revision, lease: String(id) },
+    { keyHex: '61ff', value: '\ufeffx', revision },
+  ]);
+});
+
+test('watch --json prints a deletion without a value', async () => {
+  const { run } = await serveMemory();
+  const { revision } = JSON.parse((await run(put, 'a', '1', '--json')).out);
+  await run(del, 'a');
+  const watching = run(watch, 'a', '--json', '--from', String(revision));
+  await eventually(() => vi.mocked(console.log).mock.calls.length === 2, 'both changes', 50_000);
+  process.listeners('SIGTERM').at(-1)!('SIGTERM');
+  const { code, out } = await watching;
+  expect([
+    code,
+    ...out
+      .trimEnd()
+      .split('\n')
+      .map((line) => JSON.parse(line)),
+  ]).toEqual([
+    0,
+    { type: 'put', key: 'a', value: '1', revision },
+    { type: 'delete', key: 'a', revision: revision + 1 },
+  ]);
+});
+
+test.each([
+  ['quote it if it has spaces', put, ['a', 'two', 'words']],
+  ['expected one key', put, []],
+  ['expected one key', del, ['a', 'b']],
+  ['the key is empty', del, ['', '--prefix']],
+  ['--from takes the number of a revision', watch, ['a', '--from=1x']],
+])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+  expect(await runCommand(command, [...args, '--url', directory])).toEqual(
+    failed(EXIT.usage, text),
+  );
 });

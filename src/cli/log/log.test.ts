@@ -3,6 +3,7 @@ import pino from 'pino';
 import { prettyFactory } from 'pino-pretty';
 import { describe, expect, test } from 'vitest';
 import { type Logger, logger } from './log.ts';
+import { redacted, scrubbed } from './redaction.ts';
 
 /** A stream that collects its lines. */
 function collecting(): { readonly out: NodeJS.WriteStream; lines(): string[] } {
@@ -144,5 +145,18 @@ describe('flushing', () => {
     const { log, flushed } = logger(new Writable({ write() {} }) as never);
     log('info', 'last words');
     expect(await flushed(20)).toBe(false);
+  });
+});
+
+describe('a large value', () => {
+  test('is cut after 4096 characters, 64 entries and 4 levels', () => {
+    const text = '.'.repeat(4_096);
+    expect([scrubbed(text), scrubbed(`${text}.`)]).toEqual([text, `${text}…`]);
+    const numbers = Array.from({ length: 65 }, (_, i) => i);
+    expect(redacted('a', numbers)).toEqual(numbers.slice(0, 64));
+    expect(redacted('a', { ...numbers })).toEqual({ ...numbers.slice(0, 64) });
+    expect(redacted('a', [{ b: [{ c: 1, d: [] }] }])).toEqual([
+      { b: [{ c: 1, d: '[nested too deeply]' }] },
+    ]);
   });
 });

@@ -1,0 +1,84 @@
+/** Checks the options and the output of the commands that save, restore, copy and adopt stores. */
+import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
+import { utf8 } from '../../base/bytes.ts';
+import type { Engine } from '../../engine/contract.ts';
+import { openFileEngine } from '../../engine/file/engine.ts';
+import { eraByClock } from '../../model/new-history.ts';
+import { EXIT } from '../exit-codes.ts';
+import { command as adopt } from './adopt.ts';
+import { command as backup } from './backup.ts';
+import { command as copy } from './copy.ts';
+import { command as era } from './era.ts';
+import { command as restore } from './restore.ts';
+import { command as verify } from './verify.ts';
+
+const NAME = '5f0c93b1a4e7d260';
+
+function temporaryDirectory(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-store-'));
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+async function put(engine: Engine, key: string): Promise<void> {
+  await engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('v') }] });
+}
+
+test('a backup of a directory is restored in the era of --era-at-least', async () => {
+  const home = temporaryDirectory();
+  const [store, file, target] = [join(home, 'store'), join(home, 'backup'), join(home, 'new')];
+  const engine = await openFileEngine(store);
+  await put(engine, 'a');
+  await engine.close();
+  const saved = await runCommand(backup, [file, '--from', store, '--json']);
+  expect(JSON.parse(saved.out)).toEqual({ file, bytes: statSync(file).size });
+  const restored = await runCommand(restore, [file, target, '--era-at-least', '30000', '--json']);
+  const any = expect.any(Number);
+  expect(JSON.parse(restored.out)).toEqual({ records: any, revision: any, era: 30_000 });
+  const verified = await runCommand(verify, [target, '--json']);
+  expect(JSON.parse(verified.out)).toMatchObject({ era: 30_000 });
+});
+
+test('copy writes into a store with keys only with --into-non-empty', async () => {
+  const [from, to] = [await serveMemory(), await serveMemory()];
+  await put(from.engine, 'a');
+  await put(to.engine, 'b');
+  const count = async (): Promise<number> => (await to.engine.range({ key: utf8('a') })).count;
+  expect((await runCommand(copy, [from.url, to.url])).code).not.toBe(0);
+  expect(await count()).toBe(0);
+  const copied = await runCommand(copy, [from.url, to.url, '--into-non-empty', '--json']);
+  expect(copied).toEqual(printed('{"keys":1,"leases":0}\n'));
+  expect(await count()).toBe(1);
+});
+
+test('adopt chooses an era above that of the clock, or that of --era-at-least', async () => {
+  const [first, second] = [await serveMemory(), await serveMemory()];
+  const clockEra = eraByClock(Date.now());
+  const { out } = await runCommand(adopt, [first.url, NAME]);
+  expect(out).toContain(`is now the authority ${NAME}`);
+  expect(Number((await first.run(era)).out)).toBeGreaterThan(clockEra);
+  const adopted = await runCommand(adopt, [second.url, NAME, '--era-at-least=30000', '--json']);
+  expect(adopted).toEqual(printed(`{"authority":"${NAME}","era":30000}\n`));
+});
+
+test('verify of a file asks for a policy', async () => {
+  const proof = join(temporaryDirectory(), 'proof');
+  writeFileSync(proof, '');
+  expect(await runCommand(verify, [proof])).toEqual(failed(EXIT.usage, 'with --policy FILE'));
+});
+
+test.each([
+  ['takes a whole number, not "1.5"', adopt, ['./no-store', NAME, '--era-at-least=1.5']],
+  ['holdfast adopt STORE AUTHORITY', adopt, ['./no-store']],
+  ['holdfast adopt STORE AUTHORITY', adopt, ['./no-store', NAME, 'more']],
+  ['holdfast copy FROM TO', copy, ['./no-store']],
+  ['holdfast copy FROM TO', copy, ['./no-store', './no-other', 'more']],
+  ['holdfast restore FILE DIR', restore, ['./no-file']],
+  ['--content has no effect without --policy', verify, ['./no-file', '--content=x']],
+])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+  expect(await runCommand(command, args)).toEqual(failed(EXIT.usage, text));
+});

@@ -1,0 +1,97 @@
+/** Runs commands of the command line in the process of the test, against a server in memory. */
+import { Readable } from 'node:stream';
+import { expect, onTestFinished, vi } from 'vitest';
+import { utf8 } from '../../src/base/bytes.ts';
+import type { Command } from '../../src/cli/command.ts';
+import { exitCodeOf } from '../../src/cli/exit-codes.ts';
+import { type Client, connect } from '../../src/client.ts';
+import type { Engine } from '../../src/engine/contract.ts';
+import { HoldfastError } from '../../src/model/errors.ts';
+import { openEngine } from '../../src/open-engine.ts';
+import { serve } from '../../src/server/serve.ts';
+
+export interface Output {
+  readonly code: number;
+  /** Standard output. */
+  readonly out: string;
+  /** Standard error. */
+  readonly said: string;
+}
+
+/** The output of a command that succeeds. */
+export const printed = (out = ''): Output => ({ code: 0, out, said: '' });
+
+/** The output of a command that fails with a message that contains `text`. */
+export function failed(code: number, text: string): Output {
+  return { code, out: '', said: expect.stringContaining(text) };
+}
+
+/** Reports a `HoldfastError` as `main.ts` does. Only one command can run at a time. */
+export async function runCommand(
+  command: Pick<Command, 'run'>,
+  args: readonly string[],
+  input = '',
+): Promise<Output> {
+  let [out, said] = ['', ''];
+  const write = (chunk: string | Uint8Array, done?: unknown): boolean => {
+    out += Buffer.from(chunk).toString();
+    if (typeof done === 'function') done();
+    return true;
+  };
+  const stdin = Readable.from([Buffer.from(input)]) as typeof process.stdin;
+  const spies = [
+    vi.spyOn(console, 'log').mockImplementation((line) => write(`${line}\n`)),
+    vi.spyOn(console, 'error').mockImplementation((line) => (said += `${line}\n`)),
+    vi.spyOn(process.stdout, 'write').mockImplementation(write),
+    vi.spyOn(process, 'stdin', 'get').mockReturnValue(stdin),
+  ];
+  const listeners = process.listeners('SIGTERM');
+  try {
+    const code = await command.run(args);
+    return { code, out, said };
+  } catch (error) {
+    if (!HoldfastError.is(error)) throw error;
+    return { code: exitCodeOf(error), out, said: `${said}holdfast: ${error.message}\n` };
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+    // A command expects its process to end, and so leaves its signal handlers.
+    for (const added of process.listeners('SIGTERM').filter((one) => !listeners.includes(one))) {
+      process.off('SIGTERM', added).off('SIGINT', added);
+    }
+  }
+}
+
+export interface MemoryServer {
+  readonly url: string;
+  readonly engine: Engine;
+  /** Runs a command with the `--url` of this server. */
+  run(command: Command, ...args: string[]): Promise<Output>;
+  connectAs(holder: string): Promise<Client>;
+}
+
+/** The server and its clients end with the test. */
+export async function serveMemory(): Promise<MemoryServer> {
+  const engine = await openEngine('memory:');
+  // Without a compaction, each `status` of a client waits half a second for the report of one.
+  const key = utf8('compacted');
+  await engine.txn({ success: [{ type: 'put', key, value: key }] });
+  await engine.compact((await engine.txn({ success: [{ type: 'delete', key }] })).header.revision);
+  const server = await serve({ engine, listen: { port: 0 } });
+  const clients: Client[] = [];
+  onTestFinished(async () => {
+    await Promise.all(clients.map((client) => client.close()));
+    await server.close();
+    await engine.close();
+  });
+  const url = `etcd://127.0.0.1:${server.port}`;
+  return {
+    url,
+    engine,
+    run: (command, ...args) => runCommand(command, [...args, '--url', url]),
+    async connectAs(holder) {
+      const client = await connect(engine, { holder, ttl: '10m', log: () => {} });
+      clients.push(client);
+      return client;
+    },
+  };
+}
