@@ -8,3 +8,18 @@ test('never allows more than its burst and rate', () => {
   expect(passed).toBeGreaterThan(990);
   expect(passed).toBeLessThanOrEqual(1_010);
 });
+
+test('allows exactly its burst, also after a long pause or added tokens', () => {
+  const bucket = new TokenBucket({ burst: 2, perSecond: 1 });
+  const takeThree = (now: number): boolean[] => [0, 1, 2].map(() => bucket.take(now));
+  expect(takeThree(0)).toEqual([true, true, false]);
+  expect(takeThree(60_000)).toEqual([true, true, false]);
+  bucket.add(10);
+  expect(takeThree(60_000)).toEqual([true, true, false]);
+});
+
+test('a negative balance is paid off before the next token', () => {
+  const bucket = new TokenBucket({ burst: 2, perSecond: 1 });
+  bucket.add(-4);
+  expect([2_500, 3_000].map((now) => bucket.take(now))).toEqual([false, true]);
+});

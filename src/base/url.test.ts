@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest';
+import { decodeComponent, withoutCredentials } from './url.ts';
+
+test.each([
+  ['postgres://user:secret@host:5432/db', 'postgres://host:5432/db'],
+  ['postgres://user:se@cr/et@host/db', 'postgres://host/db'],
+  ['postgres://user:sec?ret@host/db', 'postgres://host/db'],
+  ['postgres://host/db?password=secret', 'postgres://host/db'],
+  ['user:secret@host:2379', 'host:2379'],
+  ['./data/a@b', './data/a@b'],
+])('%s is shown as %s', (url, shown) => {
+  expect(withoutCredentials(url)).toBe(shown);
+});
+
+test('a component is decoded unless it is malformed', () => {
+  expect(['a%40b', '100%'].map(decodeComponent)).toEqual(['a@b', '100%']);
+});
