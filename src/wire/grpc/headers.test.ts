@@ -38,6 +38,10 @@ describe('a timeout', () => {
     );
     expect([5_000, 0.2, -1, 1_500].map(formatTimeout)).toEqual(['5S', '1m', '0m', '1500m']);
   });
+
+  test('beyond the range of the header is formatted as the longest one', () => {
+    expect(formatTimeout(Number.MAX_SAFE_INTEGER)).toBe('99999999H');
+  });
 });
 
 describe('a status message', () => {
@@ -85,7 +89,10 @@ describe('trailers', () => {
     }
     expect(status([[':status', '404']])).toBe(14);
     expect(status([[':status', '502']])).toBe(14);
+    expect(status([[':status', '400']])).toBe(13);
+    expect(status([[':status', '401']])).toBe(16);
     expect(status([[':status', '403']])).toBe(7);
+    expect(status([[':status', '200']])).toBe(2);
     expect(
       status(
         [

@@ -86,6 +86,11 @@ describe('JSON of the gateway', () => {
     ['{"key":"a"}'],
     ['{"limit":"x"}'],
     ['{"limit":1.5}'],
+    ['{"limit":true}'],
+    ['{"limit":["1"]}'],
+    ['{"limit":"-9223372036854775809"}'],
+    ['{"sort_order":2147483648}'],
+    ['{"serializable":fals}'],
     ['{"limit":"9223372036854775808"}'],
     ['{"limit":1e400}'],
     ['{"sort_order":"UP"}'],
@@ -102,6 +107,24 @@ describe('JSON of the gateway', () => {
     ['{"key":"\\u12"}'],
   ])('refuses %s', (input) => {
     expect(refused(() => fromJson(RangeRequest, input))).toBe(true);
+  });
+
+  test('reads true and false', () => {
+    const range = fromJson(RangeRequest, '{"keys_only":false,"count_only":true}');
+    expect([range.keysOnly, range.countOnly]).toEqual([false, true]);
+  });
+
+  test('reads the smallest and largest 64-bit numbers, and clamps revisions to safe integers', () => {
+    for (const ID of [-(2n ** 63n), 2n ** 63n - 1n]) {
+      expect(fromJson(LeaseRevokeRequest, `{"ID":${ID}}`).ID).toBe(ID);
+      const { revision } = fromJson(RangeRequest, `{"revision":${ID}}`);
+      expect(revision).toBe(Math.sign(Number(ID)) * Number.MAX_SAFE_INTEGER);
+    }
+  });
+
+  test('names the field that has a wrong type', () => {
+    expect(() => fromJson(TxnRequest, '{"success":{}}')).toThrow('.success: expected a list');
+    expect(() => fromJson(AuthUserGetRequest, '{"name":1}')).toThrow('.name: expected a string');
   });
 
   test('reads escapes like JSON.parse, but replaces lone surrogates', () => {
@@ -142,5 +165,18 @@ describe('JSON of the gateway', () => {
       'more than 40 bytes',
     );
     expect(refused(() => [...new JsonObjectSplitter(40).feed(utf8('1'))])).toBe(true);
+  });
+
+  test('accepts an object of exactly the longest length', () => {
+    expect([...new JsonObjectSplitter(7).feed(utf8('{"a":1}'))]).toEqual(['{"a":1}']);
+    expect(() => [...new JsonObjectSplitter(6).feed(utf8('{"a":1}'))]).toThrow('more than 6');
+  });
+
+  test('refuses a body that is not UTF-8, or that ends within an object', () => {
+    const latin1 = Buffer.from('{"name":"\u00e9"}', 'latin1');
+    expect(refused(() => [...new JsonObjectSplitter(40).feed(latin1)])).toBe(true);
+    const objects = new JsonObjectSplitter(40);
+    expect([...objects.feed(utf8('{"a":{}'))]).toEqual([]);
+    expect(refused(() => objects.end())).toBe(true);
   });
 });

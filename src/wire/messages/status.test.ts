@@ -78,6 +78,10 @@ describe('the outcome of a failed write', () => {
   });
 });
 
+test('a status without a text becomes an error that names its code', () => {
+  expect(errorOf({ code: UNAVAILABLE, message: '' }, 'read').message).toContain('code 14');
+});
+
 test('plainRpcError is sent with its own code and text', () => {
   const error = plainRpcError(2, 'mutex: session is expired', 'session-lost');
   expect(statusOf(error)).toEqual({ code: 2, message: 'mutex: session is expired' });
