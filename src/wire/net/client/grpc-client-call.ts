@@ -81,6 +81,14 @@ export abstract class ClientCall implements CallHandler, Expiring {
     this.fail(error);
   }
 
+  /** Cancels the call because a response is unusable. The server may have executed the call nevertheless. */
+  protected giveUpOnResponse(error: unknown): void {
+    const cause = HoldfastError.from(error);
+    const { code, message, details } = cause;
+    const outcome = this.openOutcome();
+    this.giveUp(new HoldfastError(code, message, { ...details, outcome, cause }));
+  }
+
   onHeaders(headers: HeaderList, end: boolean): void {
     if (this.isOver) return;
     const head = readResponse(headers, end);
@@ -143,11 +151,7 @@ export class UnaryClientCall extends ClientCall {
       if (whole) this.#received(whole);
       else this.#gather(bytes);
     } catch (error) {
-      // The server may have executed the call although its response is malformed.
-      const fault = HoldfastError.from(error);
-      this.giveUp(
-        new HoldfastError(fault.code, fault.message, { outcome: this.openOutcome(), cause: fault }),
-      );
+      this.giveUpOnResponse(error);
       return;
     }
     if (end) this.finished(NO_TRAILERS);
@@ -289,7 +293,7 @@ export class StreamClientCall<
         if (this.isOver) return;
       }
     } catch (error) {
-      this.giveUp(HoldfastError.from(error));
+      this.giveUpOnResponse(error);
       return;
     }
     if (this.#queuedBytes < QUEUE_BYTES) this.call?.credit(bytes.length);

@@ -188,7 +188,7 @@ describe('a stream', () => {
     const { stream } = await nextRequest();
     stream.sendHeaders(RESPONSE_HEADERS);
     stream.sendData(concatBytes(MESSAGE, UNDECODABLE, MESSAGE));
-    expect(await readAll(call.responses())).toEqual([7n, expect.any(Error)]);
+    expect(await readAll(call.responses())).toMatchObject([7n, { outcome: 'unknown' }]);
     await expectCancelled();
   });
 
