@@ -314,6 +314,12 @@ export class StreamClientCall<
       this.fail(this.statusError(status));
       return;
     }
+    try {
+      this.#reader?.end();
+    } catch (error) {
+      this.giveUpOnResponse(error);
+      return;
+    }
     this.close();
     this.#queue.end();
     this.#listener?.onEnd(undefined);

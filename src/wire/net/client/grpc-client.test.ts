@@ -181,6 +181,13 @@ describe('a stream', () => {
     expect(seen).toMatchObject([7n, 7n, { code: 'internal', outcome: 'unknown' }]);
   });
 
+  test('that ends within a message throws, although its status is OK', async () => {
+    const { client, answer } = await start();
+    void answer([MESSAGE, MESSAGE.subarray(0, -1)], OK_TRAILERS);
+    const seen = await readAll(client.stream(STREAMING).responses());
+    expect(seen).toMatchObject([7n, { code: 'internal', outcome: 'unknown' }]);
+  });
+
   test('throws at an undecodable message, drops those behind it, and is cancelled', async () => {
     const { client, nextRequest, expectCancelled } = await start();
     const call = client.stream(STREAMING);
