@@ -232,6 +232,17 @@ describe('a client', () => {
     expect((await nextRequest()).headers).toMatchObject({ token: 'new', own: 'x' });
   });
 
+  test('in the background lets the process end after a request that cannot be encoded', async () => {
+    const { client } = await start({ background: true });
+    const countTimers = (): number =>
+      process.getActiveResourcesInfo().filter((type) => type === 'Timeout').length;
+    const before = countTimers();
+    const call = client.unary(UNARY, { TTL: 0.5 });
+    const after = countTimers();
+    await expect(call).rejects.toMatchObject({ code: 'invalid-argument', outcome: 'rejected' });
+    expect(after).toBe(before);
+  });
+
   test('reports a lost connection with an error', async () => {
     const onDisconnect = vi.fn();
     const { client, server, nextRequest } = await start({ onDisconnect });

@@ -114,8 +114,10 @@ export class GrpcClient {
     request: RequestOf<M>,
     options: CallOptions = {},
   ): Promise<ResponseOf<M>> {
-    if (this.#options.background) refProcess();
     return new Promise<ResponseOf<M>>((resolve, reject) => {
+      // Encoding may throw, and only the end of a call releases the process.
+      const framed = encodeFramed(method.request, request as object);
+      if (this.#options.background) refProcess();
       const call = new UnaryClientCall(
         method,
         options.effect ?? 'write',
@@ -124,7 +126,7 @@ export class GrpcClient {
         reject,
       );
       const deadlineMs = options.deadlineMs ?? this.#options.deadlineMs;
-      this.#begin(call, deadlineMs, options, encodeFramed(method.request, request as object));
+      this.#begin(call, deadlineMs, options, framed);
     });
   }
 
