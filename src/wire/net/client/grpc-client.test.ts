@@ -1,4 +1,7 @@
 /** Tests the gRPC client with a server whose every frame the test chooses. */
+import { once } from 'node:events';
+import type { AddressInfo } from 'node:net';
+import { createServer } from 'node:tls';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type Bytes, concatBytes } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
@@ -241,6 +244,26 @@ describe('a client', () => {
     const after = countTimers();
     await expect(call).rejects.toMatchObject({ code: 'invalid-argument', outcome: 'rejected' });
     expect(after).toBe(before);
+  });
+
+  test.each([
+    ['localhost', ['localhost']],
+    ['127.0.0.1', []],
+  ])('of %s sends the TLS server names %j', async (host, expected) => {
+    const names: string[] = [];
+    const server = createServer({
+      SNICallback: (name, done) => {
+        names.push(name);
+        done(null);
+      },
+    }).listen(0, '127.0.0.1');
+    onTestFinished(() => void server.close());
+    await once(server, 'listening');
+    const { port } = server.address() as AddressInfo;
+    const client = new GrpcClient({ host, port, tls: {}, clock: new ManualClock() });
+    // The server has no certificate.
+    await expect(client.unary(UNARY, {})).rejects.toMatchObject({ code: 'unavailable' });
+    expect(names).toEqual(expected);
   });
 
   test('reports a lost connection with an error', async () => {
