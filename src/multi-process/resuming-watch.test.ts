@@ -100,7 +100,7 @@ test('a running watch passes a request for progress on, and drops a batch that i
   expect((await reader.next()).value).toEqual(progress(6));
 });
 
-test('a negative start revision reaches the engine, which refuses it', () => {
+test('a negative start revision is passed on to the engine', () => {
   const engines = new Engines();
   openResumingWatch({ key: utf8('a'), startRevision: -1 }, engines);
   expect(engines.requests).toMatchObject([{ startRevision: -1 }]);

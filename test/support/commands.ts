@@ -45,6 +45,11 @@ export async function runCommand(
     vi.spyOn(process.stdout, 'write').mockImplementation(write),
     vi.spyOn(process, 'stdin', 'get').mockReturnValue(stdin),
   ];
+  // If the command hangs, later tests must not inherit the spies.
+  const restore = (): void => {
+    for (const spy of spies.splice(0)) spy.mockRestore();
+  };
+  onTestFinished(restore);
   const listeners = process.listeners('SIGTERM');
   try {
     const code = await command.run(args);
@@ -53,7 +58,7 @@ export async function runCommand(
     if (!HoldfastError.is(error)) throw error;
     return { code: exitCodeOf(error), out, said: `${said}holdfast: ${error.message}\n` };
   } finally {
-    for (const spy of spies) spy.mockRestore();
+    restore();
     // A command expects its process to end, and so leaves its signal handlers.
     for (const added of process.listeners('SIGTERM').filter((one) => !listeners.includes(one))) {
       process.off('SIGTERM', added).off('SIGINT', added);

@@ -129,7 +129,7 @@ function isSelfOrSubagent(candidate: string | undefined, parent: string | undefi
 const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
 const PATCH_LINE = /^\*\*\* (?:(?:Add|Update|Delete) File|Move to): (.+)$/gm;
 
-/** Returns the paths in the arguments of a tool call. Path fields count as they are; other strings are searched for patch headers. */
+/** Returns the files that a tool call names: in path fields, or in patch headers within any other string. */
 export function pathsIn(input: unknown, field = ''): string[] {
   if (typeof input === 'string') {
     if (PATH_FIELD.test(field)) return [input];

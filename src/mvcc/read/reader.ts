@@ -52,8 +52,8 @@ type Read<T> = (table: TableReader, state: State) => Steps<T>;
 const AT_ONCE: ScheduleRead = (read) => read(() => {});
 
 /**
- * Combines a concurrency limit with the caller's own scheduling (`scheduleRead`). `scheduleRead` applies first, so that a read that
- * waits for it does not occupy a slot of the limit.
+ * Combines a concurrency limit with the caller's own scheduling (`scheduleRead`). That applies first, so that
+ * a read that waits for it does not occupy a slot of the limit.
  */
 export function withinLimit(
   limit: ConcurrencyLimit,

@@ -29,7 +29,7 @@ export const LARGE_READ: Error = new Error('a large read must be scheduled throu
 
 /** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;
-/** Extra bytes charged for each key that is read while other requests wait. With it, `ReadLimit` allows about 60,000 keys. */
+/** Extra bytes charged for each key that is read while other requests wait. Limits such reads to about 60,000 keys. */
 const BLOCKING_COST_PER_KEY = 768;
 /**
  * The minimum charge for a read of an earlier revision that takes more than one step. Each such read must rebuild the

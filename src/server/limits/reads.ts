@@ -161,7 +161,7 @@ export class Reads {
       leases: () => schedulerOf(this.#present)(() => operator.leases()),
       hash: (revision) =>
         operator.hash(revision, { signal, scheduleRead: schedulerOf(this.#past) }),
-      backup: () => partsInTurn(operator.backup(), schedulerOf(this.#snapshots, ONE_KEY)),
+      backup: () => scheduledParts(operator.backup(), schedulerOf(this.#snapshots, ONE_KEY)),
     };
   }
 
@@ -212,7 +212,7 @@ function checkRemoteWork(request: TxnRequest, listLengthMax: number): void {
   }
 }
 
-async function* partsInTurn<T>(
+async function* scheduledParts<T>(
   source: AsyncIterable<T>,
   scheduleRead: ScheduleRead,
 ): AsyncGenerator<T> {

@@ -292,7 +292,7 @@ function countedTxn(
 ): Promise<TxnResult> {
   if (!call?.scheduleRead) return writes.add(engine.txn(request, call));
   const mustWait = !engine.synchronous && mayBeLargeRead(request);
-  return writes.addInTurn(call.scheduleRead, (scheduleRead) => {
+  return writes.addScheduled(call.scheduleRead, (scheduleRead) => {
     if (!mustWait) return engine.txn(request, { ...call, scheduleRead });
     return scheduleRead(async () => {
       // Authorize immediately before sending, because a remote engine ignores `authorize`.

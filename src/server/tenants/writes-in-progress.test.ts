@@ -31,7 +31,7 @@ test('also if another write was cancelled while it waited for its turn', async (
   const running = deferred<void>();
   void writes.add(running.promise);
   const cancel = (): Promise<never> => Promise.reject(new Error('cancelled'));
-  const waiting = writes.addInTurn(cancel, (scheduleRead) => scheduleRead(async () => {}));
+  const waiting = writes.addScheduled(cancel, (scheduleRead) => scheduleRead(async () => {}));
   await expect(waiting).rejects.toThrow('cancelled');
   const settled = writes.settled();
   expect(await isPending(settled)).toBe(true);

@@ -27,7 +27,7 @@ export class WritesInProgress {
    * Runs a transaction that may call `scheduleRead`. It does not count while it waits for its turn, because
    * that can last until its client reads earlier responses. It must be authorized after the wait.
    */
-  addInTurn<T>(
+  addScheduled<T>(
     scheduleRead: ScheduleRead,
     write: (scheduleRead: ScheduleRead) => Promise<T>,
   ): Promise<T> {

@@ -89,6 +89,17 @@ export abstract class ClientCall implements CallHandler, Expiring {
     this.giveUp(new HoldfastError(code, message, { ...details, outcome, cause }));
   }
 
+  /** Fails the call and returns false if the response has ended in the middle of a message. */
+  protected checkComplete(reader: MessageReader | undefined): boolean {
+    try {
+      reader?.end();
+      return true;
+    } catch (error) {
+      this.giveUpOnResponse(error);
+      return false;
+    }
+  }
+
   onHeaders(headers: HeaderList, end: boolean): void {
     if (this.isOver) return;
     const head = readResponse(headers, end);
@@ -174,7 +185,7 @@ export class UnaryClientCall extends ClientCall {
   protected finished(status: RpcStatus): void {
     if (status.code !== OK) this.fail(this.statusError(status));
     else if (!this.#response) this.fail(this.statusError(NO_MESSAGE));
-    else {
+    else if (this.checkComplete(this.#reader)) {
       this.close();
       this.#resolve(this.#response as never);
     }
@@ -314,12 +325,7 @@ export class StreamClientCall<
       this.fail(this.statusError(status));
       return;
     }
-    try {
-      this.#reader?.end();
-    } catch (error) {
-      this.giveUpOnResponse(error);
-      return;
-    }
+    if (!this.checkComplete(this.#reader)) return;
     this.close();
     this.#queue.end();
     this.#listener?.onEnd(undefined);

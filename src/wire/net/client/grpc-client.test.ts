@@ -82,7 +82,13 @@ describe('a unary call', () => {
     ['no message', [], OK_TRAILERS, 'no message'],
     ['no trailers', [MESSAGE], undefined, 'without trailers'],
     ['no status', [MESSAGE], [['x', 'y']], 'without a status'],
-    ['an undecodable message', [UNDECODABLE], OK_TRAILERS, ''],
+    ['an undecodable message', [UNDECODABLE], OK_TRAILERS, 'malformed message'],
+    [
+      'part of a second message',
+      [MESSAGE, MESSAGE.subarray(0, -1)],
+      OK_TRAILERS,
+      'inside a message',
+    ],
     ['a compressed message', [frameMessage(Uint8Array.of(), true)], OK_TRAILERS, 'compressed'],
   ] as const)(
     'whose answer has %s fails, and a write may have been executed',
