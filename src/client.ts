@@ -335,13 +335,9 @@ export class Client implements AsyncDisposable {
 
   /** Returns the session of this client with the default TTL, or a new one after a loss. */
   session(options: WaitOptions = {}): Promise<Session> {
+    const retry = { runsWhileUnhealthy: true };
     return withWaitOptions(this.#context, options, (interruption) =>
-      withSession(
-        this.#context,
-        { runsWhileUnhealthy: true },
-        interruption,
-        async (session) => session,
-      ),
+      withSession(this.#context, retry, interruption, async (session) => session),
     );
   }
 

@@ -10,13 +10,7 @@ import { type Clock, waitAtMost } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 import type { CallOptions, OnGrowth, StoreHash, TxnOptions } from '../engine/contract.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
-import {
-  abortError,
-  engineClosed,
-  HoldfastError,
-  invalidArgument,
-  withOutcome,
-} from '../model/errors.ts';
+import { abortError, engineClosed, HoldfastError, withOutcome } from '../model/errors.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
@@ -344,7 +338,7 @@ export class LocalEngine {
   async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
     this.#ensureWritable(call.signal);
     if (!isEra(era)) {
-      throw invalidArgument(`era ${era} is not in 0..${ERA_MAX}`);
+      throw new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
     }
     await this.#committer.submit((writer) => {
       if (era > writer.era) writer.amend({ era });

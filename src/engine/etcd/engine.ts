@@ -47,12 +47,7 @@ import {
   txnResultToModel,
   txnToWire,
 } from '../../wire/messages/convert.ts';
-import {
-  AuthorityService,
-  KVService,
-  LeaseService,
-  MaintenanceService,
-} from '../../wire/messages/methods.ts';
+import { KVService, LeaseService, MaintenanceService } from '../../wire/messages/methods.ts';
 import type { CallEffect } from '../../wire/messages/status.ts';
 import type {
   CallOptions,
@@ -73,7 +68,7 @@ import { Eras } from './era/eras.ts';
 import { History } from './era/history.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
 import { RenewalLimits, renewLease } from './renew-lease.ts';
-import { createSealer, readAuthorityName } from './server-extensions.ts';
+import { createSealer, isHoldfastServer, readAuthorityName } from './server-extensions.ts';
 import { watchSpace } from './space-warning.ts';
 import { progressOvertakesEvents, versionWarning } from './versions.ts';
 import { findCompactRevision, hasFirstRevision } from './watch/compact-revision.ts';
@@ -483,17 +478,6 @@ export class EtcdEngine implements Engine {
 const ALL_ABOVE = Uint8Array.of(0);
 
 const ALARMS: readonly (AlarmName | undefined)[] = [undefined, 'no-space', 'corrupt'];
-
-/** Whether this is a Holdfast server. It has a service that etcd does not have. */
-async function isHoldfastServer(channel: Channel): Promise<boolean> {
-  try {
-    await channel.unary(AuthorityService.RaiseEra, { era: 0 }, { effect: 'read' });
-    return true;
-  } catch (error) {
-    if (HoldfastError.is(error, 'unsupported')) return false;
-    throw error;
-  }
-}
 
 async function readVersion(channel: Channel): Promise<string> {
   const { version } = await channel.unary(MaintenanceService.Status, {}, { effect: 'read' });

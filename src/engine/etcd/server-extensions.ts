@@ -43,3 +43,14 @@ function toGrantLost(error: unknown): never {
   const { message } = HoldfastError.from(error);
   throw new HoldfastError('grant-lost', message, { cause: error });
 }
+
+/** Whether this is a Holdfast server. It has a service that etcd does not have. */
+export async function isHoldfastServer(channel: Channel): Promise<boolean> {
+  try {
+    await channel.unary(AuthorityService.RaiseEra, { era: 0 }, { effect: 'read' });
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'unsupported')) return false;
+    throw error;
+  }
+}
