@@ -23,3 +23,8 @@ test('a lease id beyond 64 bits is clamped, because the database would refuse th
   const values = [most, most - 1n, -most].map((value) => ({ v: String(value) }));
   expect(encodeTxn({ compare }).c).toMatchObject(values);
 });
+
+test('the end of an unbounded range sorts after the highest key that can be stored', () => {
+  const highest = new Uint8Array(KEY_BYTES_MAX).fill(255);
+  expect(boundToHex(undefined) > boundToHex(highest)).toBe(true);
+});

@@ -90,6 +90,16 @@ describe('the lease of a call that names none', () => {
     expect(await leases()).toBe(0);
   });
 
+  test('leaves no listener on the connection after the unlock', async () => {
+    const { lock, unlock } = locks();
+    // Both kinds of listeners are kept in the same set.
+    const key = await lock({ ...call, onUnreceived: call.connection.onEnd });
+    expect(endListeners.size).toBe(2);
+    await unlock(key);
+    await eventually(async () => (await leases()) === 0, 'the end of the lease');
+    expect(endListeners.size).toBe(0);
+  });
+
   test('is refused to a client that has too many, until one has ended', async () => {
     const { lock, unlock, campaign } = locks();
     const keys: Uint8Array[] = [];

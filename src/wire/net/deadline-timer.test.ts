@@ -27,3 +27,13 @@ test('deadlines that pass together expire in several turns of the event loop', (
   clock.advance(150);
   expect(perTurn.at(-1)).toBe(1);
 });
+
+test('an earlier deadline replaces the timer, so that none is left after the stop', () => {
+  const clock = new ManualClock();
+  const timer = new DeadlineTimer(clock);
+  for (const atMs of [5_000, 1_000])
+    timer.add({ deadlineSlot: undefined, onDeadline() {} }, atMs, 0);
+  expect(clock.pending).toBe(1);
+  timer.stop();
+  expect(clock.pending).toBe(0);
+});

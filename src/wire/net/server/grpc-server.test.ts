@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { ManualClock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
-import { eventually } from '../../../testing/waiting.ts';
+import { eventually, within } from '../../../testing/waiting.ts';
 import { encodedLength } from '../../messages/codec.ts';
 import { KVService } from '../../messages/methods.ts';
 import { GrpcClient } from '../client/grpc-client.ts';
@@ -35,7 +35,7 @@ async function start(options: GrpcServerOptions = {}, budgetBytes?: number) {
       grpc.stream(Put, (call) => resolve({ call, ended }));
       const ended = openStream();
     });
-  return { grpc, client, clock, openStream, idleStream };
+  return { grpc, server, client, clock, openStream, idleStream };
 }
 
 const keyOf = (length: number): { key: Uint8Array } => ({ key: new Uint8Array(length) });
@@ -48,6 +48,20 @@ describe('a request', () => {
     grpc.unary(Range, () => ({}));
     await client.unary(Range, keyOf(50));
     await expect(client.unary(Range, keyOf(51))).rejects.toMatchObject(REFUSED);
+  });
+
+  test('on a stream arrives, even if it is much longer than the window of flow control', async () => {
+    const { grpc, client } = await start({ messageBytesMax: 10_000_000 });
+    const length = new Promise((resolve) => {
+      grpc.bidiStream(Put, async function* (requests) {
+        for await (const { key } of requests) {
+          resolve(key.length);
+          yield {};
+        }
+      });
+    });
+    client.stream(Put).send(keyOf(8_000_000));
+    expect(await within(length, 'the request')).toBe(8_000_000);
   });
 
   test('is reported once when it is long, and may be refused then', async () => {
@@ -190,4 +204,10 @@ describe('a call', () => {
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
     expect(onCallEnd.mock.calls.map(([, code]) => code)).toEqual([4]);
   });
+});
+
+test('a closed server leaves no timer that would keep the process running', async () => {
+  const { server, clock } = await start();
+  await server.close();
+  expect(clock.pending).toBe(0);
 });
