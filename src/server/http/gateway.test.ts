@@ -1,7 +1,8 @@
 /** Tests the paths of the JSON gateway, and the lines of its streams. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
+import { DeadlineTimer } from '../../wire/net/deadline-timer.ts';
 
 const KEY = btoa('k');
 
@@ -35,4 +36,13 @@ test('a long message of a stream is one complete line, and the next message foll
   expect(await readResults(response, 2)).toMatchObject(
     [long, 'short'].map((value) => ({ kv: { value: btoa(value) } })),
   );
+});
+
+test('a call that has ended is not kept in memory until its deadline', async () => {
+  await using fixture = await ServerFixture.open();
+  using add = vi.spyOn(DeadlineTimer.prototype, 'add');
+  const body = JSON.stringify({ key: KEY });
+  await (await fixture.json('/v3/kv/range', body, { 'grpc-timeout': '1H' })).json();
+  expect(add).toHaveBeenCalledOnce();
+  await expect.poll(() => add.mock.calls[0]![0].deadlineSlot).toBeUndefined();
 });
