@@ -114,5 +114,22 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       expect(atEnd).toBe('replace\nreplace\ndelete\n');
       expect(reported.mock.calls.join()).toContain('no such device');
     });
+
+    test('only an announcement that fails is reported', async () => {
+      writeFileSync(path('ip'), '#!/bin/sh', { mode: 0o755 });
+      const arping = '#!/bin/sh\n[ $7 = 10.0.0.1 ] || { sleep 0.1; echo "no link" >&2; exit 1; }';
+      writeFileSync(path('arping'), arping, { mode: 0o755 });
+      vi.stubEnv('PATH', `${directory}${delimiter}${process.env.PATH}`);
+      const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
+      const options = { clock: new ManualClock(), ttl: 60_000 };
+      await using hf = new Client(await openMemoryEngine(), options, { ownsEngine: true });
+      const grant = await hf.election('gateway').campaign();
+      const addresses = [1, 2].map((host) => parseVirtualAddress(`10.0.0.${host}/24 dev eth0`));
+      const untilReport = () => eventually(() => reported.mock.calls.length > 0, 'the report');
+      await runWithAddresses(grant, addresses, untilReport);
+      expect(reported.mock.calls).toEqual([
+        [expect.stringContaining('cannot announce 10.0.0.2/24')],
+      ]);
+    });
   },
 );
