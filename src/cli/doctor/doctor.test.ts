@@ -2,6 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import pg from 'pg';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPgBouncer, startPostgres } from '../../../test/servers/postgres.ts';
@@ -14,6 +15,7 @@ import { checkDisk, checkFileSystem } from './directory.ts';
 import { command } from './doctor.ts';
 import type { Finding } from './finding.ts';
 import { compareWithGuard } from './guards.ts';
+import { checkPostgres } from './postgres.ts';
 
 let home = '';
 beforeEach(() => {
@@ -99,6 +101,27 @@ test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognize
     await server.stop();
   }
 });
+
+test.skipIf(!installed(...postgresCommands))(
+  'a connection that breaks during the checks fails them, but does not end the process',
+  async () => {
+    const server = await startPostgres();
+    try {
+      const { query } = pg.Client.prototype;
+      vi.spyOn(pg.Client.prototype, 'query').mockImplementation(function (
+        this: pg.Client,
+        ...args
+      ) {
+        const answer = query.apply(this, args);
+        this.connection.stream.destroy();
+        return answer;
+      });
+      await expect(checkPostgres(server.url, undefined as never)).rejects.toThrow('terminated');
+    } finally {
+      await server.stop();
+    }
+  },
+);
 
 test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
   const clock = { beforeMs: 100_000, afterMs: 100_500, precisionMs: 1_000 };

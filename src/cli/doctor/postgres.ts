@@ -37,6 +37,8 @@ export async function checkPostgres(url: string, grant: FreshGrant): Promise<Fin
   const pool = new Pool(settings);
   pool.on('error', () => {});
   const client = await pool.connect();
+  // The pool does not listen to a client that is in use. The running query reports the error.
+  client.on('error', () => {});
   try {
     return await checkConnection(client as unknown as Connection, grant);
   } finally {
