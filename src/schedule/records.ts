@@ -15,8 +15,8 @@ import { parseRecord } from '../recipes/authority/authority.ts';
 import { reservedKey } from '../recipes/authority/keys.ts';
 import { LATE_MS_MAX, type Period, type ScheduleState, type TickReport } from './state.ts';
 
-/** The group of the processes that have schedules. */
-export const SCHEDULERS = 'schedulers';
+/** The group of the processes that have schedules. The prefix keeps it apart from the groups of an application. */
+export const SCHEDULERS = 'holdfast.schedulers';
 
 /** All states, and the keys of running ticks. */
 export function schedulesPrefix(namespace: string): Bytes {

@@ -790,6 +790,16 @@ test('the list shows living processes, and a schedule that no process runs', asy
   world.processes[0]!.clock.resume();
 });
 
+test('a group of the application named "schedulers" is separate from the processes with schedules', async () => {
+  a.schedule('s', CRON, () => {});
+  await finish(b.group('schedulers').join());
+  await until(1);
+  expect(await finish(b.schedules.processes())).toMatchObject([{ holder: a.identity.holder }]);
+  expect(await finish(a.group('schedulers').members())).toMatchObject([
+    { holder: b.identity.holder },
+  ]);
+});
+
 test('a process with an older expression follows the newer one', async () => {
   const older = a.schedule('s', CRON, jobOf(0));
   await until(1);

@@ -1,5 +1,5 @@
 /**
- * All schedules of one client. One watch follows the schedules of the namespace. Membership in the group `schedulers`
+ * All schedules of one client. One watch follows the schedules of the namespace. Membership in the group `SCHEDULERS`
  * shows that this process is alive, even while nothing is due.
  */
 import { binaryString, utf8 } from '../base/bytes.ts';
