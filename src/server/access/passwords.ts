@@ -84,6 +84,8 @@ export class PasswordHasher {
     const expected = Buffer.from(key, 'base64');
     const request = { password, salt: Buffer.from(salt, 'base64'), cost: Number(cost) };
     const actual = await this.#derive(request);
+    // scrypt pads a short password with zero bytes, so it cannot tell `secret` from `secret\0`.
+    if (password.endsWith('\0')) return false;
     return expected.length === actual.length && timingSafeEqual(expected, actual);
   }
 

@@ -89,6 +89,11 @@ test.each([
   expect([added?.code, changed?.code]).toEqual([code, code]);
 });
 
+test('a password that ends with a zero byte is refused, because no login could match it', async () => {
+  const added = await refusedCall(root, Auth.UserAdd, { name: 'padded', password: 'secret\0' });
+  expect(added?.code).toBe(3);
+});
+
 test('a role lists its permissions as they were granted, without the revoked one', async () => {
   const role = 'listed';
   const read = { permType: 0, key: A };

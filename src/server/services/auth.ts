@@ -203,6 +203,7 @@ async function newUser(backend: Backend, request: AuthUserAddRequest): Promise<u
 }
 
 function validPassword(backend: Backend, password: string): string {
+  if (password.endsWith('\0')) throw invalidArgument('a password must not end with a zero byte');
   const lengthMin = backend.options.passwordLengthMin ?? PASSWORD_LENGTH_MIN;
   if (password.length >= lengthMin && password.length <= PASSWORD_LENGTH_MAX) return password;
   throw invalidArgument(`a password must have ${lengthMin} to ${PASSWORD_LENGTH_MAX} characters`);
