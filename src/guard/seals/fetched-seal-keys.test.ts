@@ -23,7 +23,7 @@ class Authority {
     return await this.respond();
   };
 
-  guard(options: FetchSealKeysOptions = {}, url = URL): ReturnType<typeof fetchSealKeys> {
+  fetchKeys(options: FetchSealKeysOptions = {}, url = URL): ReturnType<typeof fetchSealKeys> {
     const fetch = this.fetch as typeof globalThis.fetch;
     return fetchSealKeys(url, { fetch, clock: this.clock, ...options });
   }
@@ -48,8 +48,8 @@ async function codeOf(run: Promise<unknown>): Promise<string> {
 describe('fetched keys', () => {
   it('come from the well-known address, or from a given one', async () => {
     const authority = new Authority();
-    await authority.guard();
-    await authority.guard({}, 'https://keys.example/ours');
+    await authority.fetchKeys();
+    await authority.fetchKeys({}, 'https://keys.example/ours');
     expect(authority.asked).toEqual([
       `${URL}/.well-known/holdfast-keys`,
       'https://keys.example/ours',
@@ -59,17 +59,17 @@ describe('fetched keys', () => {
   it('are refused if they could be forged on the way', async () => {
     const authority = new Authority();
     for (const url of ['http://10.0.0.1:2379', 'http://localhost.example/', 'ftp://x', 'x', '']) {
-      expect([url, await codeOf(authority.guard({}, url))]).toEqual([url, 'invalid-argument']);
+      expect([url, await codeOf(authority.fetchKeys({}, url))]).toEqual([url, 'invalid-argument']);
     }
-    await authority.guard({ insecure: true }, 'http://10.0.0.1:2379');
+    await authority.fetchKeys({ insecure: true }, 'http://10.0.0.1:2379');
     for (const url of ['http://localhost:1', 'http://127.0.0.2', 'http://[::1]:2379']) {
-      await authority.guard({}, url);
+      await authority.fetchKeys({}, url);
     }
   });
 
   it('are fetched once for an unknown key, however many calls need it', async () => {
     const authority = new Authority();
-    const keys = await authority.guard();
+    const keys = await authority.fetchKeys();
     authority.keys = [two, one];
     authority.clock.advance(5_000);
     await Promise.all(Array.from({ length: 50 }, () => keys.ready(sealBy(two))));
@@ -79,7 +79,7 @@ describe('fetched keys', () => {
 
   it('are fetched at a limited rate, whatever seals are presented', async () => {
     const authority = new Authority();
-    const keys = await authority.guard();
+    const keys = await authority.fetchKeys();
     for (let at = 0; at < 1_000; at++) {
       authority.clock.advance(20);
       await keys.ready(sealBy(generateSealKey(`invented-${at}`)));
@@ -92,7 +92,7 @@ describe('fetched keys', () => {
   it('are fetched again when they are old, and a discarded key becomes invalid', async () => {
     const authority = new Authority();
     authority.keys = [one, two];
-    const keys = await authority.guard({ maxAgeMs: 60_000 });
+    const keys = await authority.fetchKeys({ maxAgeMs: 60_000 });
     authority.keys = [two];
     authority.clock.advance(59_999);
     await keys.ready(sealBy(one));
@@ -112,7 +112,7 @@ describe('fetched keys', () => {
     ] as const) {
       const headers = header === undefined ? {} : { 'cache-control': header };
       authority.respond = () => new Response(writeSealKeys(authority.keys), { headers });
-      const keys = await authority.guard();
+      const keys = await authority.fetchKeys();
       authority.asked.length = 0;
       authority.clock.advance(ageMs - 1);
       await keys.ready(sealBy(one));
@@ -125,7 +125,7 @@ describe('fetched keys', () => {
 
   it('remain valid for a limited time while the authority cannot be reached, and unknown keys fail', async () => {
     const authority = new Authority();
-    const keys = await authority.guard({ keepMs: 3_600_000 });
+    const keys = await authority.fetchKeys({ keepMs: 3_600_000 });
     authority.away = true;
     authority.clock.advance(1_800_000);
     expect(await codeOf(keys.ready(sealBy(one)))).toBe('fine');
@@ -140,26 +140,37 @@ describe('fetched keys', () => {
   it('are required at the start, unless there is a copy', async () => {
     const authority = new Authority();
     authority.away = true;
-    expect(await codeOf(authority.guard())).toBe('unavailable');
-    const keys = await authority.guard({ initial: [one] });
+    expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
+    const keys = await authority.fetchKeys({ initial: [one] });
     await keys.ready(sealBy(one));
     expect(keys.verifiers.has('one')).toBe(true);
   });
 
-  it('are refused if the answer is invalid or endless', async () => {
+  it.each([
+    { bytes: 65_536, code: 'fine' },
+    { bytes: 65_537, code: 'unavailable' },
+  ])('may take at most 64 KiB: $bytes bytes are $code', async ({ bytes, code }) => {
+    const authority = new Authority();
+    authority.respond = () => new Response(writeSealKeys(authority.keys).padEnd(bytes));
+    expect(await codeOf(authority.fetchKeys())).toBe(code);
+  });
+
+  it('are refused if the answer is invalid, endless or late', async () => {
     const authority = new Authority();
     const answers: (() => Response | Promise<Response>)[] = [
       () => new Response('no', { status: 404 }),
       () => new Response('<html>'),
       () => new Response('{}'),
-      () => new Response(' '.repeat(100_000)),
+      // A body without an end.
+      () =>
+        new Response(new ReadableStream({ pull: (body) => body.enqueue(new Uint8Array(1_024)) })),
       () => Promise.reject(new TypeError('redirected')),
     ];
     for (const respond of answers) {
       authority.respond = respond;
-      expect(await codeOf(authority.guard())).toBe('unavailable');
+      expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
     }
-    const endless = fetchSealKeys(URL, {
+    const unanswered = fetchSealKeys(URL, {
       clock: authority.clock,
       fetch: ((_url: unknown, { signal }: { signal: AbortSignal }) =>
         new Promise((_resolve, reject) => {
@@ -167,23 +178,23 @@ describe('fetched keys', () => {
         })) as unknown as typeof globalThis.fetch,
     });
     authority.clock.advance(2_000);
-    expect(await codeOf(endless)).toBe('unavailable');
+    expect(await codeOf(unanswered)).toBe('unavailable');
     expect(authority.clock.pending).toBe(0);
   });
 });
 
-describe('a verifier with fetched keys', () => {
-  const read = async (
-    verifier: GrantVerifier,
-    presented: string | { token: bigint; seal?: string },
-  ) => {
-    const shown = typeof presented === 'string' ? presented : { lock: 'r', ...presented };
-    return (await verifier.verify(shown, 'r')).token;
-  };
+const read = async (
+  verifier: GrantVerifier,
+  presented: string | { token: bigint; seal?: string },
+) => {
+  const shown = typeof presented === 'string' ? presented : { lock: 'r', ...presented };
+  return (await verifier.verify(shown, 'r')).token;
+};
 
+describe('a verifier with fetched keys', () => {
   it('fetches the key of a seal before it verifies it', async () => {
     const authority = new Authority();
-    const keys = await authority.guard();
+    const keys = await authority.fetchKeys();
     const verifier = new GrantVerifier('test', {
       clock: authority.clock,
       seal: { keys, required: true },
@@ -195,8 +206,10 @@ describe('a verifier with fetched keys', () => {
     expect(await codeOf(read(verifier, { token: 34n }))).toBe('missing');
     expect(await codeOf(read(verifier, { token: 35n, seal: sealBy(two) }))).toBe('other-token');
   });
+});
 
-  it('needs no connection if it has a fixed set of keys', async () => {
+describe('a verifier with fixed keys', () => {
+  it('needs no connection', async () => {
     const verifier = new GrantVerifier('test', {
       clock: new ManualClock(),
       seal: { keys: sealKeySet([one]), required: true },
@@ -204,7 +217,7 @@ describe('a verifier with fetched keys', () => {
     expect(await read(verifier, sealBy(one))).toBe(34n);
   });
 
-  it('accepts only seals of no tenant unless it names one', async () => {
+  it('accepts only seals of its tenant; by default, only seals without a tenant', async () => {
     const claims = { token: 3n, resource: 'r', holder: 'h', expiresAtMs: 1_750_000_010_000 };
     const of = (tenant: string): string => sealToken(sealKeySet([one]), { ...claims, tenant });
     const rule = { keys: sealKeySet([one]), required: true };
