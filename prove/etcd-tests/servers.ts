@@ -12,7 +12,7 @@ import type { TlsOptions } from 'node:tls';
 import { systemClock } from '../../src/base/node/system.ts';
 import type { EmbeddedOptions } from '../../src/engine/embedded-options.ts';
 import { openFileEngine } from '../../src/engine/file/engine.ts';
-import { signedTokens, type Tokens } from '../../src/server/access/tokens.ts';
+import { type AuthTokens, signedAuthTokens } from '../../src/server/access/tokens.ts';
 import { serve } from '../../src/server/serve.ts';
 
 const SECRET = createSecretKey(randomBytes(32));
@@ -139,8 +139,8 @@ function opensslName(name: string): string {
 }
 
 /** In memory: the keys of stored tokens would take revisions that the tests do not expect. */
-function tokensOf({ authToken, tokenTtlSeconds }: StartRequest): Tokens {
+function tokensOf({ authToken, tokenTtlSeconds }: StartRequest): AuthTokens {
   const [, jwtTtl] = /ttl=(\d+)s/.exec(authToken) ?? [];
   const ttlMs = Number(jwtTtl ?? (tokenTtlSeconds || TOKEN_TTL_SECONDS)) * 1_000;
-  return signedTokens({ secret: SECRET, ttlMs, clock: systemClock });
+  return signedAuthTokens({ secret: SECRET, ttlMs, clock: systemClock });
 }

@@ -109,7 +109,7 @@ function moveBound(writer: Writer, wanted: Revision): boolean {
   const { revision, compactRevision } = writer.state;
   const bound = Math.min(wanted, revision);
   if (bound <= compactRevision) return false;
-  writer.amend({ compactRevision: bound });
+  writer.updateState({ compactRevision: bound });
   return true;
 }
 

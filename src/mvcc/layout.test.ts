@@ -48,7 +48,7 @@ test('a version, a log line and the state read back as what was written', () => 
         revision: mod,
         compactRevision: create,
         era: mod % 32_768,
-        isNoSpaceArmed: false,
+        isNoSpaceForced: false,
         noSpace: mod % 2 === 0,
         corrupt: create % 2 === 0,
       };

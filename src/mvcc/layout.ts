@@ -313,7 +313,7 @@ export interface State {
   /** Puts are refused: the last one found no space, or an administrator set the alarm. */
   readonly noSpace: boolean;
   /** An administrator set the alarm, so it is not cleared automatically. */
-  readonly isNoSpaceArmed: boolean;
+  readonly isNoSpaceForced: boolean;
   readonly corrupt: boolean;
 }
 
@@ -323,14 +323,14 @@ export const FRESH_STATE: State = {
   compactRevision: 0,
   era: 0,
   noSpace: false,
-  isNoSpaceArmed: false,
+  isNoSpaceForced: false,
   corrupt: false,
 };
 
 /** Avoids object spread, which would cost several microseconds for each commit. */
 export function withRevision(state: State, revision: Revision): State {
-  const { compactRevision, era, noSpace, isNoSpaceArmed, corrupt } = state;
-  return { revision, compactRevision, era, noSpace, isNoSpaceArmed, corrupt };
+  const { compactRevision, era, noSpace, isNoSpaceForced, corrupt } = state;
+  return { revision, compactRevision, era, noSpace, isNoSpaceForced, corrupt };
 }
 
 export function headerOf({ revision, era }: State): Header {
@@ -343,7 +343,7 @@ export function encodeState(state: State): Bytes {
   putUint48(out, 6, state.compactRevision);
   out[12] = state.era >>> 8;
   out[13] = state.era;
-  out[14] = (state.noSpace ? 1 : 0) | (state.corrupt ? 2 : 0) | (state.isNoSpaceArmed ? 4 : 0);
+  out[14] = (state.noSpace ? 1 : 0) | (state.corrupt ? 2 : 0) | (state.isNoSpaceForced ? 4 : 0);
   return out;
 }
 
@@ -354,7 +354,7 @@ export function decodeState(record: Bytes | undefined): State {
     compactRevision: getUint48(record, 6),
     era: record[12]! * 0x100 + record[13]!,
     noSpace: (record[14]! & 1) !== 0,
-    isNoSpaceArmed: (record[14]! & 4) !== 0,
+    isNoSpaceForced: (record[14]! & 4) !== 0,
     corrupt: (record[14]! & 2) !== 0,
   };
 }

@@ -328,7 +328,7 @@ export class LocalEngine {
       const { state } = writer;
       if (revision <= state.compactRevision) throw compactedError(revision, state);
       readRevision({ key: STATE_KEY, revision }, state);
-      writer.amend({ compactRevision: revision });
+      writer.updateState({ compactRevision: revision });
     }, call);
     const removal = this.#compactor.start();
     if (call.physical) await removal;
@@ -341,7 +341,7 @@ export class LocalEngine {
       throw new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
     }
     await this.#committer.submit((writer) => {
-      if (era > writer.era) writer.amend({ era });
+      if (era > writer.era) writer.updateState({ era });
     }, call);
     return this.#header();
   }
@@ -401,9 +401,8 @@ export class LocalEngine {
       // The next write must find the space that a compaction frees.
       await this.#compactor.settled();
     }
-    await this.#committer.submit((writer) =>
-      writer.amend(alarm === 'no-space' ? { noSpace: on, isNoSpaceArmed: on } : { corrupt: on }),
-    );
+    const change = alarm === 'no-space' ? { noSpace: on, isNoSpaceForced: on } : { corrupt: on };
+    await this.#committer.submit((writer) => writer.updateState(change));
   }
 
   async hash(revision: Revision = 0, call: CallOptions = {}): Promise<StoreHash> {

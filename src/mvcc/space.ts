@@ -21,9 +21,12 @@ export interface SpaceOptions {
 
 export class Space {
   readonly #options: SpaceOptions;
+  /** How much history one write removes when space is low: several times the size of the largest request. */
+  readonly #trimBytes: number;
 
   constructor(options: SpaceOptions) {
     this.#options = options;
+    this.#trimBytes = 4 * options.requestBytesMax;
   }
 
   /**
@@ -31,32 +34,32 @@ export class Space {
    * may still write its own records, so that an operator can stop the clients that fill the store.
    */
   require(writer: Writer, request?: TxnRequest): void {
-    const { noSpace, isNoSpaceArmed } = writer.alarm;
-    const isRefused = isNoSpaceArmed || this.#isOutOfSpace(writer);
-    if (isRefused !== noSpace) writer.amend({ noSpace: isRefused });
+    const { noSpace, isNoSpaceForced } = writer.alarm;
+    const isRefused = isNoSpaceForced || this.#isOutOfSpace(writer);
+    if (isRefused !== noSpace) writer.updateState({ noSpace: isRefused });
     if (!isRefused || (request && putsOnlyServerKeys(request) && this.#hasReserve(writer))) return;
     throw new HoldfastError(
       'no-space',
-      isNoSpaceArmed
+      isNoSpaceForced
         ? 'an operator has set the alarm "no-space", which stops all puts: disarm it to continue'
         : 'the store has no space for more data: delete keys, raise its quota, or free space on its disk',
     );
   }
 
-  /** Removes old history if the disk is nearly full. A delete or revocation may add more to the log than it frees. */
+  /** Removes old history if space is low. Deletes and revocations call this, because they also add to the log. */
   trim(writer: Writer): void {
-    const { store, requestBytesMax } = this.#options;
+    if (!this.#options.store.isSpaceLow) return;
     // Stops before the newest revision, so that a request to compact up to there is not refused.
-    if (store.isSpaceLow) removeOldest(writer, 4 * requestBytesMax, writer.state.revision - 1);
+    removeOldest(writer, this.#trimBytes, writer.state.revision - 1);
   }
 
   /**
-   * Removes old history on a full disk. May also remove the newest revision, whose log record holds all values that it
-   * deleted.
+   * Removes old history. If the disk is still full, also removes the log record of the newest revision: after a large
+   * delete, that record holds the deleted values.
    */
   #makeRoom(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
-    removeOldest(writer, 4 * requestBytesMax);
+    removeOldest(writer, this.#trimBytes);
     const { revision, compactRevision } = writer.state;
     const isNewestLarge = revision === compactRevision && logBytes(writer.table) > requestBytesMax;
     if (!isNewestLarge || !store.isDiskFull) return;
@@ -76,7 +79,7 @@ export class Space {
   }
 
   #hasReserve(writer: Writer): boolean {
-    const isStopped = writer.alarm.isNoSpaceArmed || this.#options.store.isDiskFull;
+    const isStopped = writer.alarm.isNoSpaceForced || this.#options.store.isDiskFull;
     return !isStopped && this.#surplus(writer) <= RESERVED_BYTES;
   }
 

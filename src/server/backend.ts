@@ -1,4 +1,7 @@
-/** What all services of a server share: the engine, access control, tenants, and the audit log. */
+/**
+ * Holds what all services of a server share: the engine, access control, tenants, and the audit log. Services reach
+ * the engine through it, so that each request is authorized and runs in the keys of its tenant.
+ */
 
 import { type LinkedAbort, linkAbort } from '../base/abort.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
@@ -19,7 +22,7 @@ import { LeaseOwners } from './access/lease-owners.ts';
 import { LoginThrottle } from './access/login-throttle.ts';
 import { PasswordHasher } from './access/passwords.ts';
 import { AccessStore } from './access/store.ts';
-import type { Tokens } from './access/tokens.ts';
+import type { AuthTokens } from './access/tokens.ts';
 import { NO_ACCESS_CONTROL } from './access/users.ts';
 import { detectForcedRelease, mayForceRelease } from './audit/forced-releases.ts';
 import { AuditLog } from './audit/log.ts';
@@ -35,8 +38,8 @@ import type { TenantLimits } from './tenants/quotas.ts';
 import { Tenants } from './tenants/tenants.ts';
 
 const HEALTH_KEY: Bytes = utf8('health');
-/** `\0auth`, the record of users and roles. Clients cannot access keys that start with zero. */
-const ACCESS_KEY: Bytes = Uint8Array.of(0, 0x61, 0x75, 0x74, 0x68);
+/** The record of users and roles. Clients cannot access keys that start with a zero byte. */
+const ACCESS_KEY: Bytes = utf8('\0auth');
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
 export type Log = (level: LogLevel, message: string, details?: Record<string, unknown>) => void;
@@ -64,15 +67,16 @@ export interface ServiceOptions {
 
 export interface BackendOptions extends ServiceOptions {
   readonly clock: Clock;
-  readonly tokens: Tokens;
+  /** Issues and checks the tokens of logins. These are not fencing tokens. */
+  readonly tokens: AuthTokens;
   readonly name: string;
   /** URLs of this server for clients, as shown in the member list. */
   readonly clientUrls: () => readonly string[];
-  /** Only access control keeps other machines out, so it cannot be turned off. */
+  /** Set if other machines can reach the server. Access control then cannot be turned off. */
   readonly needsAccessControl?: boolean;
 }
 
-/** What services may use of an engine directly. Everything that may read much is in `Reads`. */
+/** The engine methods that services may call directly. Calls that may read a lot of data go through `Reads`. */
 export type ServiceEngine = Omit<
   Engine,
   'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'
@@ -101,14 +105,14 @@ export class Backend {
   readonly passwords: PasswordHasher;
   readonly sealKeys: SealKeys;
   readonly audit: AuditRecorder;
-  readonly wire: WireIdentity;
+  readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
   readonly writeMemory: WriteMemory;
   readonly reads: Reads;
   /** Ends the long-lived calls at the start of a shutdown. */
   readonly shutdown: Shutdown = new Shutdown();
-  /** The newest header that was sent. Responses without a header of their own use its era. */
-  lastHeader: Header = { revision: 0, era: 0 };
+  /** The header with the highest era and revision sent so far. Responses without a header of their own use its era. */
+  highestHeader: Header = { revision: 0, era: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
     const access = await AccessStore.open(options.engine, ACCESS_KEY).catch(refuseServerAsEngine);
@@ -117,11 +121,11 @@ export class Backend {
     return new Backend(options, access, { clusterId, memberId, term: Number(term) });
   }
 
-  private constructor(options: BackendOptions, access: AccessStore, wire: WireIdentity) {
+  private constructor(options: BackendOptions, access: AccessStore, memberIdentity: WireIdentity) {
     this.options = options;
     this.#engine = options.engine;
     this.access = access;
-    this.wire = wire;
+    this.memberIdentity = memberIdentity;
     this.leaseOwners = new LeaseOwners(options.engine);
     this.authorizer = new Authorizer(
       () => (options.trusted ? NO_ACCESS_CONTROL : access.state),
@@ -133,7 +137,7 @@ export class Backend {
     this.passwords = new PasswordHasher(options.passwordCost);
     this.tenants = new Tenants(options.engine, options.clock, options.tenantLimits);
     this.userLeases = new UserLeases(options.engine);
-    // An embedded engine authorizes writes again at the commit, but writes that passed may not be durable yet.
+    // A change of permissions is acknowledged only after the writes that were authorized before it have finished.
     access.onChange(() => this.tenants.writes.settled());
     const { engine, clock, log = () => {} } = options;
     this.remoteCalls = new RemoteCalls(engine);
@@ -213,9 +217,9 @@ export class Backend {
   }
 
   /**
-   * Authorizes a request, and returns the caller's view of the engine. Its writes are authorized
-   * again when they begin, and when an embedded engine evaluates them, because they may have waited.
-   * The caller must then be able to write all keys of `leases`.
+   * Authorizes a request, and returns the caller's view of the engine. Permissions may change while a write waits, so
+   * the view checks them again when the write starts. An embedded engine also checks them at the commit. That last
+   * check requires write access to every key of `leases`, too.
    */
   authorizedView(
     call: Call,
@@ -225,16 +229,17 @@ export class Backend {
     this.authorizer.authorize(call.identity, requirements);
     const view = this.#view(call);
     const { state } = this.access;
-    const authorize = (present?: LeaseKeys): void => {
+    const authorize = (leaseKeys?: LeaseKeys): void => {
       if (this.access.state !== state) this.authorizeAgain(call, view, requirements);
-      if (present && leases.length > 0) this.leaseAccess.authorizeAtCommit(leases, present, call);
+      if (leaseKeys && leases.length > 0)
+        this.leaseAccess.authorizeAtCommit(leases, leaseKeys, call);
     };
     const checked = (options?: CallOptions): CallOptions => {
       authorize();
       const own = options?.authorize;
-      const both: CallOptions['authorize'] = (present) => {
-        own?.(present);
-        authorize(present);
+      const both: CallOptions['authorize'] = (leaseKeys) => {
+        own?.(leaseKeys);
+        authorize(leaseKeys);
       };
       return { ...options, authorize: both };
     };
@@ -243,7 +248,7 @@ export class Backend {
       txn: (request, options) => this.reads.txn(view, request, call, checked(options)),
       grantLease: async (request, options) => {
         const { user } = call.identity;
-        // Use a random id: the lease has no owner at first, and other users could guess the id that etcd assigns next.
+        // The owner is recorded only after the grant. A random id keeps other users from guessing the lease in between.
         const id = request.id || (user === undefined ? 0n : randomLeaseId(systemRandom));
         const grant = await view.grantLease({ ...request, id }, checked(options));
         if (request.id || user === undefined) this.leaseOwners.forget(grant.id);
@@ -270,7 +275,7 @@ export class Backend {
    * Authorizes a long-lived call. The signal aborts when the call ends, when its permission is
    * revoked, and when `view` would return another engine. Call `unlink` in `finally`.
    */
-  authorizeAndWatch(call: Call, requirements: readonly Requirement[]): LinkedAbort {
+  authorizeUntilRevoked(call: Call, requirements: readonly Requirement[]): LinkedAbort {
     this.authorizer.authorize(call.identity, requirements);
     const view = this.view(call);
     const linked = linkAbort(call.signal);
@@ -297,23 +302,23 @@ export class Backend {
   }
 
   header(header: Header): ReturnType<typeof headerToWire> {
-    const { era, revision } = this.lastHeader;
+    const { era, revision } = this.highestHeader;
     // Revisions go back when the store is restored from a backup. The era rises then.
     if (header.era > era || (header.era === era && header.revision > revision)) {
-      this.lastHeader = header;
+      this.highestHeader = header;
     }
-    return headerToWire(header, this.wire);
+    return headerToWire(header, this.memberIdentity);
   }
 
   /** Authorizes a transaction with its original arguments, then runs it. */
   txn(request: TxnRequest, call: Call): Promise<TxnResult> {
-    const isUnrestricted = this.authorizer.isOpen && !mayForceRelease(request);
+    const isUnrestricted = this.authorizer.isAccessControlOff && !mayForceRelease(request);
     if (!isUnrestricted) return this.#authorizedTxn(request, call);
     const view = this.#view(call);
     // Access control may be turned on while the request waits.
     const authorize = (): void => {
       throwIfLeft(call);
-      if (this.authorizer.isOpen) return;
+      if (this.authorizer.isAccessControlOff) return;
       const { requirements } = requiredAccess(request, this.engine.capabilities.operationsMax);
       this.authorizeAgain(call, view, requirements);
     };
@@ -353,5 +358,6 @@ function newAuditLog({ engine, clock, name, log }: BackendOptions): AuditLog {
  * long afterwards.
  */
 function throwIfLeft(call: Call): void {
+  // `isOver` comes first, because reading `signal` creates an `AbortController`.
   if (call.isOver !== false && call.signal.aborted) throw abortError(call.signal, 'rejected');
 }

@@ -8,7 +8,7 @@ import type { Method } from '../wire/messages/descriptor.ts';
 import { AuthService, HealthService } from '../wire/messages/methods.ts';
 import { rpcError } from '../wire/messages/status.ts';
 import type { Authorizer, Identity } from './access/authorizer.ts';
-import type { Tokens } from './access/tokens.ts';
+import type { AuthTokens } from './access/tokens.ts';
 
 const ANONYMOUS: Identity = { user: undefined };
 
@@ -38,8 +38,11 @@ export interface Callers {
 }
 
 export interface CallerOptions {
-  readonly tokens: Tokens;
-  readonly authorizer: Pick<Authorizer, 'isOpen' | 'identify' | 'requireUser' | 'isLoggedIn'>;
+  readonly tokens: AuthTokens;
+  readonly authorizer: Pick<
+    Authorizer,
+    'isAccessControlOff' | 'identify' | 'requireUser' | 'isLoggedIn'
+  >;
   /** Use the common name of a verified client certificate as user name. */
   readonly certificates: boolean;
   /** Called for each call of a logged-in user, with its connection. */
@@ -58,7 +61,8 @@ export function callers(options: CallerOptions): Callers {
   };
   return {
     identify(credentials) {
-      if (authorizer.isOpen || ANONYMOUS_METHODS.has(credentials.method)) return ANONYMOUS;
+      if (authorizer.isAccessControlOff || ANONYMOUS_METHODS.has(credentials.method))
+        return ANONYMOUS;
       const identity = authenticate(credentials);
       const { user } = identity;
       // A verified certificate may name a user that does not exist.
@@ -71,7 +75,7 @@ export function callers(options: CallerOptions): Callers {
 }
 
 function identityOfToken(
-  tokens: Tokens,
+  tokens: AuthTokens,
   authorizer: CallerOptions['authorizer'],
   sent: string,
 ): Identity {

@@ -5,11 +5,15 @@ import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { eventually } from '../testing/waiting.ts';
 import { KVService, WatchService } from '../wire/messages/methods.ts';
-import { signedTokens } from './access/tokens.ts';
+import { signedAuthTokens } from './access/tokens.ts';
 
 test('a stream whose token has expired still accepts long messages', async () => {
   const clock = new ManualClock({ wallMs: 1_800_000_000_000 });
-  const tokens = signedTokens({ secret: createSecretKey(randomBytes(32)), ttlMs: 60_000, clock });
+  const tokens = signedAuthTokens({
+    secret: createSecretKey(randomBytes(32)),
+    ttlMs: 60_000,
+    clock,
+  });
   await using fixture = await ServerFixture.openWithAccessControl({ tokens });
   const token = await fixture.token('root');
   const client = fixture.client({ metadata: [['token', token]] });

@@ -14,7 +14,7 @@ import {
   LockService,
   WatchService,
 } from '../wire/messages/methods.ts';
-import { StoredTokens } from './access/stored-tokens.ts';
+import { StoredAuthTokens } from './access/stored-tokens.ts';
 import * as users from './access/users.ts';
 import { Backend } from './backend.ts';
 import type { Call } from './call.ts';
@@ -38,7 +38,11 @@ let backend: Backend;
 beforeEach(async () => {
   clock = new ManualClock();
   engine = await openMemoryEngine({ clock });
-  const options = { name: 'test', clientUrls: () => [], tokens: new StoredTokens(engine, clock) };
+  const options = {
+    name: 'test',
+    clientUrls: () => [],
+    tokens: new StoredAuthTokens(engine, clock),
+  };
   backend = await Backend.open({ engine, clock, ...options });
   await backend.access.change((before) => {
     let state = before;

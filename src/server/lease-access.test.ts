@@ -6,7 +6,7 @@ import type { EmbeddedEngine } from '../engine/embedded.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../model/lease.ts';
 import { LeaseService } from '../wire/messages/methods.ts';
-import { StoredTokens } from './access/stored-tokens.ts';
+import { StoredAuthTokens } from './access/stored-tokens.ts';
 import * as users from './access/users.ts';
 import { Backend } from './backend.ts';
 import type { Call } from './call.ts';
@@ -36,7 +36,7 @@ beforeEach(async () => {
     await duringCheck();
     return info;
   };
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   backend = await Backend.open({ engine: { ...engine, leaseInfo }, clock, ...options });
   await backend.access.change((before) => {

@@ -16,8 +16,8 @@ import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
-import { StoredTokens } from './access/stored-tokens.ts';
-import type { Tokens } from './access/tokens.ts';
+import { StoredAuthTokens } from './access/stored-tokens.ts';
+import type { AuthTokens } from './access/tokens.ts';
 import { Backend, type Log, type ServiceOptions } from './backend.ts';
 import { type Callers, callers, certificateName } from './callers.ts';
 import { grpcServer } from './grpc.ts';
@@ -53,7 +53,7 @@ export interface ServeOptions extends ServiceOptions {
   /** Use the common names of verified client certificates as user names. */
   readonly certificateUsers?: boolean | undefined;
   /** @default signed tokens, with keys in the store */
-  readonly tokens?: Tokens | undefined;
+  readonly tokens?: AuthTokens | undefined;
   /** @default default */
   readonly name?: string | undefined;
   /** URLs of this server for clients. @default the address on which it listens */
@@ -103,20 +103,21 @@ export interface RunningServer extends AsyncDisposable {
 
 export async function serve(options: ServeOptions): Promise<RunningServer> {
   const { engine, name = 'default', clock = systemClock } = options;
-  const tokens = options.tokens ?? new StoredTokens(engine, clock);
+  const tokens = options.tokens ?? new StoredAuthTokens(engine, clock);
   const clientUrls = (): readonly string[] => options.advertise ?? [running.url];
   const needsAccessControl = isExposed(options);
   const about = { name, clock, tokens, clientUrls, needsAccessControl };
   const backend = await Backend.open({ ...options, ...about });
-  if (needsAccessControl && (!options.tls || backend.authorizer.isOpen)) throw unprotected(options);
-  if (tokens instanceof StoredTokens) await storeTokenKeys(tokens, backend);
+  if (needsAccessControl && (!options.tls || backend.authorizer.isAccessControlOff))
+    throw unprotected(options);
+  if (tokens instanceof StoredAuthTokens) await storeTokenKeys(tokens, backend);
   const running = new Running(options, backend);
   await running.start();
   return running;
 }
 
 /** Stores new signing keys for login tokens when access control is turned on. Before that they are not needed. */
-async function storeTokenKeys(tokens: StoredTokens, backend: Backend): Promise<void> {
+async function storeTokenKeys(tokens: StoredAuthTokens, backend: Backend): Promise<void> {
   let wasEnabled = false;
   const store = async ({ enabled }: { readonly enabled: boolean }): Promise<void> => {
     if (enabled && !wasEnabled) tokens.replaceKeys();
@@ -276,7 +277,7 @@ class Running implements RunningServer {
           readConnectionLimit(probes ? PROBE_CONNECTIONS_MAX : 0),
         ),
         ...(maxConnectionsPerAddress && { maxConnectionsPerAddress }),
-        needsLogin: () => !this.backend.authorizer.isOpen,
+        needsLogin: () => !this.backend.authorizer.isAccessControlOff,
         detached: silent === true,
         busyPollMs: busyPollMs ?? 0,
         budget: this.backend.clientMemory,
@@ -370,7 +371,7 @@ class Running implements RunningServer {
       messageBytesMax,
       operationsMax: this.#options.engine.capabilities.operationsMax,
       refuseCertificateUsers: () =>
-        this.#options.certificateUsers === true && !this.backend.authorizer.isOpen,
+        this.#options.certificateUsers === true && !this.backend.authorizer.isAccessControlOff,
       onFault: (error) => this.#fault(error),
     });
     const { path } = this.#options.listen ?? {};

@@ -7,7 +7,7 @@ import { utf8 } from '../../src/base/bytes.ts';
 import { type Clock, ManualClock } from '../../src/base/clock.ts';
 import { systemClock } from '../../src/base/node/system.ts';
 import { Authorizer } from '../../src/server/access/authorizer.ts';
-import { signedTokens, type Tokens } from '../../src/server/access/tokens.ts';
+import { type AuthTokens, signedAuthTokens } from '../../src/server/access/tokens.ts';
 import { NO_ACCESS_CONTROL } from '../../src/server/access/users.ts';
 import { callers } from '../../src/server/callers.ts';
 import { AuthService, KVService, LeaseService } from '../../src/wire/messages/methods.ts';
@@ -16,8 +16,8 @@ import { PASSWORDS, refusedCall, ServerFixture } from './server-fixture.ts';
 
 const READ = { key: utf8('a') };
 const authorizer = new Authorizer(() => ({ ...NO_ACCESS_CONTROL, enabled: true }));
-const tokensOf = (clock: Clock): Tokens =>
-  signedTokens({ secret: createSecretKey(Buffer.alloc(32, 1)), ttlMs: 60_000, clock });
+const tokensOf = (clock: Clock): AuthTokens =>
+  signedAuthTokens({ secret: createSecretKey(Buffer.alloc(32, 1)), ttlMs: 60_000, clock });
 let fixture: ServerFixture;
 
 beforeAll(async () => {

@@ -10,15 +10,15 @@ import { type Random, seededRandom } from '../../src/base/random.ts';
 import { HttpGuard, problemOf, TOKEN_HEADER } from '../../src/guard/http/guard.ts';
 import { MemoryMarks } from '../../src/guard/marks/mark-store.ts';
 import {
+  type AuthTokens,
   type Bearer,
-  signedTokens,
+  signedAuthTokens,
   type TokenOptions,
-  type Tokens,
 } from '../../src/server/access/tokens.ts';
 import { heartbeat } from '../fuzz-checks.ts';
 import { mutate } from '../http2/fuzz.ts';
 
-type Make = (options: TokenOptions) => Tokens;
+type Make = (options: TokenOptions) => AuthTokens;
 
 /** The functions under test. The control passes some with a fault. */
 export interface TokensUnderTest {
@@ -27,7 +27,7 @@ export interface TokensUnderTest {
 }
 
 export const REAL: TokensUnderTest = {
-  signed: signedTokens,
+  signed: signedAuthTokens,
   guard: (marks) => new HttpGuard(marks),
 };
 
@@ -250,7 +250,7 @@ export async function fuzzTokens(
 const seeing =
   (look: (token: string, options: TokenOptions) => string): Make =>
   (options) => {
-    const tokens = signedTokens(options);
+    const tokens = signedAuthTokens(options);
     return { ...tokens, check: (token) => tokens.check(look(token, options)) };
   };
 
@@ -288,15 +288,15 @@ export const PLANTED: Readonly<Record<string, readonly [target: string, TokensUn
         const { username: user, revision } = JSON.parse(
           Buffer.from(claims, 'base64url').toString(),
         ) as { username: string; revision: number };
-        return signedTokens(options).issue({ user, revision });
+        return signedAuthTokens(options).issue({ user, revision });
       }),
     ),
   ],
   'never too late': [
     'signed tokens',
     signedWith((options) => {
-      const early = signedTokens({ ...options, clock: new ManualClock({ wallMs: WALL_MS }) });
-      return { ...signedTokens(options), check: early.check };
+      const early = signedAuthTokens({ ...options, clock: new ManualClock({ wallMs: WALL_MS }) });
+      return { ...signedAuthTokens(options), check: early.check };
     }),
   ],
   'space around a token': ['signed tokens', signedWith(seeing((token) => token.trim()))],

@@ -2,8 +2,8 @@
  * Runs the command of `holdfast run`, and ends it before another process can get its lock. This is a process of its own,
  * so that it works while the process that renews the lock is stopped, blocked or killed.
  *
- * It leads a session, to which the command and all that it starts belong. At the deadline of the lock, the whole
- * session is killed, this process included.
+ * The supervisor starts a POSIX session (see setsid(2)), which contains the command and its descendants. At the deadline
+ * of the lock, it kills all processes of that session, including itself.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
@@ -68,7 +68,7 @@ class Supervisor {
   #deadlineMs = Number.NEGATIVE_INFINITY;
   #graceMs = 0;
   /** The time of SIGKILL after SIGTERM, unless the deadline comes first. */
-  #orderedKillMs = Number.POSITIVE_INFINITY;
+  #killAtMs = Number.POSITIVE_INFINITY;
   #isLost = false;
   #wasToldToEnd = false;
   /** When the group last got each signal, from this process or from another one. */
@@ -77,17 +77,21 @@ class Supervisor {
 
   run(): Promise<number> {
     if (!process.connected) throw invalidArgument(command.usage);
-    // `pkill -f holdfast` and `killall node` must miss this process, or it would assume that the command got the signal.
+    // The supervisor assumes that each signal it gets has also reached the command. With this title,
+    // `pkill -f holdfast` and `killall node` do not signal the supervisor alone.
     process.title = 'lock-supervisor';
     // Signals to the group also reach this process, because it is a member.
     for (const signal of FORWARDED) process.on(signal, () => this.#onSignal(signal));
     process.on('message', (order: Order) => this.#follow(order));
     // The process that renews the lock was killed.
-    process.once('disconnect', () => this.#signalGroup(this.#child ? 'SIGTERM' : 'SIGKILL'));
+    process.once('disconnect', () => this.#sendSignal(this.#child ? 'SIGTERM' : 'SIGKILL'));
     return new Promise(() => {});
   }
 
-  /** systemd signals all processes of a unit. Then a script may have ended before the order to end it arrives. */
+  /**
+   * Records that the group got this signal. systemd signals the command directly, so the command may exit before the
+   * parent's message arrives.
+   */
   #onSignal(signal: NodeJS.Signals): void {
     if (NON_TERMINATING_SIGNALS.includes(signal)) return;
     this.#wasToldToEnd = true;
@@ -98,7 +102,7 @@ class Supervisor {
   #forward(signal: NodeJS.Signals): void {
     const sinceMs = clock.now() - ECHO_MS;
     clock.wakeAt(clock.now() + FORWARD_DELAY_MS, () => {
-      if ((this.#signalledAtMs.get(signal) ?? sinceMs) <= sinceMs) this.#signalGroup(signal);
+      if ((this.#signalledAtMs.get(signal) ?? sinceMs) <= sinceMs) this.#sendSignal(signal);
     });
   }
 
@@ -111,7 +115,7 @@ class Supervisor {
       this.#graceMs = order.graceMs;
       if (this.#child) this.#setTimers();
     } else {
-      this.#orderedKillMs = Math.min(this.#orderedKillMs, clock.now() + order.graceMs);
+      this.#killAtMs = Math.min(this.#killAtMs, clock.now() + order.graceMs);
       this.#setTimers();
       if (!this.#isLost) this.#forward('SIGTERM');
       this.#isLost = true;
@@ -136,8 +140,7 @@ class Supervisor {
    */
   async #onExit(result: Result): Promise<void> {
     if (result.signal === 'SIGTERM') this.#wasToldToEnd = true;
-    const isOrdered = Number.isFinite(this.#orderedKillMs);
-    const untilMs = isOrdered ? this.#orderedKillMs : clock.now() + this.#graceMs;
+    const untilMs = this.#isLost ? this.#killAtMs : clock.now() + this.#graceMs;
     while (this.#wasToldToEnd && clock.now() < untilMs && hasOtherMembers(process.pid)) {
       await sleep(clock, MEMBERS_CHECK_MS);
     }
@@ -148,15 +151,15 @@ class Supervisor {
     if (this.#isLost) return;
     this.#isLost = true;
     // A late renewal cannot postpone the kill: a command that has stopped serving must not keep its lock.
-    this.#orderedKillMs = Math.min(this.#orderedKillMs, this.#deadlineMs);
-    this.#signalGroup('SIGTERM');
+    this.#killAtMs = Math.min(this.#killAtMs, this.#deadlineMs);
+    this.#sendSignal('SIGTERM');
   }
 
   #setTimers(): void {
     this.#cancelTimers();
-    const killMs = Math.min(this.#deadlineMs, this.#orderedKillMs);
+    const killMs = Math.min(this.#deadlineMs, this.#killAtMs);
     const cancelTerm = clock.wakeAt(this.#deadlineMs - this.#graceMs, () => this.#terminate());
-    const cancelKill = clock.wakeAt(killMs, () => this.#signalGroup('SIGKILL'));
+    const cancelKill = clock.wakeAt(killMs, () => this.#sendSignal('SIGKILL'));
     this.#cancelTimers = () => {
       cancelTerm();
       cancelKill();
@@ -165,13 +168,13 @@ class Supervisor {
 
   #report(result: Result): void {
     // The command may have left processes behind, which must not work without the lock.
-    const end = (): void => this.#signalGroup('SIGKILL');
+    const end = (): void => this.#sendSignal('SIGKILL');
     const about = { isLost: this.#isLost, wasToldToEnd: this.#wasToldToEnd };
     if (process.connected) process.send!({ ...result, ...about }, end);
     else end();
   }
 
-  #signalGroup(signal: NodeJS.Signals): void {
+  #sendSignal(signal: NodeJS.Signals): void {
     if (NON_TERMINATING_SIGNALS.includes(signal)) {
       this.#child?.kill(signal);
       return;

@@ -152,7 +152,7 @@ export const command: Command = {
       onExpiry: (warning) => log('warn', warning),
     });
     if (process.stderr.isTTY && server.url.startsWith('http')) {
-      console.error(welcome(server.url, server.backend.authorizer.isOpen));
+      console.error(welcome(server.url, server.backend.authorizer.isAccessControlOff));
     }
     await waitForStopSignal();
     if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, engine.prepareClose?.());

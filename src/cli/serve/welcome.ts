@@ -1,5 +1,5 @@
 /** The text that a terminal shows when the server has started. Programs read the log instead. */
-export function welcome(url: string, isOpen: boolean): string {
+export function welcome(url: string, isAccessControlOff: boolean): string {
   const lines = [
     '',
     `  console   ${url}/console/`,
@@ -7,7 +7,7 @@ export function welcome(url: string, isOpen: boolean): string {
     '  stop      Ctrl-C',
     '',
   ];
-  if (isOpen) {
+  if (isAccessControlOff) {
     lines.push(
       '  Access control is off: every client that can reach this address may do everything.',
       '',

@@ -25,7 +25,7 @@ export class CommitEvents {
     return this.#changes[0]!.revision;
   }
 
-  /** The work of giving these events to one watch. A short commit has the weight 1. */
+  /** The cost of delivering these events to one watch: 1 for each `EVENTS_PER_WEIGHT` events, rounded up. */
   get weight(): number {
     return Math.ceil(this.#changes.length / EVENTS_PER_WEIGHT);
   }

@@ -156,7 +156,7 @@ export class Writer implements LeaseKeys {
     return this.#state.era;
   }
 
-  get alarm(): Pick<State, 'noSpace' | 'isNoSpaceArmed'> {
+  get alarm(): Pick<State, 'noSpace' | 'isNoSpaceForced'> {
     return this.#state;
   }
 
@@ -165,7 +165,7 @@ export class Writer implements LeaseKeys {
   }
 
   /** Changes the compact revision, the era or the alarms. */
-  amend(change: Partial<Omit<State, 'revision'>>): void {
+  updateState(change: Partial<Omit<State, 'revision'>>): void {
     this.#state = { ...this.state, ...change };
   }
 

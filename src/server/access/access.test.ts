@@ -12,7 +12,7 @@ import { Authorizer, requiredAccess } from './authorizer.ts';
 import { LoginThrottle } from './login-throttle.ts';
 import { PasswordHasher } from './passwords.ts';
 import { AccessStore } from './store.ts';
-import { signedTokens } from './tokens.ts';
+import { signedAuthTokens } from './tokens.ts';
 import * as users from './users.ts';
 
 const KEY = Uint8Array.of(0, 0x61);
@@ -193,7 +193,11 @@ describe('the authorizer', () => {
 describe('tokens', () => {
   const clock = new ManualClock();
 
-  const tokens = signedTokens({ secret: createSecretKey(randomBytes(32)), ttlMs: 60_000, clock });
+  const tokens = signedAuthTokens({
+    secret: createSecretKey(randomBytes(32)),
+    ttlMs: 60_000,
+    clock,
+  });
 
   test('a token is valid until it is altered or expires', () => {
     const token = tokens.issue({ user: 'ann', revision: 3 });
@@ -224,6 +228,7 @@ describe('tokens', () => {
     expect(hash).not.toContain('correct');
     expect(await passwords.matches('correct horse', hash)).toBe(true);
     expect(await passwords.matches('wrong', hash)).toBe(false);
+    expect(await passwords.matches('correct horse\0', hash)).toBe(false);
     expect(await passwords.matches('', undefined)).toBe(false);
     await passwords.close();
   });

@@ -99,7 +99,7 @@ export class Authorizer {
   }
 
   /** Whether access control is off, so that every caller may do everything. */
-  get isOpen(): boolean {
+  get isAccessControlOff(): boolean {
     return !this.#state().enabled;
   }
 
@@ -257,7 +257,9 @@ export class Authorizer {
   }
 
   tenantOf(identity: Identity): string | undefined {
-    return this.isOpen || identity.user === undefined ? undefined : tenantOf(identity.user);
+    return this.isAccessControlOff || identity.user === undefined
+      ? undefined
+      : tenantOf(identity.user);
   }
 }
 

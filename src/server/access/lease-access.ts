@@ -79,7 +79,7 @@ export class LeaseAccess {
   async authorize(id: LeaseId, use: LeaseUse, call: Call): Promise<void> {
     const { authorizer, remoteCalls } = this.#options;
     authorizer.requireUser(call.identity);
-    if (authorizer.isOpen || authorizer.isOperator(call.identity)) return;
+    if (authorizer.isAccessControlOff || authorizer.isOperator(call.identity)) return;
     const lookUp = (): Promise<void> => this.#lookUpAndAuthorize(id, use, call);
     // The renewal of a known lease reads nothing, and must not wait behind other lookups.
     const isKnownRenewal = use === 'renew' && authorizer.owns(call.identity, id);
@@ -101,7 +101,7 @@ export class LeaseAccess {
     const owner = await owners.find(id, call.identity.user);
     // Access control may have changed during the wait.
     authorizer.requireUser(call.identity);
-    if (authorizer.isOpen || authorizer.isOperator(call.identity)) return;
+    if (authorizer.isAccessControlOff || authorizer.isOperator(call.identity)) return;
     const isOwn = authorizer.owns(call.identity, id);
     if (isOwn && (use === 'show' || use === 'renew')) return;
     if (!isOwn && owner !== undefined) this.#authorizeForeignLease(id, owner, use, call);
@@ -136,7 +136,7 @@ export class LeaseAccess {
   /** Authorizes writing all keys that leases have at the moment of a commit. */
   authorizeAtCommit(leases: readonly LeaseId[], present: LeaseKeys, call: Call): void {
     const { authorizer } = this.#options;
-    if (authorizer.isOpen || authorizer.isOperator(call.identity)) return;
+    if (authorizer.isAccessControlOff || authorizer.isOperator(call.identity)) return;
     const ranges = this.#foreignRanges(authorizer.gaps(call.identity, 'write'), call);
     for (const id of leases) {
       for (let left = ranges, round = 0; left.length > 0; round++) {

@@ -11,7 +11,7 @@ import { type MakeTxnAddition, NO_ADDITION } from '../audit/txn-addition.ts';
 import type { Permission } from './permission.ts';
 import { type AccessState, NO_ACCESS_CONTROL, type Role, type User } from './users.ts';
 
-/** Ends earlier logins when access control is turned on; see `StoredTokens`. */
+/** Ends earlier logins when access control is turned on; see `StoredAuthTokens`. */
 const DELETE_TOKEN_KEYS = { type: 'delete', key: TOKEN_KEYS_KEY } as const;
 /** Attempts while other servers change users or roles at the same time. */
 const CHANGE_ATTEMPTS = 16;

@@ -11,7 +11,7 @@ import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
 import { AuthService, KVService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { serve } from '../serve.ts';
-import { StoredTokens } from './stored-tokens.ts';
+import { StoredAuthTokens } from './stored-tokens.ts';
 
 const ANN = { user: 'ann', revision: 3 };
 const HOUR_MS = 3_600_000;
@@ -25,8 +25,8 @@ beforeEach(async () => {
 
 afterEach(() => engine.close());
 
-async function opened(): Promise<StoredTokens> {
-  const tokens = new StoredTokens(engine, clock);
+async function opened(): Promise<StoredAuthTokens> {
+  const tokens = new StoredAuthTokens(engine, clock);
   await tokens.refresh();
   return tokens;
 }
@@ -40,7 +40,7 @@ test('a token is valid on all servers of a store, also on those that start later
   const token = one.issue(ANN);
   expect(other.check(token)).toEqual(ANN);
   expect((await opened()).check(token)).toEqual(ANN);
-  expect(new StoredTokens(engine, clock).check(token)).toBeUndefined();
+  expect(new StoredAuthTokens(engine, clock).check(token)).toBeUndefined();
 });
 
 test('a token is valid for a day, while the keys rotate', async () => {
@@ -66,7 +66,7 @@ test('a login stays valid on a new server that cannot store the next keys', asyn
   const token = tokens.issue(ANN);
   clock.advance(5 * HOUR_MS);
   const txn = () => Promise.reject(new HoldfastError('no-space', 'the disk is full'));
-  const next = new StoredTokens({ ...engine, txn }, clock);
+  const next = new StoredAuthTokens({ ...engine, txn }, clock);
   await expect(next.refresh()).rejects.toMatchObject({ code: 'no-space' });
   expect(next.check(token)).toEqual(ANN);
   expect(tokens.check(next.issue(ANN))).toEqual(ANN);
@@ -79,7 +79,7 @@ test('a server that could not read the keys accepts the logins of others a secon
     if (++reads === 1) throw new HoldfastError('unavailable', 'etcd elects a leader');
     return engine.range(request);
   };
-  const other = new StoredTokens({ ...engine, range }, clock);
+  const other = new StoredAuthTokens({ ...engine, range }, clock);
   await expect(other.refresh()).rejects.toMatchObject({ code: 'unavailable' });
   clock.advance(999);
   expect(other.check(token)).toBeUndefined();
@@ -105,7 +105,7 @@ test('with a copy of the store, no valid token can be signed after a few days', 
   const { sinceMs: _, ...secrets } = JSON.parse(Buffer.from(copied).toString());
   const value = utf8(JSON.stringify({ ...secrets, sinceMs: clock.wall() }));
   await copy.txn({ success: [{ type: 'put', key: TOKEN_KEYS_KEY, value }] });
-  const thief = new StoredTokens(copy, clock);
+  const thief = new StoredAuthTokens(copy, clock);
   await thief.refresh();
   expect(tokens.check(thief.issue(ANN))).toBeUndefined();
   await copy.close();
@@ -144,7 +144,7 @@ test('a store without access control has no keys', async () => {
 test('keys that were read while access control was off sign no login later', async () => {
   await using fixture = await (await ServerFixture.open()).withAccessControl();
   const earlier = await fixture.token('root');
-  const thief = new StoredTokens(fixture.engine, systemClock);
+  const thief = new StoredAuthTokens(fixture.engine, systemClock);
   await thief.refresh();
   const refusal = async (token: string): Promise<string | undefined> => {
     const client = fixture.client({ metadata: [['token', token]] });

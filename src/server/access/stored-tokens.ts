@@ -13,7 +13,7 @@ import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
-import { type Bearer, signedTokens, type Tokens } from './tokens.ts';
+import { type AuthTokens, type Bearer, signedAuthTokens } from './tokens.ts';
 
 const TOKEN_LIFE_MS = 86_400_000;
 const READ_EVERY_MS = 3_600_000;
@@ -29,12 +29,12 @@ interface Keys {
   readonly sinceMs: number;
 }
 
-export class StoredTokens implements Tokens {
+export class StoredAuthTokens implements AuthTokens {
   readonly #engine: Engine;
   readonly #clock: Clock;
   #keys!: Keys;
   /** One for each key. The first one signs. */
-  #tokens: readonly Tokens[] = [];
+  #tokens: readonly AuthTokens[] = [];
   #nextReadMs = Number.NEGATIVE_INFINITY;
 
   constructor(engine: Engine, clock: Clock) {
@@ -49,17 +49,18 @@ export class StoredTokens implements Tokens {
     this.#adopt({ signing, next, previous, sinceMs: this.#clock.wall() });
   }
 
-  issue: Tokens['issue'] = (bearer) => {
+  issue: AuthTokens['issue'] = (bearer) => {
     this.#refreshIfDue();
     return this.#tokens[0]!.issue(bearer);
   };
 
-  check: Tokens['check'] = (token) => this.#find((tokens) => tokens.check(token));
+  check: AuthTokens['check'] = (token) => this.#find((tokens) => tokens.check(token));
 
   /** Accepts a token until its key is dropped, one to two days after the token was issued. */
-  checkFormer: Tokens['checkFormer'] = (token) => this.#find((tokens) => tokens.checkFormer(token));
+  checkFormer: AuthTokens['checkFormer'] = (token) =>
+    this.#find((tokens) => tokens.checkFormer(token));
 
-  #find(check: (tokens: Tokens) => Bearer | undefined): Bearer | undefined {
+  #find(check: (tokens: AuthTokens) => Bearer | undefined): Bearer | undefined {
     this.#refreshIfDue();
     for (const tokens of this.#tokens) {
       const bearer = check(tokens);
@@ -107,7 +108,7 @@ export class StoredTokens implements Tokens {
   #adopt(keys: Keys): void {
     this.#keys = keys;
     this.#tokens = [keys.signing, keys.next, keys.previous].map((secret) =>
-      signedTokens({
+      signedAuthTokens({
         secret: createSecretKey(secret, 'base64'),
         ttlMs: TOKEN_LIFE_MS,
         clock: this.#clock,

@@ -9,7 +9,7 @@ export interface Bearer {
   readonly revision: number;
 }
 
-export interface Tokens {
+export interface AuthTokens {
   issue(bearer: Bearer): string;
   /** Returns undefined for an invalid token, and never throws. */
   check(token: string): Bearer | undefined;
@@ -26,7 +26,7 @@ export interface TokenOptions {
 const TOKEN_LENGTH_MAX = 8_192;
 const HEAD = base64url({ alg: 'HS256', typ: 'JWT' });
 
-export function signedTokens({ secret, ttlMs, clock }: TokenOptions): Tokens {
+export function signedAuthTokens({ secret, ttlMs, clock }: TokenOptions): AuthTokens {
   const signatureOf = (body: string): string =>
     createHmac('sha256', secret).update(body).digest('base64url');
   const bearerAt = (token: string, nowSeconds: number): Bearer | undefined => {

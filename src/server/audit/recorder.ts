@@ -55,7 +55,7 @@ export class AuditRecorder {
 
   /** Records a call that failed for lack of permission; ignores other failures. */
   refused(call: Call, { act, subject }: Pick<Act, 'act' | 'subject'>, error: unknown): void {
-    const anonymous = !this.#authorizer.isOpen && call.identity.user === undefined;
+    const anonymous = !this.#authorizer.isAccessControlOff && call.identity.user === undefined;
     if (!anonymous && !HoldfastError.is(error, 'permission-denied')) return;
     const { message: reason } = HoldfastError.from(error);
     this.#throttled(this.#refusals, act, {

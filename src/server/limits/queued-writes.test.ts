@@ -6,7 +6,7 @@ import { deferred } from '../../base/deferred.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { turn } from '../../testing/waiting.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -28,7 +28,7 @@ test.each([
     if (options?.authorize) await queue.promise;
     return engine.txn(request, options);
   };
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
   await backend.access.change((state) => addRoot(addRoot(state, 'root'), 'ann'));
@@ -66,7 +66,7 @@ test.each([undefined, 'root'])(
     const clock = new ManualClock();
     await using engine = await openMemoryEngine({ clock });
     await engine.txn({ success: [{ type: 'put', key: KEY }] });
-    const tokens = new StoredTokens(engine, clock);
+    const tokens = new StoredAuthTokens(engine, clock);
     const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
     const backend = await Backend.open({ engine, clock, ...options });
     if (user) await backend.access.change((state) => users.enable(addRoot(state, user)));
@@ -107,7 +107,7 @@ test.each([
       };
       return engine.txn(request, { ...options, authorize });
     };
-    const tokens = new StoredTokens(engine, clock);
+    const tokens = new StoredAuthTokens(engine, clock);
     const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
     const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
     if (user)

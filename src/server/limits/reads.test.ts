@@ -10,7 +10,7 @@ import { decode, encode } from '../../wire/messages/codec.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { CompareResult, CompareTarget } from '../../wire/messages/gen/rpc.ts';
 import { KVService, LeaseService, MaintenanceService } from '../../wire/messages/methods.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { Readiness } from '../services/health.ts';
@@ -87,7 +87,7 @@ beforeEach(async () => {
       ({ type: 'put', key: utf8(`many/${i + j}`), lease: LEASE }) as const;
     await engine.txn({ success: Array.from({ length: 100 }, put) });
   }
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   backend = await Backend.open({ engine, clock, ...options });
 });

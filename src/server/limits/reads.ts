@@ -76,7 +76,7 @@ export class Reads {
       new LongReads({
         clock,
         // With access control, clients without a login get no long answers.
-        hasManyUnread: () => budget.hasManyUnread({ ofUsersOnly: !authorizer.isOpen }),
+        hasManyUnread: () => budget.hasManyUnread({ ofUsersOnly: !authorizer.isAccessControlOff }),
         answerBytesOf,
         parallel,
         authorize: (range, call, view) => authorizeAgain(call, view, [{ right: 'read', range }]),

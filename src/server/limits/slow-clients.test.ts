@@ -8,7 +8,7 @@ import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { eventually, turn, within } from '../../testing/waiting.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -32,7 +32,11 @@ afterEach(async () => {
 
 async function open(store: Engine): Promise<void> {
   const clock = new ManualClock();
-  const options = { name: 'test', clientUrls: () => [], tokens: new StoredTokens(store, clock) };
+  const options = {
+    name: 'test',
+    clientUrls: () => [],
+    tokens: new StoredAuthTokens(store, clock),
+  };
   backend = await Backend.open({ engine: store, clock, ...options });
   await backend.access.change((before) => {
     let state = before;

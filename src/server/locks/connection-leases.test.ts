@@ -9,7 +9,7 @@ import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { eventually, turn } from '../../testing/waiting.ts';
 import { ElectionService, LockService } from '../../wire/messages/methods.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -26,7 +26,7 @@ let call: Call;
 beforeEach(async () => {
   clock = new ManualClock();
   engine = await openMemoryEngine({ clock });
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   backend = await Backend.open({ engine, clock, ...options });
   endListeners = new Set();

@@ -88,12 +88,12 @@ describe('calls', () => {
     const client = clientOf(server);
     const received = 'etcd_network_client_grpc_received_bytes_total';
     await client.unary(KVService.Put, { key: utf8('a'), value: new Uint8Array(10_000) });
-    const open = await value(server, received);
-    expect(open).toBeGreaterThan(10_000);
+    const bytesWhileOpen = await value(server, received);
+    expect(bytesWhileOpen).toBeGreaterThan(10_000);
     client.destroy();
     // The connection that reads the metrics remains.
     await eventually(async () => (await value(server, 'holdfast_connections')) === 1, 'its end');
-    expect(await value(server, received)).toBeGreaterThanOrEqual(open!);
+    expect(await value(server, received)).toBeGreaterThanOrEqual(bytesWhileOpen!);
     expect(await value(server, 'etcd_network_client_grpc_sent_bytes_total')).toBeGreaterThan(0);
   });
 });
@@ -152,8 +152,8 @@ describe('the store', () => {
     expect(await value(server, 'etcd_mvcc_db_total_size_in_bytes')).toBeGreaterThan(0);
     const commits = await value(server, 'holdfast_store_commit_seconds_count');
     expect(commits).toBeGreaterThanOrEqual(3);
-    const etcds = 'etcd_disk_backend_commit_duration_seconds_count';
-    expect(await value(server, etcds)).toBe(commits);
+    const etcdCommits = 'etcd_disk_backend_commit_duration_seconds_count';
+    expect(await value(server, etcdCommits)).toBe(commits);
   });
 
   test('reports how far the slowest watch is behind', async () => {
@@ -167,28 +167,28 @@ describe('the store', () => {
     expect(await value(server, 'holdfast_watch_lag_revisions')).toBe(0);
   });
 
-  test('reports no leader if a remote engine is unreachable, and no metric that it does not know', async () => {
+  test('reports no leader and omits the metrics of the store while a remote engine is unreachable', async () => {
     const server = await serving();
     let reachable = true;
     let leader = 1n;
-    class Far extends EngineWrapper {
+    class RemoteEngine extends EngineWrapper {
       override async status(): ReturnType<Engine['status']> {
         if (!reachable) throw new Error('gone');
         return { ...(await super.status()), leader };
       }
     }
-    const gateway = await serving({ engine: new Far(engine) });
-    const led = 'etcd_server_has_leader';
+    const gateway = await serving({ engine: new RemoteEngine(engine) });
+    const hasLeader = 'etcd_server_has_leader';
     const changes = 'etcd_server_leader_changes_seen_total';
-    expect([await value(server, led), await value(gateway, led)]).toEqual([1, 1]);
+    expect([await value(server, hasLeader), await value(gateway, hasLeader)]).toEqual([1, 1]);
     expect(await value(gateway, 'holdfast_leases')).toBeUndefined();
     reachable = false;
-    expect(await value(gateway, led)).toBe(0);
+    expect(await value(gateway, hasLeader)).toBe(0);
     expect(await value(gateway, 'etcd_mvcc_db_total_size_in_bytes')).toBeUndefined();
     expect(await value(gateway, 'holdfast_alarm{alarm="no-space"}')).toBeUndefined();
     reachable = true;
     leader = 2n;
-    expect([await value(gateway, led), await value(gateway, changes)]).toEqual([1, 1]);
+    expect([await value(gateway, hasLeader), await value(gateway, changes)]).toEqual([1, 1]);
     expect(await value(server, changes)).toBe(0);
   });
 

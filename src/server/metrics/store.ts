@@ -75,7 +75,7 @@ export class StoreMetrics {
   #gauges(): Table {
     const snapshot = (name: keyof EngineMetricsSnapshot) => () => this.#snapshot(name);
     const status = (name: 'sizeBytes' | 'sizeInUseBytes') => () => this.#status?.[name];
-    const revision = (): number => this.#backend.lastHeader.revision;
+    const revision = (): number => this.#backend.highestHeader.revision;
     const isLed = (): boolean => this.#status !== undefined && this.#status.leader !== 0n;
     const leads = (): boolean => isLed() && this.#status!.leader === this.#status!.memberId;
     const alarms = (): Reading => {

@@ -72,7 +72,7 @@ export async function heldClaim(
 
 /** Several users may be able to write the claim, but only the owner of its lease holds the lock. */
 async function requireOwner(backend: Backend, lease: LeaseId, { identity }: Call): Promise<void> {
-  if (backend.authorizer.isOpen) return;
+  if (backend.authorizer.isAccessControlOff) return;
   const owner = await backend.leaseOwners.find(lease, identity.user);
   if (owner !== undefined && owner !== identity.user) throw notHeld('another user holds the claim');
 }

@@ -8,7 +8,7 @@ import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';
 import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
 import { tokenEra } from '../../model/token.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { type Sealing, seal } from './seal.ts';
@@ -55,7 +55,7 @@ let backend: Backend;
 beforeEach(async () => {
   clock = new ManualClock();
   engine = new InterruptedEngine(await openMemoryEngine({ clock }));
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   backend = await Backend.open({ engine, clock, ...options });
 });

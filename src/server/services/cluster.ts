@@ -13,13 +13,13 @@ export function clusterService(backend: Backend): Handler[] {
   // etcd's responses about members have no revision.
   const header = { ...backend.header({ revision: 0, era: 0 }) };
   const self = (): MemberInit => ({
-    ID: backend.wire.memberId,
+    ID: backend.memberIdentity.memberId,
     name: backend.options.name,
     peerURLs: [],
     clientURLs: [...backend.options.clientUrls()],
   });
   const requireSelf = (ID: bigint): void => {
-    if (ID !== backend.wire.memberId) throw rpcError('memberNotFound');
+    if (ID !== backend.memberIdentity.memberId) throw rpcError('memberNotFound');
   };
   return [
     unary(ClusterService.MemberList, async (_request, call) => {

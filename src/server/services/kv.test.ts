@@ -7,7 +7,7 @@ import type { RangeRequest, TxnRequest } from '../../model/transaction.ts';
 import { turn } from '../../testing/waiting.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import { ElectionService, KVService } from '../../wire/messages/methods.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -33,7 +33,7 @@ beforeEach(async () => {
       return new Promise<never>(() => {});
     },
   };
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   backend = await Backend.open({ engine, clock, ...options });
   backend.tenants.view = () => slow;

@@ -51,19 +51,19 @@ export function kvService(backend: Backend): Handler[] {
     authorizeRange(backend, wanted, call);
     const result = backend.reads.range(wanted, call);
     return result instanceof Promise
-      ? result.then((later) => rangeResultToWire(later, backend.wire))
-      : rangeResultToWire(result, backend.wire);
+      ? result.then((later) => rangeResultToWire(later, backend.memberIdentity))
+      : rangeResultToWire(result, backend.memberIdentity);
   };
   // With access control, two callers may get different responses, so none is cached.
   const cacheVersion = () =>
-    backend.authorizer.isOpen ? backend.engine.synchronous?.dataVersion() : undefined;
+    backend.authorizer.isAccessControlOff ? backend.engine.synchronous?.dataVersion() : undefined;
   return [
     unary(KVService.Range, range, { cacheVersion }),
     unary(KVService.Put, (request, call) => put(backend, putToModel(request), call)),
     unary(KVService.DeleteRange, (request, call) => remove(backend, deleteToModel(request), call)),
     unary(KVService.Txn, (request, call) =>
       txn(backend, txnToModel(request), call, timeSlicer).then((result) =>
-        txnResultToWire(result, backend.wire),
+        txnResultToWire(result, backend.memberIdentity),
       ),
     ),
     unary(KVService.Compact, async (request, call) => {
@@ -81,13 +81,14 @@ function loadLeaseOwners(
   range: RangeRequest,
   call: Call,
 ): Promise<unknown> | undefined {
-  if (backend.authorizer.isOpen) return undefined;
+  if (backend.authorizer.isAccessControlOff) return undefined;
   return backend.leaseAccess.loadLeaseOwners(call, [{ right: 'read', range }]);
 }
 
 function authorizeRange(backend: Backend, range: RangeRequest, call: Call): void {
   const { authorizer } = backend;
-  if (!authorizer.isOpen) authorizer.authorize(call.identity, [{ right: 'read', range }]);
+  if (!authorizer.isAccessControlOff)
+    authorizer.authorize(call.identity, [{ right: 'read', range }]);
 }
 
 /** Starts at most one long transaction per turn of the event loop, because many clients can send them together. */

@@ -119,7 +119,7 @@ function keepAliveSync(
   ID: bigint,
   call: Call,
 ): LeaseKeepAliveResponseInit | undefined {
-  const renewal = backend.authorizer.isOpen
+  const renewal = backend.authorizer.isAccessControlOff
     ? backend.view(call).synchronous?.keepAlive(ID)
     : undefined;
   return renewal && { header: backend.header(renewal.header), ID, TTL: ttlToWire(renewal.ttlMs) };

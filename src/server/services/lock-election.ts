@@ -83,7 +83,7 @@ function electionService(backend: Backend, leases: ConnectionLeases): Handler[] 
       const view = backend.reads.engine(call);
       requireShortName(name, view);
       reserveMemory(call, name);
-      const allowed = backend.authorizeAndWatch(call, [
+      const allowed = backend.authorizeUntilRevoked(call, [
         { right: 'read', range: rangeOfLine(name) },
       ]);
       const stop = backend.shutdown.link(allowed.signal);
@@ -182,7 +182,7 @@ async function waitInLine<T>(
   work: (lease: LeaseId, wait: elections.Wait) => Promise<T>,
 ): Promise<T> {
   reserveMemory(call, name);
-  const allowed = backend.authorizeAndWatch(call, readAndWrite(rangeOfLine(name)));
+  const allowed = backend.authorizeUntilRevoked(call, readAndWrite(rangeOfLine(name)));
   const stop = backend.shutdown.link(allowed.signal);
   const claim = (id: LeaseId): Promise<T> =>
     work(id, {

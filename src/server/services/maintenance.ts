@@ -86,7 +86,7 @@ async function status(backend: Backend, call: Call): Promise<object> {
     raftAppliedIndex: index,
     raftTerm: header.raftTerm,
     errors: found.alarms.map(
-      (name) => `memberID:${backend.wire.memberId} alarm:${ALARM_TYPES[name]} `,
+      (name) => `memberID:${backend.memberIdentity.memberId} alarm:${ALARM_TYPES[name]} `,
     ),
   };
 }
@@ -100,7 +100,7 @@ async function alarm(
   request: AlarmRequest,
   engineAdmin: () => Operator,
 ): Promise<AlarmMemberInit[]> {
-  const { memberId } = backend.wire;
+  const { memberId } = backend.memberIdentity;
   const names = ALARM_NAMES.filter(
     (name) => request.alarm === AlarmType.NONE || request.alarm === AlarmType[ALARM_TYPES[name]],
   );

@@ -9,7 +9,7 @@ import { relayWatch } from '../../model/watch/relay.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import type { WatchResponseInit } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
-import { StoredTokens } from '../access/stored-tokens.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -78,7 +78,7 @@ async function mostInOneTurn(count: () => number): Promise<number> {
 
 function openBackend(engine: Engine): Promise<Backend> {
   const clock = new SlowClock();
-  const tokens = new StoredTokens(engine, clock);
+  const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
   return Backend.open({ engine, clock, ...options });
 }

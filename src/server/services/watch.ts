@@ -409,7 +409,7 @@ class WatchStream {
     this.#progressRevision = undefined;
     // Drop the request. If it were kept for a later watch, its revision would be older than that watch's events.
     if (this.#running.size === 0) return;
-    const { era } = this.#backend.lastHeader;
+    const { era } = this.#backend.highestHeader;
     if (this.#eventRevision <= revision) {
       this.#send({ header: this.#backend.header({ revision, era }), watchId: REFUSED_ID });
       return;

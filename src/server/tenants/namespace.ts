@@ -23,7 +23,7 @@ import { someCompare, someOperation } from '../../model/txn-contents.ts';
 import { relayWatch } from '../../model/watch/relay.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
 import { joinDeletes, keepPermanentKeys } from './permanent-keys.ts';
-import { WritesInProgress } from './writes-in-progress.ts';
+import type { WritesInProgress } from './writes-in-progress.ts';
 
 export abstract class Namespace {
   /** Converted batches. Watches that share a stored batch also share the converted one. */
@@ -230,7 +230,7 @@ export interface LeaseCheck {
 export function namespaced(
   engine: Engine,
   namespace: Namespace,
-  writes: WritesInProgress = new WritesInProgress(),
+  writes: WritesInProgress,
   leases?: LeaseCheck,
 ): Engine {
   const { synchronous, operator } = engine;

@@ -24,8 +24,8 @@ export class WritesInProgress {
   }
 
   /**
-   * Runs a transaction that may call `scheduleRead`. It does not count while it waits for its turn, because
-   * that can last until its client reads earlier responses. It must be authorized after the wait.
+   * Counts a transaction, except while it waits in `scheduleRead`: a slow client could prolong that wait. The caller
+   * must authorize the transaction again after the wait.
    */
   addScheduled<T>(
     scheduleRead: ScheduleRead,

@@ -21,16 +21,12 @@ export class DynamicTable {
   #count = 0;
   #size = 0;
   #capacity: number;
-  readonly #onEvict: ((entry: Header, number: number) => void) | undefined;
+  readonly #onEvict: (entry: Header, number: number) => void;
   version = 0;
 
-  constructor(capacity: number, onEvict?: (entry: Header, number: number) => void) {
+  constructor(capacity: number, onEvict: (entry: Header, number: number) => void) {
     this.#capacity = capacity;
     this.#onEvict = onEvict;
-  }
-
-  get count(): number {
-    return this.#count;
   }
 
   get size(): number {
@@ -79,7 +75,7 @@ export class DynamicTable {
     this.#ring[slot] = undefined;
     this.#count--;
     this.#size -= fieldSize(entry[0], entry[1]);
-    this.#onEvict?.(entry, number);
+    this.#onEvict(entry, number);
   }
 
   #grow(): void {
