@@ -1,4 +1,7 @@
-import { describe, expect, it } from 'vitest';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import { writeSealKeys } from '../../model/seal-keys.ts';
@@ -85,8 +88,28 @@ describe('fetched keys', () => {
       await keys.ready(sealBy(generateSealKey(`invented-${at}`)));
     }
     expect(authority.asked.length).toBeLessThanOrEqual(1 + 20_000 / 5_000);
+  });
+
+  it('are not fetched for a malformed seal', async () => {
+    const authority = new Authority();
+    const keys = await authority.fetchKeys();
+    authority.clock.advance(5_000);
     await keys.ready('hf1');
     await keys.ready('no seal at all');
+    expect(authority.asked).toHaveLength(1);
+  });
+
+  it('are not taken from the target of a redirect', async () => {
+    const server = createServer((request, response) => {
+      if (request.url === '/keys') response.end(writeSealKeys([one]));
+      else response.writeHead(302, { location: '/keys' }).end();
+    });
+    onTestFinished(() => void server.close().closeAllConnections());
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const options = { clock: new ManualClock() };
+    expect(await codeOf(fetchSealKeys(`${origin}/keys`, options))).toBe('fine');
+    expect(await codeOf(fetchSealKeys(`${origin}/moved`, options))).toBe('unavailable');
   });
 
   it('are fetched again when they are old, and a discarded key becomes invalid', async () => {
@@ -149,7 +172,7 @@ describe('fetched keys', () => {
   it.each([
     { bytes: 65_536, code: 'fine' },
     { bytes: 65_537, code: 'unavailable' },
-  ])('may take at most 64 KiB: $bytes bytes are $code', async ({ bytes, code }) => {
+  ])('are limited to 64 KiB: a response of $bytes bytes gives $code', async ({ bytes, code }) => {
     const authority = new Authority();
     authority.respond = () => new Response(writeSealKeys(authority.keys).padEnd(bytes));
     expect(await codeOf(authority.fetchKeys())).toBe(code);
@@ -158,13 +181,12 @@ describe('fetched keys', () => {
   it('are refused if the answer is invalid, endless or late', async () => {
     const authority = new Authority();
     const answers: (() => Response | Promise<Response>)[] = [
-      () => new Response('no', { status: 404 }),
+      () => new Response(writeSealKeys(authority.keys), { status: 404 }),
       () => new Response('<html>'),
       () => new Response('{}'),
       // A body without an end.
       () =>
         new Response(new ReadableStream({ pull: (body) => body.enqueue(new Uint8Array(1_024)) })),
-      () => Promise.reject(new TypeError('redirected')),
     ];
     for (const respond of answers) {
       authority.respond = respond;
