@@ -58,7 +58,7 @@ test.each([[sealKeys], [audit], [guard]])('an unknown verb is refused', async (c
 });
 
 test.each([
-  ['--limit takes a number, not ten', audit, 'list --limit ten'],
+  ['--limit takes a whole number, not "ten"', audit, 'list --limit ten'],
   ['--expect takes SEQ:HASH, not 5', audit, 'verify --expect 5'],
   ['name one file', audit, 'export'],
   ['name one file', audit, 'export a b'],

@@ -50,10 +50,25 @@ export function printResult(isJson: boolean | undefined, text: string, json: obj
   console.log(isJson ? JSON.stringify(json) : text);
 }
 
+/** Parses the value of an option. `option` is its name with the dashes. */
+export function wholeNumber(
+  option: string,
+  text: string,
+  least = 0,
+  most: number = Number.MAX_SAFE_INTEGER,
+): number {
+  const value = Number(text);
+  if (/^\d+$/.test(text) && value >= least && value <= most) return value;
+  const hasLimit = most < Number.MAX_SAFE_INTEGER || value > most;
+  const range = hasLimit ? ` from ${least} to ${most}` : least > 0 ? ` from ${least}` : '';
+  throw invalidArgument(
+    `${option} takes a whole number${range}, not ${JSON.stringify(text.slice(0, 40))}`,
+  );
+}
+
 /** Parses `--era-at-least`. @default 0 */
 export function eraOption({ 'era-at-least': era = '0' }: { 'era-at-least'?: string }): number {
-  if (/^\d+$/.test(era)) return Number(era);
-  throw invalidArgument(`--era-at-least takes a whole number, not ${JSON.stringify(era)}`);
+  return wholeNumber('--era-at-least', era);
 }
 
 /** Refuses options that have no effect without another one. `needs` maps each option to the option that it requires. */

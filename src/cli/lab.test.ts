@@ -30,7 +30,7 @@ test('advice is printed for programs, too', async () => {
 test.each([
   [['run', 'printr'], 'did you mean "printer"?'],
   [['run'], 'name one system: headsets'],
-  [['advise', '--members', '65'], '--members takes a whole number from 2 to 64, not 65'],
+  [['advise', '--members', '65'], '--members takes a whole number from 2 to 64, not "65"'],
   [['advise', '--faults', 'crash,fire'], '--faults takes crash, pause'],
   [['advise', '--faults', 'fire', '--faults', 'crash'], 'not "fire"'],
   [['advise', '--delay', '0s'], '--delay must be above 0'],

@@ -19,7 +19,7 @@ import {
 } from '../../lab/settings/index.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { parseDuration } from '../recipes/call/duration.ts';
-import { type Command, runVerb } from './command.ts';
+import { type Command, runVerb, wholeNumber } from './command.ts';
 import { table } from './locks/list-locks.ts';
 import { suggest } from './suggestion.ts';
 
@@ -118,12 +118,12 @@ async function recommend(args: readonly string[]): Promise<number> {
   const delayMs = parseDuration(values.delay, '--delay');
   if (delayMs === 0) throw invalidArgument('--delay must be above 0');
   const advice = advise({
-    members: wholeNumber('--members', values.members, [2, MEMBERS_MAX]),
+    members: wholeNumber('--members', values.members, 2, MEMBERS_MAX),
     delayMs,
     medium: oneOf('--medium', values.medium, MEDIA),
     load: oneOf('--load', values.load, LOADS),
     troubles: faults.map((fault) => oneOf('--faults', fault, TROUBLES)),
-    liars: wholeNumber('--liars', values.liars, [0, MEMBERS_MAX]),
+    liars: wholeNumber('--liars', values.liars, 0, MEMBERS_MAX),
     checksTokens: !values.unchecked,
   });
   console.log(values.json ? JSON.stringify(advice) : explain(advice));
@@ -148,14 +148,4 @@ function oneOf<T extends string>(option: string, value: string, allowed: readonl
   const found = allowed.find((one) => one === value);
   if (found !== undefined) return found;
   throw invalidArgument(`${option} takes ${allowed.join(', ')}, not ${JSON.stringify(value)}`);
-}
-
-function wholeNumber(
-  option: string,
-  value: string,
-  [least, most]: readonly [number, number],
-): number {
-  const number = Number(value);
-  if (/^\d+$/.test(value) && number >= least && number <= most) return number;
-  throw invalidArgument(`${option} takes a whole number from ${least} to ${most}, not ${value}`);
 }

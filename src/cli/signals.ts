@@ -3,7 +3,7 @@ import { constants } from 'node:os';
 import { systemClock } from '../base/node/system.ts';
 
 /** Ctrl-C can arrive twice: a terminal sends it to the whole process group, and a parent process may forward it. */
-const ECHO_MS = 300;
+const DUPLICATE_SIGNAL_MS = 300;
 
 /** Resolves with the first signal, for a graceful shutdown. A second signal ends the process immediately. */
 export function waitForStopSignal(): Promise<NodeJS.Signals> {
@@ -14,7 +14,8 @@ export function waitForStopSignal(): Promise<NodeJS.Signals> {
       if (!first) {
         first = { signal, atMs };
         resolve(signal);
-      } else if (signal !== first.signal || atMs - first.atMs > ECHO_MS) process.exit(1);
+      } else if (signal !== first.signal || atMs - first.atMs > DUPLICATE_SIGNAL_MS)
+        process.exit(1);
     };
     process.on('SIGTERM', stop);
     process.on('SIGINT', stop);

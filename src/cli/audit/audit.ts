@@ -17,7 +17,13 @@ import {
 } from '../../model/audit/export.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { readSealKeys } from '../../model/seal-keys.ts';
-import { type Command, checkOptionDependencies, runVerb, serverUrl } from '../command.ts';
+import {
+  type Command,
+  checkOptionDependencies,
+  runVerb,
+  serverUrl,
+  wholeNumber,
+} from '../command.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
 
@@ -95,8 +101,8 @@ async function list(args: readonly string[]): Promise<number> {
     args: [...args],
     options: LIST_OPTIONS,
   }).values;
-  const count = number(limit, 'limit', LIST_LIMIT);
-  const first = from === undefined ? undefined : number(from, 'from', 0);
+  const count = limit === undefined ? LIST_LIMIT : wholeNumber('--limit', limit);
+  const first = from === undefined ? undefined : wholeNumber('--from', from);
   return await withAuditor(server, async (auditor) => {
     let next = first ?? Math.max((await auditor.head()).head.seq - count + 1, 1);
     for (let left = count; left > 0; ) {
@@ -203,7 +209,7 @@ async function prune(args: readonly string[]): Promise<number> {
   if (before === undefined) {
     throw invalidArgument('name the first entry to keep with --before SEQ');
   }
-  const seq = number(before, 'before', 0);
+  const seq = wholeNumber('--before', before ?? '0');
   const removed = await withAuditor(server, (auditor) => auditor.prune(seq));
   console.log(`${removed} entries removed; the log begins at ${before}`);
   return 0;
@@ -218,7 +224,7 @@ async function certify(args: readonly string[]): Promise<number> {
   }
   checkOptionDependencies(values, { prove: 'save', save: 'prove' });
   checkOptionDependencies(values, { prove: 'policy' });
-  const prove = values.prove === undefined ? undefined : number(values.prove, 'prove', 0);
+  const prove = values.prove === undefined ? undefined : wholeNumber('--prove', values.prove);
   const { certifyAudit } = await import('./certify.ts');
   await withAuditor(values.server, (auditor) =>
     certifyAudit(auditor, {
@@ -231,10 +237,4 @@ async function certify(args: readonly string[]): Promise<number> {
     }),
   );
   return 0;
-}
-
-function number(value: string | undefined, name: string, otherwise: number): number {
-  if (value === undefined) return otherwise;
-  if (/^\d{1,15}$/.test(value)) return Number(value);
-  throw invalidArgument(`--${name} takes a number, not ${value}`);
 }

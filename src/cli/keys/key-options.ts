@@ -27,7 +27,7 @@ export function rangeOf([key, ...more]: readonly string[], isPrefix: boolean): K
 }
 
 /** A key or value that is not valid UTF-8 appears in hexadecimal, as `keyHex` or `valueHex`. */
-export function toJson({ key, value, modRevision, lease }: KeyValue): object {
+export function toJson({ key, value, modRevision, lease }: KeyValue): Record<string, unknown> {
   const held = lease ? { lease: lease.toString() } : {};
   return { ...field('key', key), ...field('value', value), revision: modRevision, ...held };
 }

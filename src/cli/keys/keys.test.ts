@@ -190,7 +190,7 @@ test.each([
   ['expected one key', put, []],
   ['expected one key', del, ['a', 'b']],
   ['the key is empty', del, ['', '--prefix']],
-  ['--from takes the number of a revision', watch, ['a', '--from=1x']],
+  ['--from takes a whole number, not "1x"', watch, ['a', '--from=1x']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, [...args, '--url', directory])).toEqual(
     failed(EXIT.usage, text),

@@ -1,10 +1,9 @@
 /** `holdfast watch`: prints the changes of keys until it is stopped. */
 import { parseArgs } from 'node:util';
 import { text } from '../../base/bytes.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import type { Event } from '../../model/watch/watch.ts';
 import { openToRead } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { type Command, wholeNumber } from '../command.ts';
 import { waitForStopSignal } from '../signals.ts';
 import { KEY_OPTIONS, KEY_USAGE, rangeOf, toJson } from './key-options.ts';
 
@@ -22,13 +21,10 @@ Each line has "put", a key and its value, or "delete" and a key, with tabs betwe
   async run(args) {
     const options = { ...KEY_OPTIONS, from: { type: 'string', default: '0' } } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    if (!/^\d{1,15}$/.test(values.from)) {
-      const problem = `--from takes the number of a revision, not ${JSON.stringify(values.from)}`;
-      throw invalidArgument(problem);
-    }
+    const startRevision = wholeNumber('--from', values.from);
     const range = rangeOf(positionals, values.prefix);
     await using hf = await openToRead(values);
-    await using watch = hf.engine.watch({ ...range, startRevision: Number(values.from) });
+    await using watch = hf.engine.watch({ ...range, startRevision });
     await watch.created;
     const format = values.json ? jsonLine : plainLine;
     void waitForStopSignal().then(() => watch.close());
@@ -39,7 +35,7 @@ Each line has "put", a key and its value, or "delete" and a key, with tabs betwe
 
 function jsonLine({ type, kv }: Event): string {
   if (type === 'put') return JSON.stringify({ type, ...toJson(kv) });
-  const { value: _, ...rest } = toJson(kv) as { value?: unknown };
+  const { value: _, ...rest } = toJson(kv);
   return JSON.stringify({ type, ...rest });
 }
 

@@ -2,8 +2,8 @@
  * Runs the command of `holdfast run`, and ends it before another process can get its lock. This is a process of its own,
  * so that it works while the process that renews the lock is stopped, blocked or killed.
  *
- * The supervisor starts a POSIX session (see setsid(2)), which contains the command and its descendants. At the deadline
- * of the lock, it kills all processes of that session, including itself.
+ * The supervisor leads a POSIX session and a process group (see setsid(2)), in which it starts the command. At the
+ * deadline of the lock, it kills all processes of that session, including itself.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
@@ -48,14 +48,14 @@ export const FORWARDED: readonly NodeJS.Signals[] =
 export const NON_TERMINATING_SIGNALS: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
 const MEMBERS_CHECK_MS = 50;
 /**
- * Forwarding is delayed, because systemd signals the processes of a unit one after another. The supervisor may get its
- * own signal just after the order to forward it.
+ * Forwarding is delayed, because systemd signals the processes of a unit one after another. Its signal may arrive just
+ * after the parent's order. Without the delay, the command would get the signal twice.
  */
 const FORWARD_DELAY_MS = 50;
 /**
  * A repeated signal within this time counts as the same request. Many programs abort their clean-up at a second signal.
  */
-const ECHO_MS = 500;
+const DUPLICATE_SIGNAL_MS = 500;
 
 export const command: Command = {
   about: undefined,
@@ -77,8 +77,8 @@ class Supervisor {
 
   run(): Promise<number> {
     if (!process.connected) throw invalidArgument(command.usage);
-    // The supervisor assumes that each signal it gets has also reached the command. With this title,
-    // `pkill -f holdfast` and `killall node` do not signal the supervisor alone.
+    // The supervisor assumes that each signal it gets has also reached the command. The title hides it from
+    // `pkill -f holdfast` and `killall node`, which would signal the supervisor but not the command.
     process.title = 'lock-supervisor';
     // Signals to the group also reach this process, because it is a member.
     for (const signal of FORWARDED) process.on(signal, () => this.#onSignal(signal));
@@ -100,7 +100,7 @@ class Supervisor {
 
   /** Passes a signal on, unless the group gets it at about the same time. */
   #forward(signal: NodeJS.Signals): void {
-    const sinceMs = clock.now() - ECHO_MS;
+    const sinceMs = clock.now() - DUPLICATE_SIGNAL_MS;
     clock.wakeAt(clock.now() + FORWARD_DELAY_MS, () => {
       if ((this.#signalledAtMs.get(signal) ?? sinceMs) <= sinceMs) this.#sendSignal(signal);
     });

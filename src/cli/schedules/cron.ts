@@ -5,7 +5,7 @@ import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { describeAttempts, type ScheduleStatus } from '../../schedule/records.ts';
 import type { TickReport } from '../../schedule/state.ts';
 import { openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { type Command, wholeNumber } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { runSchedules } from './run-schedules.ts';
@@ -112,9 +112,9 @@ ${URL_USAGE}`,
         `expected an expression and "--" with a command, ${verbs}, or backfill with the name and two dates`,
       );
     }
-    if (!/^[1-9]\d*$/.test(values.limit)) throw usageError('--limit takes a whole number from 1');
+    const limit = wholeNumber('--limit', values.limit, 1);
     await using hf = await openToRead(values, { namespace: values.namespace });
-    const { text, json } = await action(hf, name, { limit: Number(values.limit), dates });
+    const { text, json } = await action(hf, name, { limit, dates });
     if (values.json) console.log(JSON.stringify(json));
     else if (text) console.log(text);
     else

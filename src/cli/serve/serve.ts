@@ -11,7 +11,7 @@ import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts'
 import { openEngine } from '../../open-engine.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
 import { hostAndPort } from '../address.ts';
-import { type Command, isDirectory } from '../command.ts';
+import { type Command, isDirectory, wholeNumber } from '../command.ts';
 import { LEVELS, type Logger, logger, type Threshold } from '../log/log.ts';
 import { waitForStopSignal } from '../signals.ts';
 import { followCertificates, tlsFrom } from './certificates.ts';
@@ -273,18 +273,8 @@ function storeOptions(url: string, settings: Values): Record<string, number> {
   return options;
 }
 
-/** Parses a whole number. */
-function count(
-  settings: Values,
-  name: keyof Values,
-  least = 1,
-  most: number = Number.MAX_SAFE_INTEGER,
-): number | undefined {
+/** Parses a setting that is a whole number, if it is given. */
+function count(settings: Values, name: keyof Values, least = 1, most?: number): number | undefined {
   const text = settings[name];
-  if (text === undefined) return undefined;
-  const value = Number(text);
-  if (/^\d{1,16}$/.test(String(text)) && value >= least && value <= most) return value;
-  throw invalidArgument(
-    `--${name} takes a whole number from ${least} to ${most}, not ${String(text).slice(0, 40)}`,
-  );
+  return text === undefined ? undefined : wholeNumber(`--${name}`, String(text), least, most);
 }
