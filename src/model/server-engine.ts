@@ -14,7 +14,7 @@ export const NOT_AN_ENGINE =
  * Rethrows an error from opening the record of users and roles. `invalid-argument` gets an explanation: only a Holdfast
  * server refuses that request.
  */
-export function refuseServerAsEngine(error: unknown): never {
+export function explainServerAsEngine(error: unknown): never {
   if (!HoldfastError.is(error, 'invalid-argument')) throw error;
   throw new HoldfastError('invalid-argument', NOT_AN_ENGINE, { cause: error });
 }

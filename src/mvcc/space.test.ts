@@ -15,7 +15,7 @@ const LINE = { key: utf8('k/'), end: utf8('k0') };
 
 /** A disk that can be full or broken. */
 class DiskStore extends MemoryStore {
-  isSpaceLow = false;
+  isDiskReserveLow = false;
   isDiskFull = false;
   isBroken = false;
 
@@ -119,7 +119,7 @@ describe('on a full disk', () => {
     const key = utf8('k');
     for (let i = 0; i < 10; i++) await put('k', 0);
     expect((await engine.range({ key, revision: 2 })).count).toBe(1);
-    store.isSpaceLow = true;
+    store.isDiskReserveLow = true;
     await put('k', 0);
     await expect(engine.range({ key, revision: 2 })).rejects.toMatchObject({ code: 'compacted' });
     expect((await engine.range({ key })).count).toBe(1);
@@ -129,7 +129,7 @@ describe('on a full disk', () => {
     await open();
     const { id } = await engine.grantLease({ ttlMs: 60_000 });
     for (let i = 0; i < 10; i++) await put('k/1', 0, id);
-    store.isSpaceLow = true;
+    store.isDiskReserveLow = true;
     if (kind === 'delete') await engine.txn({ success: [{ type: 'delete', ...LINE }] });
     else await engine.revokeLease(id);
     const old = engine.range({ ...LINE, revision: 2 });
@@ -139,14 +139,14 @@ describe('on a full disk', () => {
   test('a compaction up to the newest revision is not refused', async () => {
     await open();
     for (let i = 0; i < 10; i++) await put('k', 0);
-    store.isSpaceLow = true;
+    store.isDiskReserveLow = true;
     await engine.compact((await engine.status()).header.revision);
   });
 
   test('the values of a large delete do not stay in the history', async () => {
     await open();
     for (let i = 0; i < 5; i++) await put(`k/${i}`, MIB);
-    store.isSpaceLow = true;
+    store.isDiskReserveLow = true;
     store.isDiskFull = true;
     await engine.txn({ success: [{ type: 'delete', ...LINE }] });
     await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });

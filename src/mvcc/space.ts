@@ -13,7 +13,7 @@ import type { Writer } from './write/writer.ts';
 const RESERVED_BYTES = 16 * 1024 * 1024;
 
 export interface SpaceOptions {
-  readonly store: Pick<Store, 'isDiskFull' | 'isSpaceLow'>;
+  readonly store: Pick<Store, 'isDiskFull' | 'isDiskReserveLow'>;
   readonly leases: Pick<LeaseTable, 'bytes'>;
   readonly quotaBytes: number;
   readonly requestBytesMax: number;
@@ -37,7 +37,11 @@ export class Space {
     const { noSpace, isNoSpaceForced } = writer.alarm;
     const isRefused = isNoSpaceForced || this.#isOutOfSpace(writer);
     if (isRefused !== noSpace) writer.updateState({ noSpace: isRefused });
-    if (!isRefused || (request && putsOnlyServerKeys(request) && this.#hasReserve(writer))) return;
+    if (
+      !isRefused ||
+      (request && putsOnlyServerKeys(request) && this.#hasRoomForServerKeys(writer))
+    )
+      return;
     throw new HoldfastError(
       'no-space',
       isNoSpaceForced
@@ -46,10 +50,10 @@ export class Space {
     );
   }
 
-  /** Removes old history if space is low. Deletes and revocations call this, because they also add to the log. */
+  /** Removes old history if space is low. Runs before all writes, because deletes skip `require` but add to the log. */
   trim(writer: Writer): void {
-    if (!this.#options.store.isSpaceLow) return;
-    // Stops before the newest revision, so that a request to compact up to there is not refused.
+    if (!this.#options.store.isDiskReserveLow) return;
+    // Stops one revision short, so that a client can still compact to the newest revision without an error.
     removeOldest(writer, this.#trimBytes, writer.state.revision - 1);
   }
 
@@ -69,7 +73,7 @@ export class Space {
 
   /** Whether there is no space for more data, even after old history has been removed. */
   #isOutOfSpace(writer: Writer): boolean {
-    if (this.#options.store.isSpaceLow) this.#makeRoom(writer);
+    if (this.#options.store.isDiskReserveLow) this.#makeRoom(writer);
     if (this.#options.store.isDiskFull) return true;
     const surplus = this.#surplus(writer);
     if (surplus <= 0) return false;
@@ -78,7 +82,7 @@ export class Space {
     return !isHistoryEnough;
   }
 
-  #hasReserve(writer: Writer): boolean {
+  #hasRoomForServerKeys(writer: Writer): boolean {
     const isStopped = writer.alarm.isNoSpaceForced || this.#options.store.isDiskFull;
     return !isStopped && this.#surplus(writer) <= RESERVED_BYTES;
   }

@@ -80,7 +80,7 @@ export interface Store {
   /** Allocated bytes, and how many of them are in use. */
   size(): { readonly totalBytes: number; readonly inUseBytes: number };
   /** The disk is full, and the space that the store has reserved is nearly used up. */
-  readonly isSpaceLow?: boolean;
+  readonly isDiskReserveLow?: boolean;
   /** The disk is full, and the reserved space is only enough for deletes and compaction. */
   readonly isDiskFull?: boolean;
   close(): Promise<void>;

@@ -10,7 +10,7 @@ import { systemRandom } from '../base/node/system.ts';
 import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
 import { abortError } from '../model/errors.ts';
 import { type LeaseInfo, type LeaseKeysRequest, randomLeaseId } from '../model/lease.ts';
-import { refuseServerAsEngine } from '../model/server-engine.ts';
+import { explainServerAsEngine } from '../model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
@@ -85,13 +85,13 @@ export type ServiceEngine = Omit<
   leaseInfo(id: LeaseId, options?: CallOptions | FirstKeysRequest): Promise<LeaseInfo>;
 };
 
-/** Asks for a few of the keys of a lease, and not for a list of any length. */
+/** Asks only for the lease's first key in each given range. An engine without support for this returns all keys. */
 export type FirstKeysRequest = Required<LeaseKeysRequest>;
 
 type AuthorizedEngine = ScheduledEngine & Pick<Engine, 'grantLease' | 'revokeLease'>;
 
 export class Backend {
-  /** Omits the engine, so that services cannot bypass `Reads`. */
+  /** The type hides the engine, so that services cannot bypass `Reads`. */
   readonly options: Omit<BackendOptions, 'engine'>;
   readonly #engine: Engine;
   readonly access: AccessStore;
@@ -115,7 +115,7 @@ export class Backend {
   highestHeader: Header = { revision: 0, era: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
-    const access = await AccessStore.open(options.engine, ACCESS_KEY).catch(refuseServerAsEngine);
+    const access = await AccessStore.open(options.engine, ACCESS_KEY).catch(explainServerAsEngine);
     const status = await options.engine.status();
     const { clusterId, memberId, term } = status;
     return new Backend(options, access, { clusterId, memberId, term: Number(term) });
@@ -218,8 +218,8 @@ export class Backend {
 
   /**
    * Authorizes a request, and returns the caller's view of the engine. Permissions may change while a write waits, so
-   * the view checks them again when the write starts. An embedded engine also checks them at the commit. That last
-   * check requires write access to every key of `leases`, too.
+   * the view checks them again when the write starts. An embedded engine also checks them at the commit. There,
+   * the caller must also have write access to every key that is attached to `leases`.
    */
   authorizedView(
     call: Call,
@@ -229,37 +229,37 @@ export class Backend {
     this.authorizer.authorize(call.identity, requirements);
     const view = this.#view(call);
     const { state } = this.access;
-    const authorize = (leaseKeys?: LeaseKeys): void => {
+    const recheck = (leaseKeys?: LeaseKeys): void => {
       if (this.access.state !== state) this.authorizeAgain(call, view, requirements);
       if (leaseKeys && leases.length > 0)
         this.leaseAccess.authorizeAtCommit(leases, leaseKeys, call);
     };
-    const checked = (options?: CallOptions): CallOptions => {
-      authorize();
-      const own = options?.authorize;
-      const both: CallOptions['authorize'] = (leaseKeys) => {
-        own?.(leaseKeys);
-        authorize(leaseKeys);
+    const withRecheck = (options?: CallOptions): CallOptions => {
+      recheck();
+      const callersCheck = options?.authorize;
+      const bothChecks: CallOptions['authorize'] = (leaseKeys) => {
+        callersCheck?.(leaseKeys);
+        recheck(leaseKeys);
       };
-      return { ...options, authorize: both };
+      return { ...options, authorize: bothChecks };
     };
     return {
       ...this.reads.engine(call),
-      txn: (request, options) => this.reads.txn(view, request, call, checked(options)),
+      txn: (request, options) => this.reads.txn(view, request, call, withRecheck(options)),
       grantLease: async (request, options) => {
         const { user } = call.identity;
         // The owner is recorded only after the grant. A random id keeps other users from guessing the lease in between.
         const id = request.id || (user === undefined ? 0n : randomLeaseId(systemRandom));
-        const grant = await view.grantLease({ ...request, id }, checked(options));
+        const grant = await view.grantLease({ ...request, id }, withRecheck(options));
         if (request.id || user === undefined) this.leaseOwners.forget(grant.id);
-        else await this.leaseOwners.add(grant.id, user, { ...options, authorize });
+        else await this.leaseOwners.add(grant.id, user, { ...options, authorize: recheck });
         return grant;
       },
-      revokeLease: async (id, options) => view.revokeLease(id, checked(options)),
+      revokeLease: async (id, options) => view.revokeLease(id, withRecheck(options)),
     };
   }
 
-  /** Each tenant is an authority of its own, because two tenants may have locks of one name. */
+  /** The name of the caller's authority. Each tenant has its own, because two tenants may use the same lock name. */
   authorityName(call: Call): Promise<string> {
     return readOrCreateAuthorityName({ engine: this.#view(call), random: systemRandom });
   }
@@ -338,7 +338,8 @@ export class Backend {
     return result;
   }
 
-  recordAuditOff(): Promise<void> {
+  /** Notes in an existing audit log that this server runs without one. */
+  recordAuditDisabled(): Promise<void> {
     return newAuditLog({ ...this.options, engine: this.#engine }).noteOff();
   }
 

@@ -259,7 +259,7 @@ class Running implements RunningServer {
     registerServerMetrics(this.metrics, { http2: this.#http2, grpc, budget });
     void this.#followAccess();
     if (!options.engine.synchronous) void this.#reloadAccess();
-    if (options.audit === false) await this.backend.recordAuditOff();
+    if (options.audit === false) await this.backend.recordAuditDisabled();
     this.#log('info', 'serving', { url: this.url, engine: options.engine.capabilities.name });
   }
 

@@ -143,7 +143,7 @@ export class FileStore implements Store {
     return (this.#open?.length ?? 0) >= BATCH_BYTES;
   }
 
-  get isSpaceLow(): boolean {
+  get isDiskReserveLow(): boolean {
     return this.#reserve.isLow;
   }
 

@@ -6,8 +6,8 @@ import type { Header, Revision } from '../../model/transaction.ts';
 import type { Event, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
 import type { ChangeEvent } from './change-event.ts';
 
-/** Delivering this many events to a watch costs about as much as serving one more watch. */
-const EVENTS_PER_WEIGHT = 1_024;
+/** The fixed cost of serving a watch is about that of delivering this many events. */
+const EVENTS_PER_COST_UNIT = 1_024;
 
 export class CommitEvents {
   readonly header: Header;
@@ -25,9 +25,9 @@ export class CommitEvents {
     return this.#changes[0]!.revision;
   }
 
-  /** The cost of delivering these events to one watch: 1 for each `EVENTS_PER_WEIGHT` events, rounded up. */
-  get weight(): number {
-    return Math.ceil(this.#changes.length / EVENTS_PER_WEIGHT);
+  /** The cost of delivering these events to one watch: 1 for each `EVENTS_PER_COST_UNIT` events, rounded up. */
+  get deliveryCost(): number {
+    return Math.ceil(this.#changes.length / EVENTS_PER_COST_UNIT);
   }
 
   /** The batch for a watch with these options. Excludes revisions before `start`. */

@@ -119,7 +119,7 @@ export class WatchHub implements WatchSource {
     for (const [group, changes] of byGroup) {
       // The ranges that contain all changes also share the batches, and so their encoded form.
       const events = changes.length === all.length ? shared : new CommitEvents(header, changes);
-      const work = group.watchers.size * events.weight;
+      const work = group.watchers.size * events.deliveryCost;
       if (served + work > SERVED_MAX) {
         this.#dueEvents.set(group, events);
         later.push(group);
@@ -225,7 +225,7 @@ export class WatchHub implements WatchSource {
           watcher.group = next;
           watcher.offer(events);
         } else watcher.fallBehind(group.firstUndeliveredRevision!);
-        served += (events?.weight ?? 1) * weighRange(group.range);
+        served += (events?.deliveryCost ?? 1) * weighRange(group.range);
         if (served < STEP_WATCHES) continue;
         served = 0;
         yield;

@@ -5,7 +5,7 @@
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import type { ScheduleRead } from '../../engine/contract.ts';
 
-/** The writes that began between two changes. */
+/** The writes that began between two calls of `settled`. */
 interface Generation {
   running: number;
   ended?: Deferred<void>;

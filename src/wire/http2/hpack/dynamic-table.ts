@@ -37,7 +37,7 @@ export class DynamicTable {
     return this.#capacity;
   }
 
-  /** The number of the next entry. The index of an entry is `added - number`. */
+  /** How many entries were ever added. An entry keeps its number, while its index is `added - number` and grows. */
   get added(): number {
     return this.#added;
   }
