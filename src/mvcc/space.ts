@@ -35,7 +35,7 @@ export class Space {
    */
   require(writer: Writer, request?: TxnRequest): void {
     const { noSpace, isNoSpaceForced } = writer.alarm;
-    const isRefused = isNoSpaceForced || this.#isOutOfSpace(writer);
+    const isRefused = isNoSpaceForced || !this.#tryMakeSpace(writer);
     if (isRefused !== noSpace) writer.updateState({ noSpace: isRefused });
     if (
       !isRefused ||
@@ -50,7 +50,7 @@ export class Space {
     );
   }
 
-  /** Removes old history if space is low. Runs before all writes, because deletes skip `require` but add to the log. */
+  /** Removes old history if the disk's reserve is low. Runs before all writes, because deletes skip `require`. */
   trim(writer: Writer): void {
     if (!this.#options.store.isDiskReserveLow) return;
     // Stops one revision short, so that a client can still compact to the newest revision without an error.
@@ -61,7 +61,7 @@ export class Space {
    * Removes old history. If the disk is still full, also removes the log record of the newest revision: after a large
    * delete, that record holds the deleted values.
    */
-  #makeRoom(writer: Writer): void {
+  #freeDiskSpace(writer: Writer): void {
     const { store, requestBytesMax } = this.#options;
     removeOldest(writer, this.#trimBytes);
     const { revision, compactRevision } = writer.state;
@@ -71,15 +71,15 @@ export class Space {
     removeOldest(writer, Infinity);
   }
 
-  /** Whether there is no space for more data, even after old history has been removed. */
-  #isOutOfSpace(writer: Writer): boolean {
-    if (this.#options.store.isDiskReserveLow) this.#makeRoom(writer);
-    if (this.#options.store.isDiskFull) return true;
+  /** Removes old history as needed. Returns whether there is space for more data then. */
+  #tryMakeSpace(writer: Writer): boolean {
+    if (this.#options.store.isDiskReserveLow) this.#freeDiskSpace(writer);
+    if (this.#options.store.isDiskFull) return false;
     const surplus = this.#surplus(writer);
-    if (surplus <= 0) return false;
+    if (surplus <= 0) return true;
     const isHistoryEnough = logBytes(writer.table) >= surplus;
     removeOldest(writer, surplus);
-    return !isHistoryEnough;
+    return isHistoryEnough;
   }
 
   #hasRoomForServerKeys(writer: Writer): boolean {

@@ -1,6 +1,7 @@
 /**
- * Holds what all services of a server share: the engine, access control, tenants, and the audit log. Services reach
- * the engine through it, so that each request is authorized and runs in the keys of its tenant.
+ * Holds what all services of a server share: the engine, access control, tenants, and the audit log. `txn` and
+ * `authorizedView` authorize a request and confine it to the keys of its tenant. `view` only confines it, and `engine`
+ * does neither.
  */
 
 import { type LinkedAbort, linkAbort } from '../base/abort.ts';
@@ -174,7 +175,7 @@ export class Backend {
     return this.#engine;
   }
 
-  /** Reads a key that does not exist, to find out whether the store can be read. */
+  /** Reads one key, to find out whether the store can be read. */
   async tryRead(): Promise<void> {
     await this.#engine.range({ key: HEALTH_KEY });
   }
@@ -218,8 +219,8 @@ export class Backend {
 
   /**
    * Authorizes a request, and returns the caller's view of the engine. Permissions may change while a write waits, so
-   * the view checks them again when the write starts. An embedded engine also checks them at the commit. There,
-   * the caller must also have write access to every key that is attached to `leases`.
+   * the view checks them again when the write starts. An embedded engine also checks them at the commit,
+   * together with write access to every key that is attached to `leases`.
    */
   authorizedView(
     call: Call,
@@ -248,7 +249,7 @@ export class Backend {
       txn: (request, options) => this.reads.txn(view, request, call, withRecheck(options)),
       grantLease: async (request, options) => {
         const { user } = call.identity;
-        // The owner is recorded only after the grant. A random id keeps other users from guessing the lease in between.
+        // The lease belongs to no user until `leaseOwners.add` ends. A random id keeps others from using it until then.
         const id = request.id || (user === undefined ? 0n : randomLeaseId(systemRandom));
         const grant = await view.grantLease({ ...request, id }, withRecheck(options));
         if (request.id || user === undefined) this.leaseOwners.forget(grant.id);
@@ -310,7 +311,7 @@ export class Backend {
     return headerToWire(header, this.memberIdentity);
   }
 
-  /** Authorizes a transaction with its original arguments, then runs it. */
+  /** Authorizes a transaction as the client sent it, then runs it. Takes a faster path while access control is off. */
   txn(request: TxnRequest, call: Call): Promise<TxnResult> {
     const isUnrestricted = this.authorizer.isAccessControlOff && !mayForceRelease(request);
     if (!isUnrestricted) return this.#authorizedTxn(request, call);
@@ -340,7 +341,7 @@ export class Backend {
 
   /** Notes in an existing audit log that this server runs without one. */
   recordAuditDisabled(): Promise<void> {
-    return newAuditLog({ ...this.options, engine: this.#engine }).noteOff();
+    return newAuditLog({ ...this.options, engine: this.#engine }).recordDisabled();
   }
 
   /** Refuses all callers but operators: users with the root role that belong to no tenant. */

@@ -14,10 +14,11 @@ export const command: Command = {
   holdfast watch config/theme
   holdfast watch orders/ --prefix --json
 
-  --from REVISION        begin with the changes since this revision, if they are not compacted
+  --from REVISION        begin with the changes since this revision; fails if it is compacted
 ${KEY_USAGE}
 
-Each line has "put", a key and its value, or "delete" and a key, with tabs between them.`,
+Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Tabs and line breaks
+in keys and values are not escaped; use --json for scripts.`,
   async run(args) {
     const options = { ...KEY_OPTIONS, from: { type: 'string', default: '0' } } as const;
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });

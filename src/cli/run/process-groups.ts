@@ -33,7 +33,7 @@ export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
 }
 
 /** Whether a process other than `leader` runs in its session. */
-export function hasOtherMembers(leader: number): boolean {
+export function hasOtherProcessesInSession(leader: number): boolean {
   return readProcesses().some(
     ({ pid, session, hasEnded }) => session === leader && pid !== leader && !hasEnded,
   );

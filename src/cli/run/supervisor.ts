@@ -3,14 +3,15 @@
  * so that it works while the process that renews the lock is stopped, blocked or killed.
  *
  * The supervisor leads a POSIX session and a process group (see setsid(2)), in which it starts the command. At the
- * deadline of the lock, it kills all processes of that session, including itself.
+ * deadline of the lock, it kills all processes of that session, including itself. Without Linux's `/proc`, it kills only
+ * its process group; on Windows, only the command.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { Command } from '../command.ts';
-import { hasOtherMembers, signalSession } from './process-groups.ts';
+import { hasOtherProcessesInSession, signalSession } from './process-groups.ts';
 
 /** The messages of the process that renews the lock. */
 export type Order =
@@ -71,7 +72,7 @@ class Supervisor {
   #killAtMs = Number.POSITIVE_INFINITY;
   #isLost = false;
   #wasToldToEnd = false;
-  /** When the group last got each signal, from this process or from another one. */
+  /** When the group last got each terminating signal, from this process or from another one. */
   readonly #signalledAtMs = new Map<NodeJS.Signals, number>();
   #cancelTimers = (): void => {};
 
@@ -81,7 +82,7 @@ class Supervisor {
     // `pkill -f holdfast` and `killall node`, which would signal the supervisor but not the command.
     process.title = 'lock-supervisor';
     // Signals to the group also reach this process, because it is a member.
-    for (const signal of FORWARDED) process.on(signal, () => this.#onSignal(signal));
+    for (const signal of FORWARDED) process.on(signal, () => this.#recordSignal(signal));
     process.on('message', (order: Order) => this.#follow(order));
     // The process that renews the lock was killed.
     process.once('disconnect', () => this.#sendSignal(this.#child ? 'SIGTERM' : 'SIGKILL'));
@@ -92,13 +93,13 @@ class Supervisor {
    * Records that the group got this signal. systemd signals the command directly, so the command may exit before the
    * parent's message arrives.
    */
-  #onSignal(signal: NodeJS.Signals): void {
+  #recordSignal(signal: NodeJS.Signals): void {
     if (NON_TERMINATING_SIGNALS.includes(signal)) return;
     this.#wasToldToEnd = true;
     this.#signalledAtMs.set(signal, clock.now());
   }
 
-  /** Passes a signal on, unless the group gets it at about the same time. */
+  /** Passes a signal on. Drops a terminating signal if the group gets it at about the same time. */
   #forward(signal: NodeJS.Signals): void {
     const sinceMs = clock.now() - DUPLICATE_SIGNAL_MS;
     clock.wakeAt(clock.now() + FORWARD_DELAY_MS, () => {
@@ -141,7 +142,7 @@ class Supervisor {
   async #onExit(result: Result): Promise<void> {
     if (result.signal === 'SIGTERM') this.#wasToldToEnd = true;
     const untilMs = this.#isLost ? this.#killAtMs : clock.now() + this.#graceMs;
-    while (this.#wasToldToEnd && clock.now() < untilMs && hasOtherMembers(process.pid)) {
+    while (this.#wasToldToEnd && clock.now() < untilMs && hasOtherProcessesInSession(process.pid)) {
       await sleep(clock, MEMBERS_CHECK_MS);
     }
     this.#report(result);
@@ -169,8 +170,8 @@ class Supervisor {
   #report(result: Result): void {
     // The command may have left processes behind, which must not work without the lock.
     const end = (): void => this.#sendSignal('SIGKILL');
-    const about = { isLost: this.#isLost, wasToldToEnd: this.#wasToldToEnd };
-    if (process.connected) process.send!({ ...result, ...about }, end);
+    const flags = { isLost: this.#isLost, wasToldToEnd: this.#wasToldToEnd };
+    if (process.connected) process.send!({ ...result, ...flags }, end);
     else end();
   }
 
@@ -179,7 +180,7 @@ class Supervisor {
       this.#child?.kill(signal);
       return;
     }
-    this.#onSignal(signal);
+    this.#recordSignal(signal);
     if (process.platform !== 'win32') {
       signalSession(process.pid, signal);
       return;

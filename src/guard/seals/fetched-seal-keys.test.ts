@@ -125,7 +125,7 @@ describe('fetched keys', () => {
     expect(keys.verifiers.has('one')).toBe(false);
   });
 
-  it('are cached as long as the authority says, up to a limit', async () => {
+  it('are cached for their `max-age` up to an hour, and for five minutes without one', async () => {
     const authority = new Authority();
     for (const [header, ageMs] of [
       ['public, max-age=10', 10_000],
@@ -160,7 +160,7 @@ describe('fetched keys', () => {
     expect(await codeOf(keys.ready(sealBy(one)))).toBe('fine');
   });
 
-  it('are required at the start, unless there is a copy', async () => {
+  it('must be fetched at the start, unless `initial` provides them', async () => {
     const authority = new Authority();
     authority.away = true;
     expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
@@ -205,7 +205,7 @@ describe('fetched keys', () => {
   });
 });
 
-const read = async (
+const verifiedToken = async (
   verifier: GrantVerifier,
   presented: string | { token: bigint; seal?: string },
 ) => {
@@ -223,10 +223,14 @@ describe('a verifier with fetched keys', () => {
     });
     authority.keys = [two];
     authority.clock.advance(5_000);
-    expect(await read(verifier, sealBy(two))).toBe(34n);
-    expect(await codeOf(read(verifier, { token: 34n, seal: sealBy(one) }))).toBe('unknown-key');
-    expect(await codeOf(read(verifier, { token: 34n }))).toBe('missing');
-    expect(await codeOf(read(verifier, { token: 35n, seal: sealBy(two) }))).toBe('other-token');
+    expect(await verifiedToken(verifier, sealBy(two))).toBe(34n);
+    expect(await codeOf(verifiedToken(verifier, { token: 34n, seal: sealBy(one) }))).toBe(
+      'unknown-key',
+    );
+    expect(await codeOf(verifiedToken(verifier, { token: 34n }))).toBe('missing');
+    expect(await codeOf(verifiedToken(verifier, { token: 35n, seal: sealBy(two) }))).toBe(
+      'other-token',
+    );
   });
 });
 
@@ -236,7 +240,7 @@ describe('a verifier with fixed keys', () => {
       clock: new ManualClock(),
       seal: { keys: sealKeySet([one]), required: true },
     });
-    expect(await read(verifier, sealBy(one))).toBe(34n);
+    expect(await verifiedToken(verifier, sealBy(one))).toBe(34n);
   });
 
   it('accepts only seals of its tenant; by default, only seals without a tenant', async () => {
@@ -244,11 +248,11 @@ describe('a verifier with fixed keys', () => {
     const of = (tenant: string): string => sealToken(sealKeySet([one]), { ...claims, tenant });
     const rule = { keys: sealKeySet([one]), required: true };
     const clock = new ManualClock();
-    expect(await codeOf(read(new GrantVerifier('test', { clock, seal: rule }), of('shop')))).toBe(
-      'other-tenant',
-    );
+    expect(
+      await codeOf(verifiedToken(new GrantVerifier('test', { clock, seal: rule }), of('shop'))),
+    ).toBe('other-tenant');
     const shop = new GrantVerifier('test', { clock, seal: { ...rule, tenant: 'shop' } });
-    expect(await read(shop, of('shop'))).toBe(3n);
-    expect(await codeOf(read(shop, of('')))).toBe('other-tenant');
+    expect(await verifiedToken(shop, of('shop'))).toBe(3n);
+    expect(await codeOf(verifiedToken(shop, of('')))).toBe('other-tenant');
   });
 });

@@ -34,9 +34,9 @@ export class CommitEvents {
   batch(request: WatchRequest, start: Revision): WatchBatch | undefined {
     if (start > this.firstRevision) return this.#build(request, start);
     const { prevKv, noPut, noDelete } = request;
-    const options = (prevKv ? 1 : 0) + (noPut ? 2 : 0) + (noDelete ? 4 : 0);
-    if (!this.#batches.has(options)) this.#batches.set(options, this.#build(request, start));
-    return this.#batches.get(options);
+    const cacheKey = (prevKv ? 1 : 0) + (noPut ? 2 : 0) + (noDelete ? 4 : 0);
+    if (!this.#batches.has(cacheKey)) this.#batches.set(cacheKey, this.#build(request, start));
+    return this.#batches.get(cacheKey);
   }
 
   #build({ prevKv, noPut, noDelete }: WatchRequest, start: Revision): WatchBatch | undefined {

@@ -75,7 +75,7 @@ test.each([
 ])('a head with %s stops audited acts, but not a server without the log', async (_name, head) => {
   await engine.txn({ success: [{ type: 'put', key: AUDIT_KEY, value: utf8(head) }] });
   await expect(log.begin({ act: 'compact' }, true)).rejects.toMatchObject({ code: 'corrupt' });
-  await log.noteOff();
+  await log.recordDisabled();
   expect(failures).toEqual(['cannot record that the audit log is turned off']);
   expect((await engine.range({ key: AUDIT_KEY })).kvs[0]!.value).toEqual(utf8(head));
 });

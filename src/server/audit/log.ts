@@ -143,7 +143,7 @@ export class AuditLog {
   }
 
   /** Records that the server runs without an audit log, unless there has never been one. Never throws. */
-  async noteOff(): Promise<void> {
+  async recordDisabled(): Promise<void> {
     try {
       const { head } = await this.head();
       const reason = 'the server runs without an audit log';

@@ -1,6 +1,6 @@
 /**
- * Counts the writes that an engine carries out, so that the answer to a change of permissions can wait for
- * those that were authorized before it.
+ * Tracks running writes. A change of permissions is acknowledged only after the writes that were authorized before it
+ * have ended.
  */
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import type { ScheduleRead } from '../../engine/contract.ts';

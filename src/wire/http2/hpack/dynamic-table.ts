@@ -16,7 +16,6 @@ export function fieldSize(name: string, value: string): number {
 
 export class DynamicTable {
   #ring: (Header | undefined)[] = new Array(16).fill(undefined);
-  /** How many entries were ever added. Entries are numbered from 0, so the newest has the number `#added - 1`. */
   #added = 0;
   #count = 0;
   #size = 0;
@@ -37,7 +36,7 @@ export class DynamicTable {
     return this.#capacity;
   }
 
-  /** How many entries were ever added. An entry keeps its number, while its index is `added - number` and grows. */
+  /** How many entries were ever added. They are numbered from 0. An entry's index in this table is `added - number`. */
   get added(): number {
     return this.#added;
   }
