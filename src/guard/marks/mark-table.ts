@@ -29,7 +29,10 @@ export interface TableAccess extends TableReader {
 }
 
 export interface TableTransaction extends TableAccess {
-  /** Makes the changes so far durable. They remain even if the transaction fails later. */
+  /**
+   * Makes the changes so far durable. They remain even if the transaction fails later. If this call fails, the
+   * transaction fails, too.
+   */
   store(): Promise<void>;
 }
 
@@ -185,9 +188,14 @@ export class MarkTable {
     await this.#attempt(() => this.#file.refresh());
     this.#isCurrent = true;
     const changes = new Map<string, Change>();
-    const store = async (): Promise<void> => {
-      await this.#attempt(() => this.#file.commit([...changes.values()]));
-      changes.clear();
+    let stored = Promise.resolve();
+    // After a failure, `MarkFile` has dropped its values. Another commit would replace the file with only the changes.
+    const store = (): Promise<void> => {
+      stored = stored.then(async () => {
+        await this.#attempt(() => this.#file.commit([...changes.values()]));
+        changes.clear();
+      });
+      return stored;
     };
     const result = await work({ store, ...collectChanges(this.#file, changes) });
     await store();

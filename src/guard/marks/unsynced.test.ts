@@ -2,15 +2,16 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../base/deferred.ts';
 import { FileMarks } from './mark-store.ts';
+import { MarkTable } from './mark-table.ts';
 
 const sync = vi.hoisted(() => ({ before: async (): Promise<void> => {} }));
 vi.mock('node:fs', async (original) => {
   const fs = await original<typeof import('node:fs')>();
   const fdatasync = (fd: number, done: (error: Error | null) => void): void =>
-    void sync.before().then(() => fs.fdatasync(fd, done));
+    void sync.before().then(() => fs.fdatasync(fd, done), done);
   return { ...fs, fdatasync };
 });
 
@@ -37,4 +38,22 @@ test('a mark that another process has written is not used before it is durable',
   expect(events).toEqual(['synced', 'admitted']);
   await marks.close();
   rmSync(root, { recursive: true });
+});
+
+test('a transaction that continues after its sync has failed neither hides nor erases earlier marks', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-unsynced-'));
+  onTestFinished(() => rmSync(root, { recursive: true }));
+  const table = MarkTable.open(root);
+  onTestFinished(() => table.close());
+  await table.update(({ put }) => put('earlier', 9));
+  const readEarlier = (): Promise<unknown> => table.read((values) => values.get('earlier'));
+  let meanwhile: Promise<unknown> | undefined;
+  const transaction = table.transact(async ({ put, store }) => {
+    put('later', 10);
+    vi.spyOn(sync, 'before').mockRejectedValueOnce(new Error('EIO'));
+    await store().catch(() => {});
+    meanwhile = readEarlier();
+  });
+  await expect(transaction).rejects.toMatchObject({ code: 'storage-failed' });
+  expect([await meanwhile, await readEarlier()]).toEqual([9, 9]);
 });
