@@ -338,6 +338,9 @@ test('the memory of a store is half of what the machine or the container has, an
   expect(defaultQuotaBytes()).toBe(2 ** 27);
   constrained.mockReturnValue(2 ** 62);
   expect(defaultQuotaBytes()).toBe(Math.min(Math.floor(totalmem() / 2), 2 ** 31));
+  // Zero means that the limit is unknown.
+  constrained.mockReturnValue(0);
+  expect(defaultQuotaBytes()).toBe(Math.min(Math.floor(totalmem() / 2), 2 ** 31));
 });
 
 test.skipIf(!installed(...postgresCommands))(

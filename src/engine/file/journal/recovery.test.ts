@@ -39,6 +39,7 @@ import { restore } from '../restore.ts';
 import { BATCH_HEAD, isTornEnd, SECTOR_BYTES, START, writeBatchHead } from './format.ts';
 import { Journal } from './journal.ts';
 import { recover } from './recovery.ts';
+import { hasReservedSegment } from './segment.ts';
 
 const SIZES = { quotaBytes: 2 ** 24, requestBytesMax: 2 ** 20 };
 let directory: string;
@@ -230,6 +231,20 @@ test.each([
   writeSync(fd, new Uint8Array(SECTOR_BYTES), 0, SECTOR_BYTES, at);
   await journal.close();
   expect(await recover(directory, { position, segment }, () => {})).toMatchObject({ position });
+});
+
+test('a closed journal has reserved the segment of the next owner, and writes no more files', async () => {
+  const options = {
+    path: directory,
+    directory,
+    ownership: owning(1),
+    salt: 5,
+    segmentBytes: 2 ** 14,
+    isShared: true,
+    areFormerOwnersGone: async () => false,
+  };
+  await (await Journal.open(options, START)).close();
+  expect(hasReservedSegment(directory)).toBe(true);
 });
 
 test('a segment that is older than the checkpoint behind it is refused', async () => {
