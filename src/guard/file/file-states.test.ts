@@ -34,3 +34,13 @@ test('a file that was replaced by one of the same size has a new hash', async ()
   const sha256 = createHash('sha256').update('two').digest('hex');
   expect(await states.read()).toEqual([{ name: 'a', sizeBytes: 3, sha256 }]);
 });
+
+test('a file that was overwritten in place with as many bytes has a new hash', async () => {
+  const { path, states } = start(3_600_000);
+  await states.read();
+  const { ctimeMs } = statSync(path);
+  // Timestamps are coarse, so the first write may leave `ctime` as it is.
+  while (statSync(path).ctimeMs === ctimeMs) writeFileSync(path, 'two');
+  const sha256 = createHash('sha256').update('two').digest('hex');
+  expect(await states.read()).toEqual([{ name: 'a', sizeBytes: 3, sha256 }]);
+});

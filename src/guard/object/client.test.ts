@@ -1,4 +1,5 @@
 /** How the client of an object store reads answers and signs requests. */
+import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { awsSigner, ObjectStore } from './client.ts';
@@ -40,6 +41,22 @@ describe('the client of an object store', () => {
     });
     const cutOff = { code: 'unavailable', message: expect.stringContaining('cut off') };
     await expect(answering(200, body).get('f')).rejects.toMatchObject(cutOff);
+  });
+
+  it('gives a large answer more time than its request had', async () => {
+    const content = new Uint8Array(6_000_000);
+    const fetch = async (): Promise<Response> => {
+      const body = new ReadableStream({
+        async start(controller) {
+          await pause(100);
+          controller.enqueue(content);
+          controller.close();
+        },
+      });
+      return new Response(body, { headers: { 'content-length': String(content.length) } });
+    };
+    const store = new ObjectStore({ url: 'http://s3/bucket', fetch, timeoutMs: 20 });
+    expect((await store.get('f'))?.body.length).toBe(content.length);
   });
 
   it('does not take a content that looks like an error for a missing object', async () => {
