@@ -73,7 +73,7 @@ export interface BackendOptions extends ServiceOptions {
   readonly name: string;
   /** URLs of this server for clients, as shown in the member list. */
   readonly clientUrls: () => readonly string[];
-  /** Set if other machines can reach the server. Access control then cannot be turned off. */
+  /** Set if only access control protects the server from other machines. It then cannot be turned off. */
   readonly needsAccessControl?: boolean;
 }
 
@@ -302,13 +302,18 @@ export class Backend {
     await this.tenants.close();
   }
 
+  /** Records the header of a response, and converts it for the wire. */
   header(header: Header): ReturnType<typeof headerToWire> {
+    this.recordHeader(header);
+    return headerToWire(header, this.memberIdentity);
+  }
+
+  recordHeader(header: Header): void {
     const { era, revision } = this.highestHeader;
     // Revisions go back when the store is restored from a backup. The era rises then.
     if (header.era > era || (header.era === era && header.revision > revision)) {
       this.highestHeader = header;
     }
-    return headerToWire(header, this.memberIdentity);
   }
 
   /** Authorizes a transaction as the client sent it, then runs it. Takes a faster path while access control is off. */

@@ -156,6 +156,17 @@ describe('the store', () => {
     expect(await value(server, etcdCommits)).toBe(commits);
   });
 
+  test('reports the revision of transactions and reads, too', async () => {
+    const server = await serving();
+    const client = clientOf(server);
+    const key = utf8('a');
+    const written = await client.unary(KVService.Txn, { success: [{ requestPut: { key } }] });
+    expect(await value(server, 'holdfast_revision')).toBe(written.header?.revision);
+    const { header } = await engine.txn({ success: [{ type: 'put', key }] });
+    await client.unary(KVService.Range, { key });
+    expect(await value(server, 'holdfast_revision')).toBe(header.revision);
+  });
+
   test('reports how far the slowest watch is behind', async () => {
     const server = await serving();
     for (let i = 0; i < 5; i++) await engine.txn({ success: [{ type: 'put', key: utf8('a') }] });

@@ -6,6 +6,7 @@ import type {
   KeyValue,
   PutOperation,
   RangeRequest,
+  RangeResult,
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
@@ -50,9 +51,11 @@ export function kvService(backend: Backend): Handler[] {
   const read = (wanted: RangeRequest, call: Call): RangeResponse | Promise<RangeResponse> => {
     authorizeRange(backend, wanted, call);
     const result = backend.reads.range(wanted, call);
-    return result instanceof Promise
-      ? result.then((later) => rangeResultToWire(later, backend.memberIdentity))
-      : rangeResultToWire(result, backend.memberIdentity);
+    return result instanceof Promise ? result.then(rangeResponse) : rangeResponse(result);
+  };
+  const rangeResponse = (result: RangeResult): RangeResponse => {
+    backend.recordHeader(result.header);
+    return rangeResultToWire(result, backend.memberIdentity);
   };
   // With access control, two callers may get different responses, so none is cached.
   const cacheVersion = () =>
@@ -62,9 +65,10 @@ export function kvService(backend: Backend): Handler[] {
     unary(KVService.Put, (request, call) => put(backend, putToModel(request), call)),
     unary(KVService.DeleteRange, (request, call) => remove(backend, deleteToModel(request), call)),
     unary(KVService.Txn, (request, call) =>
-      txn(backend, txnToModel(request), call, timeSlicer).then((result) =>
-        txnResultToWire(result, backend.memberIdentity),
-      ),
+      txn(backend, txnToModel(request), call, timeSlicer).then((result) => {
+        backend.recordHeader(result.header);
+        return txnResultToWire(result, backend.memberIdentity);
+      }),
     ),
     unary(KVService.Compact, async (request, call) => {
       backend.requireOperator(call);
