@@ -197,7 +197,11 @@ export class MarkTable {
       });
       return stored;
     };
-    const result = await work({ store, ...collectChanges(this.#file, changes) });
+    const get = (key: string): unknown => {
+      if (!this.#isCurrent) throw notStored(this.directory, new Error('an earlier write failed'));
+      return this.#file.get(key);
+    };
+    const result = await work({ store, ...collectChanges({ get }, changes) });
     await store();
     return result;
   }

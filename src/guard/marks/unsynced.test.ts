@@ -48,10 +48,11 @@ test('a transaction that continues after its sync has failed neither hides nor e
   await table.update(({ put }) => put('earlier', 9));
   const readEarlier = (): Promise<unknown> => table.read((values) => values.get('earlier'));
   let meanwhile: Promise<unknown> | undefined;
-  const transaction = table.transact(async ({ put, store }) => {
+  const transaction = table.transact(async ({ get, put, store }) => {
     put('later', 10);
     vi.spyOn(sync, 'before').mockRejectedValueOnce(new Error('EIO'));
     await store().catch(() => {});
+    expect(() => get('earlier')).toThrow('could not be stored');
     meanwhile = readEarlier();
   });
   await expect(transaction).rejects.toMatchObject({ code: 'storage-failed' });
