@@ -209,7 +209,7 @@ async function prune(args: readonly string[]): Promise<number> {
   if (before === undefined) {
     throw invalidArgument('name the first entry to keep with --before SEQ');
   }
-  const seq = wholeNumber('--before', before ?? '0');
+  const seq = wholeNumber('--before', before);
   const removed = await withAuditor(server, (auditor) => auditor.prune(seq));
   console.log(`${removed} entries removed; the log begins at ${before}`);
   return 0;

@@ -6,6 +6,7 @@ import { parseGrant } from '../../model/grant.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import type { AcquireOptions } from '../../recipes/line/lock-claim.ts';
+import { wholeNumber } from '../command.ts';
 import { enclosingGrants } from '../run/environment.ts';
 import { readLocksNamed } from './list-locks.ts';
 
@@ -81,7 +82,7 @@ function chooseKind(
     throw invalidArgument(text);
   }
   if (permits !== undefined) {
-    const semaphore = hf.semaphore(name, Number(permits));
+    const semaphore = hf.semaphore(name, wholeNumber('--permits', permits, 1));
     return (options) => semaphore.acquire(options);
   }
   if (!shared && !exclusive) return (options) => hf.lock(name).acquire(options);

@@ -182,6 +182,7 @@ test('a command is refused only if it would wait for the lock that it runs under
 });
 
 test.each([
+  ['--permits takes a whole number from 1', take, ['a', '--permits=0x10']],
   ['use only one of', take, ['a', '--shared', '--exclusive']],
   ['use only one of', take, ['a', '--shared', '--permits=2']],
   ['use only one of', take, ['a', '--try', '--wait=1s']],

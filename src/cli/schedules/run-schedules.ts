@@ -14,6 +14,7 @@ import {
   WAIT_FOREVER,
   warnIfLocal,
 } from '../client-options.ts';
+import { wholeNumber } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
@@ -143,7 +144,7 @@ function entryOf(
   const options = {
     timeZone,
     timeLimit: values['time-limit'],
-    retries: retries === undefined ? undefined : Number(retries),
+    retries: retries === undefined ? undefined : wholeNumber('--retries', retries),
     missed: missed as ScheduleOptions['missed'],
     overlap: overlap as ScheduleOptions['overlap'],
   };
