@@ -21,7 +21,7 @@ export interface SpaceOptions {
 
 export class Space {
   readonly #options: SpaceOptions;
-  /** How much history one write removes when space is low: several times the size of the largest request. */
+  /** How much history is removed at a time when space is low: several times the size of the largest request. */
   readonly #trimBytes: number;
 
   constructor(options: SpaceOptions) {

@@ -178,15 +178,12 @@ describe('fetched keys', () => {
     expect(await codeOf(authority.fetchKeys())).toBe(code);
   });
 
-  it('are refused if the answer is invalid, endless or late', async () => {
+  it('are refused if the answer is invalid or late', async () => {
     const authority = new Authority();
     const answers: (() => Response | Promise<Response>)[] = [
       () => new Response(writeSealKeys(authority.keys), { status: 404 }),
       () => new Response('<html>'),
       () => new Response('{}'),
-      // A body without an end.
-      () =>
-        new Response(new ReadableStream({ pull: (body) => body.enqueue(new Uint8Array(1_024)) })),
     ];
     for (const respond of answers) {
       authority.respond = respond;

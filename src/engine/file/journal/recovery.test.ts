@@ -233,7 +233,7 @@ test.each([
   expect(await recover(directory, { position, segment }, () => {})).toMatchObject({ position });
 });
 
-test('a closed journal has reserved the segment of the next owner, and writes no more files', async () => {
+test('closing a journal waits until the segment of the next owner is reserved', async () => {
   const options = {
     path: directory,
     directory,
