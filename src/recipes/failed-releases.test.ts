@@ -13,8 +13,9 @@ import { prefixRange } from '../model/range.ts';
 import type { TxnRequest, TxnResult } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
+import { advanceManualClock } from '../testing/recipes/manual-time.ts';
 import { delay, delayAnswer, dropAnswer } from '../testing/verdicts.ts';
-import { eventually, within } from '../testing/waiting.ts';
+import { eventually, turn, within } from '../testing/waiting.ts';
 import { forcedReleaseKey } from './authority/keys.ts';
 
 let engine: EmbeddedEngine;
@@ -192,10 +193,13 @@ it('a permit or member is gone if its request was applied, but answered with an 
 });
 
 it('on a slow connection, a taken lock is reported as taken and not as an outage', async () => {
-  const faulty = faultyEngine(engine);
-  faulty.inject(({ method }) => (method === 'watch' ? undefined : delayAnswer(100)));
-  const [hf, holder] = [connect('far', faulty), connect('near')];
+  const clock = new ManualClock();
+  const faulty = faultyEngine(engine, { clock });
+  const [hf, holder] = [connect('far', faulty, { clock }), connect('near')];
   await hf.session();
+  const slowness = faulty.inject(({ method }) =>
+    method === 'watch' ? undefined : delayAnswer(100),
+  );
   await holder.locks(['a', 'b']).acquire();
   await holder.semaphore('s', 1).acquire();
   await holder.election('e').campaign();
@@ -208,7 +212,14 @@ it('on a slow connection, a taken lock is reported as taken and not as an outage
     hf.election('e').campaign(limit),
     hf.barrier('b').wait(limit),
   ];
-  const codes = (await Promise.allSettled(calls)).map((one) =>
+  const results = Promise.allSettled(calls);
+  // The engine needs a few turns of the event loop for each answer.
+  const settle = async (): Promise<void> => {
+    for (let turns = 0; turns < 5; turns++) await turn();
+  };
+  await advanceManualClock(clock)(3_000, settle, () => true);
+  slowness.uninstall();
+  const codes = (await results).map((one) =>
     one.status === 'rejected' ? one.reason.code : 'fulfilled',
   );
   const [busy, late] = ['not-acquired', 'deadline-exceeded'];
