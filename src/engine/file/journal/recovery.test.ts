@@ -37,7 +37,7 @@ import { openStore } from '../open-store.ts';
 import { Ownership } from '../owner.ts';
 import { restore } from '../restore.ts';
 import { BATCH_HEAD, isTornEnd, SECTOR_BYTES, START, writeBatchHead } from './format.ts';
-import { Journal } from './journal.ts';
+import { Journal, type JournalOptions } from './journal.ts';
 import { recover } from './recovery.ts';
 import { hasReservedSegment } from './segment.ts';
 
@@ -205,19 +205,23 @@ function forgeBatch(place: Uint8Array, version: number): void {
   putUint32(place, 0, crc32(place.subarray(4, BATCH_HEAD)));
 }
 
+function journalOptions(term: number): JournalOptions {
+  return {
+    path: directory,
+    directory,
+    ownership: owning(term),
+    salt: 5,
+    segmentBytes: 2 ** 14,
+    areFormerOwnersGone: async () => false,
+  };
+}
+
 test.each([
   ['in the first segment', async () => {}],
   ['in the next segment', (journal: Journal) => journal.makeRoom(2 ** 14)],
   ['in the segment that a full disk allows', (journal: Journal) => journal.restart()],
 ])('a torn batch is no damage, whatever clients had written: %s', async (_, changeSegment) => {
-  const options = {
-    path: directory,
-    directory,
-    ownership: owning(1),
-    salt: 5,
-    segmentBytes: 2 ** 14,
-    areFormerOwnersGone: async () => false,
-  };
+  const options = journalOptions(1);
   const journal = await Journal.open(options, START);
   await changeSegment(journal);
   const { position, segment } = journal;
@@ -234,15 +238,7 @@ test.each([
 });
 
 test('closing a journal waits until the segment of the next owner is reserved', async () => {
-  const options = {
-    path: directory,
-    directory,
-    ownership: owning(1),
-    salt: 5,
-    segmentBytes: 2 ** 14,
-    isShared: true,
-    areFormerOwnersGone: async () => false,
-  };
+  const options = { ...journalOptions(1), isShared: true };
   await (await Journal.open(options, START)).close();
   expect(hasReservedSegment(directory)).toBe(true);
 });
@@ -262,14 +258,7 @@ test('a segment that is older than the checkpoint behind it is refused', async (
 });
 
 test('a journal that continues from a later owner is refused', async () => {
-  const options = {
-    path: directory,
-    directory,
-    ownership: owning(2),
-    salt: 5,
-    segmentBytes: 2 ** 14,
-    areFormerOwnersGone: async () => false,
-  };
+  const options = journalOptions(2);
   await (await Journal.open(options, { term: 3, sequence: 1, sum: 1 })).close();
   const start = { position: START, segment: { term: 1, number: 1 } };
   await expect(recover(directory, start, () => {})).rejects.toThrow('journal-2-1 is damaged');
