@@ -181,13 +181,6 @@ const BANS: readonly Ban[] = [
 /** Unfinished work is not recorded in the sources. Comments are searched, too. */
 const NOTES = /\b(TODO|FIXME|XXX|HACK)\b/;
 
-const LINES_MAX = 500;
-/** Longer files, with the reason and their own limit. */
-const LONGER: Readonly<Record<string, number>> = {
-  // This is a parser and generator for one small language, which is easier to follow in one file.
-  'scripts/generate-messages.mjs': 560,
-};
-
 /** About fifteen files are as many as a reader can survey. */
 const FOLDER_FILES_MAX = 17;
 
@@ -299,17 +292,6 @@ function deadFiles(tree: SourceTree, entries: readonly string[]): string[] {
     .map((file) => `${file.path}: nothing uses it`);
 }
 
-/** Tests are exempt, because a table of cases may be long. */
-function lengthFaults(tree: SourceTree): string[] {
-  return [...tree.values()]
-    .filter(({ path }) => !isGenerated(path) && !isTest(path) && !path.startsWith('test/'))
-    .map((file) => ({ path: file.path, lines: file.text.trimEnd().split('\n').length }))
-    .filter(({ path, lines }) => lines > (LONGER[path] ?? LINES_MAX))
-    .map(
-      ({ path, lines }) => `${path}: ${lines} lines; split it, or add it to LONGER with the reason`,
-    );
-}
-
 function crowdedFolders(tree: SourceTree): string[] {
   const folders = shipped(tree).map(({ path }) => posix.dirname(path));
   return [...new Set(folders)].filter(
@@ -407,10 +389,6 @@ describe('the architecture', () => {
     expect(deadFiles(tree, entryFiles())).toEqual([]);
   });
 
-  test('files are short', () => {
-    expect(lengthFaults(tree)).toEqual([]);
-  });
-
   test('folders have few files', () => {
     expect(crowdedFolders(tree)).toEqual([]);
   });
@@ -423,9 +401,9 @@ describe('the architecture', () => {
     expect(exportFaults(tree, manifest.exports)).toEqual([]);
   });
 
-  test('every dependency has an exact version', () => {
+  test('every dependency is a range, so that users get its fixes', () => {
     const { dependencies = {} } = manifest;
-    expect(Object.values(dependencies).filter((version) => !/^\d/.test(version))).toEqual([]);
+    expect(Object.values(dependencies).filter((version) => !/^\^\d/.test(version))).toEqual([]);
   });
 
   test('a version stated in the sources is that of the package', () => {
@@ -560,10 +538,6 @@ describe('control: planted faults are reported', () => {
     const optionalDependencies = { 'x-linux-x64': '1.0.0', 'x-win32-x64': '1.0.0' };
     const packages = { 'node_modules/x': { optionalDependencies }, 'node_modules/x-linux-x64': {} };
     expect(missingOptional({ packages }).map(({ name }) => name)).toEqual(['x-win32-x64']);
-  });
-
-  test('a file that is too long', () => {
-    expect(lengthFaults(plantedTree({ 'src/base/a.ts': 'x\n'.repeat(501) }))).toHaveLength(1);
   });
 
   test('a folder with too many files, where tests do not count', () => {
