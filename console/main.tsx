@@ -8,7 +8,6 @@ import { linkTo, route, setPrefix } from './navigation.ts';
 import { pollRefusals, resetRefusals } from './refusals.ts';
 import type { Page } from './route.ts';
 import { gateway, login, loginRequired, signOut } from './session.ts';
-import { Audit } from './views/audit.tsx';
 import { ChangesPage } from './views/changes.tsx';
 import { Ghosts } from './views/ghosts.tsx';
 import { Keys } from './views/keys.tsx';
@@ -28,7 +27,6 @@ const TITLES: Partial<Record<Page, string>> = {
   leases: 'Leases',
   keys: 'Keys',
   changes: 'Changes',
-  audit: 'Audit',
   server: 'Server',
 };
 
@@ -41,7 +39,6 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   leases: Leases,
   keys: Keys,
   changes: ChangesPage,
-  audit: Audit,
   server: Server,
 };
 

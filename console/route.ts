@@ -13,7 +13,6 @@ export const PAGES = [
   'leases',
   'keys',
   'changes',
-  'audit',
   'server',
 ] as const;
 export type Page = (typeof PAGES)[number];

@@ -78,8 +78,7 @@ async function compare(
   const etcd = await startEtcd();
   context.cleanup(() => etcd.stop());
   const engine = mutate(await openMemoryEngine({ retainRevisions: 0 }));
-  // The entries of the audit log take revisions, which are compared here.
-  const server = await serve({ engine, listen: { port: 0 }, audit: false });
+  const server = await serve({ engine, listen: { port: 0 } });
   context.cleanup(() => server.close());
   const [theirs, ours] = [Number(new URL(etcd.url).port), server.port].map(
     (port) => new GrpcClient({ port, deadlineMs: 10_000 }),

@@ -295,7 +295,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByRole('button', { name: 'Run now' }).click();
     await page.locator('.row', { hasText: 'done' }).waitFor();
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
-    for (const title of ['Locks', 'Ghosts', 'Leases', 'Keys', 'Audit', 'Server']) {
+    for (const title of ['Locks', 'Ghosts', 'Leases', 'Keys', 'Server']) {
       await page.getByRole('link', { name: title }).click();
       await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
       expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });
@@ -397,7 +397,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
   });
 
-  test.skipIf(!installed('openssl'))('works over TLS, where browsers use HTTP/2', async () => {
+  test.skipIf(!installed('openssl'))('works over TLS, on the port of gRPC', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'holdfast-console-'));
     const [cert, key] = [join(directory, 'cert.pem'), join(directory, 'key.pem')];
     const made = ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1'];
@@ -422,7 +422,16 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.lock('orders/42').acquire();
     await page.locator('a.row', { hasText: 'api-8' }).waitFor();
     const protocol = "performance.getEntriesByType('navigation')[0].nextHopProtocol";
-    expect(await page.evaluate(protocol)).toBe('h2');
+    expect(await page.evaluate(protocol)).toBe('http/1.1');
+    // A watch that outlived its view or stayed in a hidden tab would soon take all six connections.
+    for (let tabs = 0; tabs < 7; tabs++) {
+      const tab = await page.context().newPage();
+      await tab.goto(page.url());
+      await tab.locator('a.row', { hasText: 'api-8' }).click();
+      await tab.getByRole('link', { name: 'Changes' }).first().click();
+      await tab.evaluate(`Object.defineProperty(document, 'hidden', { value: true });
+        document.dispatchEvent(new Event('visibilitychange'))`);
+    }
     await other.close();
   });
 

@@ -45,7 +45,7 @@ async function startWitness(...args: string[]): Promise<string> {
   return /^witness .*/m.exec(said)![0];
 }
 
-test('the examples of docs/witnesses.md certify a token, a file and the audit log', async () => {
+test('the examples of docs/witnesses.md certify a token and a file', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-witnesses-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const at = (name: string): string => join(directory, name);
@@ -57,9 +57,7 @@ test('the examples of docs/witnesses.md certify a token, a file and the audit lo
   const orders = await openLog(at('orders-log'), { name: 'example.com/orders' });
   await orders.close();
   await holdfast('seal-keys', 'rotate', '--server', url);
-  const certifyAudit = ['audit', 'certify', at('audit-log'), '--server', url];
-  const shown = await holdfast(...certifyAudit, '--name', 'example.com/audit');
-  const logs = [orders.key, /^log (.*)/m.exec(shown)![1]!];
+  const logs = [orders.key];
 
   const sealKeys = await fetchSealKeys(server.url);
   const lines = [...logs.map((key) => `log ${key}`)];
@@ -101,10 +99,6 @@ test('the examples of docs/witnesses.md certify a token, a file and the audit lo
   await expect(holdfast('verify', at('42.tlog-proof'), ...policy, ...other)).rejects.toThrow(
     'not the content that was certified',
   );
-
-  const proof = at('1.tlog-proof');
-  await holdfast(...certifyAudit, ...policy, '--prove', '1', '--save', proof);
-  expect(await holdfast('verify', proof, ...policy)).toMatch(/"seq":1,.*seal-keys/);
 });
 
 test('a witness certifies with the share that `holdfast witness deal` has made for it', async () => {

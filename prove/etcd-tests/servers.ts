@@ -105,8 +105,6 @@ export class Servers {
       advertise: [request.advertise],
       tokens: tokensOf(request),
       ...(request.tls && { tls: tlsOf(request.tls) }),
-      // The first audit entry would take the revision that the tests expect for their first write.
-      audit: false,
     });
     this.#running.set(directory, async () => {
       await server.drain(0);

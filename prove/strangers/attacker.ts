@@ -13,7 +13,6 @@ const REPEATED = new Set([
   'made-up logins',
   'JSON requests whose connection closes',
   'pages that are not read',
-  'pages whose client leaves before their turn',
   'long headers that are repeated by reference',
   'compressed requests',
 ]);

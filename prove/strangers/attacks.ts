@@ -34,17 +34,6 @@ const LONG_HEADERS = Buffer.from(
 const MANY_VALUES = Buffer.from(JSON.stringify({ compare: new Array(5_400).fill({}) }));
 const PART_OF_OBJECT = Buffer.from(`{"key":"${'a'.repeat(1.5 * MIB)}`);
 
-/** Requests for pages with a path of 4,000 bytes, on many streams of HTTP/2. */
-const GET_LONG_PATH = concatBytes(
-  Uint8Array.of(0x82, 0x86, 0x04, 0x7f, 0xa1, 0x1e),
-  utf8('/'.padEnd(4_000, 'a')),
-);
-const MANY_PAGES = concatBytes(
-  PREFACE,
-  rawFrame(4, 0, 0, EMPTY),
-  ...Array.from({ length: 1_000 }, (_, i) => rawFrame(1, 5, 2 * i + 1, GET_LONG_PATH)),
-);
-
 /** Requests of 18 bytes, each of which repeats a header of 3,900 bytes from the HPACK table. */
 const REPEATED_HEADERS = concatBytes(
   PREFACE,
@@ -169,8 +158,7 @@ export class Attacker {
       for (let i = 0; i < 150; i++) this.#overHttp1('/v3/kv/put', PART_OF_OBJECT, 3_000_000);
     },
     'JSON requests whose connection closes': () => {
-      const options = { headers: { 'content-type': 'application/json' }, isComplete: true };
-      this.#overHttp2(500, '/v3/kv/txn', MANY_VALUES, options);
+      for (let i = 0; i < 200; i++) this.#overHttp1('/v3/kv/txn', MANY_VALUES);
     },
     'endless bodies in tiny chunks': () => {
       for (let i = 0; i < 10; i++) this.#floodHttp1('/nothing', TINY_CHUNKS);
@@ -195,14 +183,10 @@ export class Attacker {
       for (let i = 0; i < 20; i++) this.#overHttp2(10, '/etcdserverpb.KV/Range', body, options);
     },
     'pages that are not read': () => {
-      const headers = { ':method': 'GET', 'content-type': 'text/plain' };
-      const options = { headers, isComplete: true };
       for (const path of ['/metrics', '/console/console.js', SEAL_KEYS_PATH]) {
-        for (let i = 0; i < 2; i++) this.#overHttp2(2_000, path, Buffer.alloc(0), options);
+        const requests = `GET ${path} HTTP/1.1\r\nhost: localhost\r\n\r\n`.repeat(8);
+        for (let i = 0; i < 100; i++) this.#connect().pause().write(requests);
       }
-    },
-    'pages whose client leaves before their turn': () => {
-      for (let i = 0; i < 10; i++) this.#connect().resume().write(MANY_PAGES);
     },
     'long headers that are repeated by reference': () => {
       for (let i = 0; i < 20; i++) this.#connect().resume().write(REPEATED_HEADERS);

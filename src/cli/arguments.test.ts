@@ -5,12 +5,11 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { failed, runCommand } from '../../test/support/commands.ts';
 import { hostAndPort } from './address.ts';
-import { command as audit } from './audit/audit.ts';
-import { command as witness } from './audit/witness.ts';
 import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
+import { command as witness } from './guards/witness.ts';
 import { command as cron } from './schedules/cron.ts';
 import { command as backup } from './store/backup.ts';
 import { command as restore } from './store/restore.ts';
@@ -20,10 +19,6 @@ import { suggest } from './suggestion.ts';
 test.each([
   ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],
   ['--server', sealKeys, ['--server', 'etcd://127.0.0.1:1']],
-  ['--file', audit, ['list', '--file', 'audit.ndjson']],
-  ['--limit', audit, ['verify', '--limit', '3']],
-  ['--before', audit, ['export', 'audit.ndjson', '--before', '3']],
-  ['--json', audit, ['prune', '--before', '3', '--json']],
   ['--device', guard, ['http', '--device', '/dev/null']],
   ['--route', guard, ['device', '--route', 'PUT /x x']],
 ])('%s of another verb is refused', async (option, command, args) => {
@@ -48,25 +43,11 @@ test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
   },
 );
 
-test('a log is verified from a file or from a server', async () => {
-  const args = ['verify', '--file', 'audit.ndjson', '--server', 'etcd://127.0.0.1:1'];
-  await expect(audit.run(args)).rejects.toThrow('not both');
-});
-
-test.each([[sealKeys], [audit], [guard]])('an unknown verb is refused', async (command) => {
+test.each([[sealKeys], [guard]])('an unknown verb is refused', async (command) => {
   await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
 test.each([
-  ['--limit takes a whole number, not "ten"', audit, 'list --limit ten'],
-  ['--expect takes SEQ:HASH, not 5', audit, 'verify --expect 5'],
-  ['name one file', audit, 'export'],
-  ['name one file', audit, 'export a b'],
-  ['with --before SEQ', audit, 'prune'],
-  ['name one directory', audit, 'certify a b'],
-  ['--prove has no effect without --save', audit, 'certify a --prove 1'],
-  ['--save has no effect without --prove', audit, 'certify a --save b'],
-  ['--prove has no effect without --policy', audit, 'certify a --prove 1 --save b'],
   ['name one directory', witness, 'a b'],
   ['say what to sign', witness, 'a'],
   ['--share has no effect without --seal-keys', witness, 'a --share b'],

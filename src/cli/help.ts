@@ -9,7 +9,7 @@ const GROUPS: Readonly<Record<string, readonly string[]>> = {
   'Locks by hand': ['ls', 'who', 'take', 'renew', 'release', 'break', 'token'],
   Values: ['get', 'put', 'del', 'watch'],
   'Refuse stale writers': ['guard', 'agent-hook', 'seal-keys', 'witness'],
-  Server: ['serve', 'user', 'role', 'tenant', 'audit'],
+  Server: ['serve', 'user', 'role', 'tenant'],
   Stores: ['backup', 'restore', 'verify', 'copy', 'adopt', 'era'],
 };
 const OTHERS = 'Help';

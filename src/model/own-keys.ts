@@ -29,8 +29,8 @@ export const DETACHED_LEASES: Bytes = utf8('\0limit/');
 export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY, SIGNER_KEY];
 
 /**
- * Whether a server keeps its own records under this key: users and roles, private keys, the owners of leases, the
- * audit log. No client can access keys that start with a zero byte. The data of tenants is below `\0t/`.
+ * Whether a server keeps its own records under this key: users and roles, private keys, the owners of leases.
+ * No client can access keys that start with a zero byte. The data of tenants is below `\0t/`.
  */
 export function isServerKey(key: Bytes): boolean {
   return key[0] === 0 && !(key[1] === 0x74 && key[2] === 0x2f);

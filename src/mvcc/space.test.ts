@@ -98,7 +98,7 @@ test('a server can still write its own records when clients have filled the quot
   await expect(put('\0t/acme/k/more', 1)).rejects.toMatchObject(full);
   const mixed = ['\0auth', 'k/more'].map((key) => ({ type: 'put' as const, key: utf8(key) }));
   await expect(engine.txn({ success: mixed })).rejects.toMatchObject(full);
-  await expect(fill('\0audit/')).rejects.toMatchObject(full);
+  await expect(fill('\0own/')).rejects.toMatchObject(full);
   expect((await engine.status()).sizeBytes).toBeLessThan(32 * MIB);
 });
 

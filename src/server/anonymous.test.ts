@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { request } from 'node:http';
 import { connect as connectHttp2 } from 'node:http2';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { AuthService } from '../wire/messages/methods.ts';
@@ -75,17 +75,15 @@ test('a short JSON request with many values is refused before it is decoded', as
 });
 
 test('the last object of a JSON stream counts as memory of its client, also if it is short', async () => {
-  const session = connectHttp2(`http://127.0.0.1:${server.port}`);
   const text = `{"create_request":{"key":"${'a'.repeat(16_000)}"}}`;
   const answers = Array.from({ length: 50 }, () => {
-    const stream = session.request({ ':method': 'POST', ':path': '/v3/watch' });
+    const stream = request(`${server.url}/v3/watch`, { method: 'POST' });
+    onTestFinished(() => void stream.destroy());
     stream.on('error', () => {}).write(text);
-    return once(stream, 'data');
+    return once(stream, 'response');
   });
   await Promise.all(answers);
   const metrics = await (await fetch(`${server.url}/metrics`)).text();
   const [, bytes] = /^holdfast_client_memory_bytes (\d+)/m.exec(metrics) ?? [];
   expect(Number(bytes)).toBeGreaterThan(answers.length * 2 * text.length);
-  await nextTurn();
-  session.destroy();
 });

@@ -1,5 +1,5 @@
 /**
- * Holds what all services of a server share: the engine, access control, tenants, and the audit log. `txn` and
+ * Holds what all services of a server share: the engine, access control and tenants. `txn` and
  * `authorizedView` authorize a request and confine it to the keys of its tenant. `view` only confines it, and `engine`
  * does neither.
  */
@@ -10,7 +10,7 @@ import type { Clock } from '../base/clock.ts';
 import { systemRandom } from '../base/node/system.ts';
 import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
 import { abortError } from '../model/errors.ts';
-import { type LeaseInfo, type LeaseKeysRequest, randomLeaseId } from '../model/lease.ts';
+import { type LeaseInfo, randomLeaseId } from '../model/lease.ts';
 import { explainServerAsEngine } from '../model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.ts';
@@ -25,14 +25,13 @@ import { PasswordHasher } from './access/passwords.ts';
 import { AccessStore } from './access/store.ts';
 import type { AuthTokens } from './access/tokens.ts';
 import { NO_ACCESS_CONTROL } from './access/users.ts';
-import { detectForcedRelease, mayForceRelease } from './audit/forced-releases.ts';
-import { AuditLog } from './audit/log.ts';
-import { AuditRecorder } from './audit/recorder.ts';
+import { AdminLog } from './admin-log.ts';
 import type { Call } from './call.ts';
 import { Reads, type ScheduledEngine } from './limits/reads.ts';
 import { RemoteCalls } from './limits/remote-calls.ts';
 import { UserLeases } from './limits/user-leases.ts';
 import { WriteMemory } from './limits/write-memory.ts';
+import { detectForcedRelease, mayForceRelease } from './locks/forced-releases.ts';
 import { SealKeys } from './sealing/keys.ts';
 import { Shutdown } from './shutdown.ts';
 import type { TenantLimits } from './tenants/quotas.ts';
@@ -60,8 +59,6 @@ export interface ServiceOptions {
    * @default 256 MiB
    */
   readonly clientMemoryBytesMax?: number | undefined;
-  /** Keep an audit log in the store. @default true, unless `trusted` is set */
-  readonly audit?: boolean | undefined;
   /** Must not block. @default nothing is logged */
   readonly log?: Log | undefined;
 }
@@ -83,11 +80,8 @@ export type ServiceEngine = Omit<
   'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'
 > & {
   readonly synchronous?: Omit<SynchronousEngine, 'range'>;
-  leaseInfo(id: LeaseId, options?: CallOptions | FirstKeysRequest): Promise<LeaseInfo>;
+  leaseInfo(id: LeaseId, options?: CallOptions): Promise<LeaseInfo>;
 };
-
-/** Asks only for the lease's first key in each given range. An engine without support for this returns all keys. */
-export type FirstKeysRequest = Required<LeaseKeysRequest>;
 
 type AuthorizedEngine = ScheduledEngine & Pick<Engine, 'grantLease' | 'revokeLease'>;
 
@@ -105,7 +99,7 @@ export class Backend {
   readonly logins: LoginThrottle;
   readonly passwords: PasswordHasher;
   readonly sealKeys: SealKeys;
-  readonly audit: AuditRecorder;
+  readonly adminLog: AdminLog;
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
   readonly writeMemory: WriteMemory;
@@ -161,12 +155,10 @@ export class Backend {
       view: (call) => this.#view(call),
       authorizeAgain: (call, view, requirements) => this.authorizeAgain(call, view, requirements),
     });
-    const auditLog = (options.audit ?? !options.trusted) ? newAuditLog(options) : undefined;
-    this.audit = new AuditRecorder({ log: auditLog, authorizer: this.authorizer, clock });
+    this.adminLog = new AdminLog(log, clock, this.authorizer);
     this.sealKeys = new SealKeys({
       engine,
       clock,
-      makeAddition: auditLog?.makeAddition({ act: 'seal-keys.rotate', reason: 'by itself' }),
       onRotate: (keyId) => log('info', 'a new key signs sealed tokens', { keyId }),
     });
   }
@@ -340,24 +332,14 @@ export class Backend {
     const authorize = (): void => throwIfLeft(call);
     const result = await view.txn(request, { ...this.writeOptions(call), authorize });
     const release = mayForceRelease(request) ? detectForcedRelease(request, result) : undefined;
-    if (release) this.audit.released(call, release);
+    if (release) this.adminLog.about(call)('info', 'forced release', release);
     return result;
-  }
-
-  /** Notes in an existing audit log that this server runs without one. */
-  recordAuditDisabled(): Promise<void> {
-    return newAuditLog({ ...this.options, engine: this.#engine }).recordDisabled();
   }
 
   /** Refuses all callers but operators: users with the root role that belong to no tenant. */
   requireOperator(call: Call): void {
     this.authorizer.requireOperator(call.identity);
   }
-}
-
-function newAuditLog({ engine, clock, name, log }: BackendOptions): AuditLog {
-  const onFailure = (message: string, reason: string): void => log?.('warn', message, { reason });
-  return new AuditLog({ engine, clock, server: name, onFailure });
 }
 
 /**

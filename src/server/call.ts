@@ -10,18 +10,12 @@ export interface Call {
   readonly signal: AbortSignal;
   /** If false, `signal` has not aborted. Cheaper to check than `signal`, which is created lazily. */
   readonly isOver?: boolean;
-  readonly connection: Connection;
-  /** The call came over the JSON gateway, whose clients do not control how long a connection lasts. */
-  readonly isGateway?: boolean;
+  /** The same object for all calls of one connection. */
+  readonly connection: object;
   /** Identifies the client in queues, where clients take turns. */
   readonly queueKey: QueueKey;
   /** IP address of the client; empty for a Unix socket. */
   readonly address: string;
-  /**
-   * Calls the listener if the client gives up the call while the answer is on its way. Returns a function that removes the
-   * listener. Absent over HTTP/1.1.
-   */
-  onUnreceived?(listener: () => void): () => void;
   /** Sets the memory that is counted for the response. Call this before the response is created. */
   countAnswerBytes(bytes: number): void;
   /**
@@ -38,10 +32,4 @@ export interface Call {
   header(name: string): string | undefined;
   /** Common name of the verified client certificate; empty without one. */
   readonly certificate?: string;
-}
-
-/** A client's connection. */
-export interface Connection {
-  /** Calls `listener` when the connection ends, or at once if it has ended. Returns a function that removes it. */
-  onEnd(listener: () => void): () => void;
 }

@@ -10,8 +10,7 @@ import { serve } from './serve.ts';
 
 const openThroughServer: OpenEngineFixture = async ({ quotaBytes = 0 }) => {
   const behind = await openMemoryEngine({ random: seededRandom(1), quotaBytes });
-  // Without the audit log, because its entries would add revisions.
-  const server = await serve({ engine: behind, listen: { port: 0 }, audit: false });
+  const server = await serve({ engine: behind, listen: { port: 0 } });
   const url = `etcd://127.0.0.1:${server.port}`;
   let engine = await open(url);
   return {

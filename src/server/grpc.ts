@@ -4,15 +4,12 @@ import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
 import type { QueueKey } from '../base/collections/round-robin.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
-import type { StreamHandler } from '../wire/http2/stream.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { FAILED_PRECONDITION, plainRpcError } from '../wire/messages/status.ts';
 import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/server/grpc-server.ts';
-import type { ServerSession } from '../wire/net/server/server-session.ts';
 import type { Identity } from './access/authorizer.ts';
-import type { Call, Connection } from './call.ts';
+import type { Call } from './call.ts';
 import { type Callers, type Credentials, certificateName } from './callers.ts';
-import { connectionOn } from './http/exchange.ts';
 import type { Handler } from './services/service.ts';
 
 export interface GrpcOptions {
@@ -23,8 +20,6 @@ export interface GrpcOptions {
   readonly operationsMax: number;
   /** The engine is remote, and may by mistake be this server. */
   readonly hasRemoteEngine: boolean;
-  /** Creates the handler of streams that are not gRPC. */
-  readonly createPlainHandler: (session: ServerSession) => StreamHandler;
   readonly onFault: (error: unknown) => void;
   readonly onStreamStart: (path: string) => void;
   readonly onCallEnd: (path: string, code: number, seconds: number) => void;
@@ -58,7 +53,6 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
     // Refuses anonymous callers before their long request fills the memory.
     onLongRequest: (call) =>
       callers.requireUser((streams.get(call) ?? new GrpcCall(call, callers)).identity),
-    createPlainHandler: options.createPlainHandler,
     onCallEnd: (call, code) =>
       options.onCallEnd(call.method.path, code, (clock.now() - call.startedAtMs) / 1_000),
   });
@@ -118,10 +112,6 @@ class GrpcCall implements Call, Credentials {
     this.#call.countAnswerBytes(bytes);
   }
 
-  onUnreceived(listener: () => void): () => void {
-    return this.#call.session.onUnreceived(this.#call.stream, listener);
-  }
-
   whenAnswersRead(): Promise<void> | undefined {
     return this.#call.whenAnswersRead();
   }
@@ -150,7 +140,7 @@ class GrpcCall implements Call, Credentials {
     return certificateName(this.tls);
   }
 
-  get connection(): Connection {
-    return connectionOn(this.#call.session.socket);
+  get connection(): object {
+    return this.socket;
   }
 }

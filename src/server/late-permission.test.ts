@@ -67,7 +67,7 @@ function send(user: string, method: Method, request: object): Promise<unknown> {
     countAnswerBytes: () => {},
     countBytesUntilEnd: () => true,
     header: () => undefined,
-    connection: { onEnd: () => () => {} },
+    connection: {},
     queueKey: { group: user, member: {} },
   };
   const decoded = decode(method.request, encode(method.request, request)) as never;

@@ -37,7 +37,7 @@ beforeEach(async () => {
     return info;
   };
   const tokens = new StoredAuthTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const options = { name: 'test', clientUrls: () => [], tokens };
   backend = await Backend.open({ engine: { ...engine, leaseInfo }, clock, ...options });
   await backend.access.change((before) => {
     let state = users.grantRole(users.addUser(before, { name: 'root' }), 'root', 'root');

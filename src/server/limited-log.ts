@@ -1,5 +1,5 @@
 /**
- * Logs at most one line per second, so that clients that cause these lines cannot fill the disk. The next line reports
+ * Logs one line per second after a burst, so that clients that cause these lines cannot fill the disk. The next line reports
  * how many lines were dropped.
  */
 import type { Clock } from '../base/clock.ts';
@@ -9,10 +9,11 @@ import type { Log } from './backend.ts';
 export class LimitedLog {
   readonly #log: Log;
   readonly #clock: Clock;
-  readonly #rate = new TokenBucket({ burst: 1, perSecond: 1 });
+  readonly #rate: TokenBucket;
   #unlogged = 0;
 
-  constructor(log: Log, clock: Clock) {
+  constructor(log: Log, clock: Clock, burst = 1) {
+    this.#rate = new TokenBucket({ burst, perSecond: 1 });
     this.#log = log;
     this.#clock = clock;
   }

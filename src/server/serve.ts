@@ -8,7 +8,7 @@ import type { Server as HttpServer } from 'node:http';
 import { isIP, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { TlsOptions } from 'node:tls';
-import { type Clock, inBackground, sleep, waitAtMost } from '../base/clock.ts';
+import { type Clock, inBackground, sleep } from '../base/clock.ts';
 import { Metrics } from '../base/metrics.ts';
 import { systemClock } from '../base/node/system.ts';
 import type { Tracer } from '../base/tracer.ts';
@@ -22,10 +22,9 @@ import { Backend, type Log, type ServiceOptions } from './backend.ts';
 import { type Callers, callers, certificateName } from './callers.ts';
 import { grpcServer } from './grpc.ts';
 import { Endpoints } from './http/endpoints.ts';
-import { connectionOn, type Exchange } from './http/exchange.ts';
+import type { Exchange } from './http/exchange.ts';
 import { Gateway } from './http/gateway.ts';
 import { http1Server } from './http/http1.ts';
-import { PlainStreams } from './http/http2.ts';
 import { listenForProbes, PROBE_CONNECTIONS_MAX, type ProbesOptions } from './http/probes.ts';
 import { LimitedLog } from './limited-log.ts';
 import { readConnectionLimit } from './limits/descriptors.ts';
@@ -78,8 +77,6 @@ const DEFAULT_PORT = 2379;
 const MESSAGE_OVERHEAD_BYTES = 2 ** 19;
 const ACCESS_RELOAD_MS = 2_000;
 const CLOSE_GRACE_MS = 5_000;
-/** Time limit for the last entries of the audit log. */
-const LAST_ENTRIES_MS = 2_000;
 
 export interface RunningServer extends AsyncDisposable {
   readonly port: number;
@@ -230,8 +227,6 @@ class Running implements RunningServer {
       messageBytesMax,
       operationsMax,
       hasRemoteEngine: options.engine.capabilities.name === 'etcd',
-      createPlainHandler: (session) =>
-        new PlainStreams(session, { endpoints, grpcPaths: handlers, onFault }),
       onFault,
       onStreamStart: (path) => calls.streamStarted(path),
       onCallEnd: (path, code, took) => calls.ended(path, code, took),
@@ -259,7 +254,6 @@ class Running implements RunningServer {
     registerServerMetrics(this.metrics, { http2: this.#http2, grpc, budget });
     void this.#followAccess();
     if (!options.engine.synchronous) void this.#reloadAccess();
-    if (options.audit === false) await this.backend.recordAuditDisabled();
     this.#log('info', 'serving', { url: this.url, engine: options.engine.capabilities.name });
   }
 
@@ -284,11 +278,10 @@ class Running implements RunningServer {
         clock: this.#clock,
         accept: (session) => {
           countTraffic(session.socket);
-          // Cache the certificate's name now, because audit entries may need it after the client has left.
+          // Cache the certificate's name now, because the log may need it after the client has left.
           certificateName(session.tls);
           this.#log('debug', 'connection accepted', { address: session.remoteAddress });
-          const isNeeded = (): boolean => connectionOn(session.socket).isNeeded;
-          return { ...grpc.accept(session), isNeeded };
+          return grpc.accept(session);
         },
         http1: this.#http1!,
         onHandlerError: (error) => this.#fault(error),
@@ -348,20 +341,14 @@ class Running implements RunningServer {
     this.#probes?.closeAllConnections();
     this.#followAbort.abort();
     this.#stop();
-    await this.#closeAudit();
     await this.backend.close();
-  }
-
-  /** Writes the last audit entries. A store that does not respond must not prevent the shutdown. */
-  async #closeAudit(): Promise<void> {
-    await waitAtMost(this.#clock, LAST_ENTRIES_MS, this.backend.audit.close());
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.drain(CLOSE_GRACE_MS);
   }
 
-  /** Creates the handler of plain HTTP requests, for both versions of HTTP. */
+  /** Creates the handler of plain HTTP requests. */
   #createEndpoints(handlers: ReturnType<typeof services>, messageBytesMax: number): Endpoints {
     const gateway = new Gateway({
       clock: this.#clock,

@@ -1,7 +1,6 @@
 /** Generates random messages of any type from its descriptor. */
 import fc from 'fast-check';
 import type { Field, MessageType } from '../../src/wire/messages/descriptor.ts';
-import * as audit from '../../src/wire/messages/gen/audit.ts';
 import * as auth from '../../src/wire/messages/gen/auth.ts';
 import * as authority from '../../src/wire/messages/gen/authority.ts';
 import * as election from '../../src/wire/messages/gen/election.ts';
@@ -19,7 +18,7 @@ function isMessageType(value: unknown): value is AnyMessage {
 
 /** All messages. */
 export const MESSAGES: readonly AnyMessage[] = [
-  ...[audit, auth, authority, election, health, kv, lock, rpc],
+  ...[auth, authority, election, health, kv, lock, rpc],
 ]
   .flatMap((module) => Object.values<unknown>(module))
   .filter(isMessageType);

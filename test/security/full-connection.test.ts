@@ -41,7 +41,6 @@ beforeEach(async () => {
     engine,
     listen: { port: 0 },
     clientMemoryBytesMax: 16 * MIB,
-    audit: false,
   });
   session = connect(server.url);
   session.on('error', () => {});

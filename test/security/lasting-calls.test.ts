@@ -1,15 +1,10 @@
 /** Calls that last, and cost more than their requests: each counts in the budget with about what it takes. */
 import { once } from 'node:events';
-import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';
-import { type AddressInfo, connect, createServer } from 'node:net';
+import { connect as connectHttp2, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { ManualClock } from '../../src/base/clock.ts';
-import { systemClock } from '../../src/base/node/system.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { AuditLog } from '../../src/server/audit/log.ts';
-import { AuditRecorder } from '../../src/server/audit/recorder.ts';
 import type { Call } from '../../src/server/call.ts';
 import { healthService, Readiness } from '../../src/server/services/health.ts';
 import { Shutdown } from '../../src/server/shutdown.ts';
@@ -19,7 +14,6 @@ import { encodeFramed } from '../../src/wire/messages/codec.ts';
 import {
   ElectionService,
   HealthService,
-  KVService,
   LockService,
   WatchService,
 } from '../../src/wire/messages/methods.ts';
@@ -38,7 +32,6 @@ setFlagsFromString('--expose-gc');
 const collect = runInNewContext('gc') as () => void;
 
 let fixture: ServerFixture;
-let json: ClientHttp2Session | undefined;
 
 beforeEach(async () => {
   fixture = await ServerFixture.open();
@@ -61,10 +54,6 @@ const begin: Readonly<Record<string, (client: GrpcClient) => void>> = {
   'waiting candidate with a value of many frames': (client) => campaign(client, 100 * KIB),
   'watch of the health': (client) =>
     client.stream(HealthService.Watch).send({ service: 'unknown' }),
-  'JSON stream over HTTP/2': () => {
-    json ??= connectHttp2(fixture.server.url);
-    json.request({ ':method': 'POST', ':path': '/v3/watch' }).on('error', () => {});
-  },
 };
 
 test.each([
@@ -74,7 +63,6 @@ test.each([
   ['waiting candidate with a value of one frame', 35],
   ['waiting candidate with a value of many frames', 120],
   ['watch of the health', 6],
-  ['JSON stream over HTTP/2', 9],
 ])('each %s counts with at least %i KiB', async (what, kib) => {
   // Its clock stands still, so it sends no pings.
   const client = fixture.client({ clock: new ManualClock() });
@@ -82,7 +70,6 @@ test.each([
   const { clientMemory } = fixture.server.backend;
   await eventually(() => clientMemory.heldBytes > CALLS * kib * KIB, 'the calls to be counted');
   client.destroy();
-  json?.destroy();
   await eventually(() => clientMemory.heldBytes === 0, 'the memory to be given back');
 });
 
@@ -112,7 +99,6 @@ async function retainedBytes(keep: () => Promise<unknown>): Promise<number> {
 }
 
 const LONG = 2 ** 18;
-const DENIED = new HoldfastError('permission-denied', 'permission denied');
 
 test('a watch of the health keeps no name that a stranger made up', async () => {
   const handler = healthService(new Readiness(), new Shutdown()).find(
@@ -170,47 +156,6 @@ test('requests that wait in a stream take about the memory that is counted for t
     return server;
   });
   expect(bytes).toBeLessThan(2 * budget.heldBytes);
-});
-
-test('the audit log keeps no long texts of clients while it limits their entries', async () => {
-  const { engine } = fixture;
-  const log = new AuditLog({ engine, clock: systemClock, server: 'test', onFailure: () => {} });
-  const { authorizer } = fixture.server.backend;
-  const call = { identity: { user: undefined }, address: '192.0.2.1' } as Call;
-  const bytes = await retainedBytes(async () => {
-    const recorder = new AuditRecorder({ log, authorizer, clock: systemClock });
-    for (let i = 0; i < 50; i++) {
-      const subject = `${i} ${Buffer.alloc(LONG, 'x').toString('latin1')}`;
-      recorder.released(call, { act: 'lock.break', subject, reason: subject });
-      recorder.refused(call, { act: `act ${i}`, subject }, DENIED);
-    }
-    // The log writes one entry after another.
-    await log.note({ act: 'last' });
-    return recorder;
-  });
-  expect(bytes).toBeLessThan(25 * LONG);
-});
-
-test('a lock whose answer does not arrive before the deadline of the client is free again', async () => {
-  let isAnswering = true;
-  const proxy = createServer((near) => {
-    const far = connect(fixture.server.port, '127.0.0.1');
-    near.pipe(far);
-    far.on('data', (bytes) => isAnswering && near.write(bytes));
-    for (const socket of [near, far]) socket.on('error', () => {});
-  });
-  proxy.listen(0, '127.0.0.1');
-  await once(proxy, 'listening');
-  const client = new GrpcClient({ port: (proxy.address() as AddressInfo).port });
-  await client.unary(KVService.Range, { key: NAME });
-  isAnswering = false;
-  const locked = client.unary(LockService.Lock, { name: NAME }, { deadlineMs: 500 });
-  await expect(locked).rejects.toMatchObject({ code: 'deadline-exceeded' });
-  const isFree = async (): Promise<boolean> =>
-    (await fixture.engine.operator!.leases()).length === 0;
-  await eventually(isFree, 'the end of the lock');
-  client.destroy();
-  proxy.close();
 });
 
 test('a lock whose answer waits for the client to read is free again when the client gives up', async () => {

@@ -1,7 +1,7 @@
 /**
  * Tests TLS on every listener: certificates, host names, revocation, and connections without TLS.
  */
-import { spawnSync } from 'node:child_process';
+import { execFile, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
@@ -9,6 +9,8 @@ import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type ConnectionOptions, connect as connectTls } from 'node:tls';
+import { promisify } from 'node:util';
+import { Client, credentials } from '@grpc/grpc-js';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { locate } from '../../scripts/packages.mjs';
 import { utf8 } from '../../src/base/bytes.ts';
@@ -448,7 +450,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     expect(empty?.message).toBe('etcdserver: user name is empty');
   });
 
-  test('the audit log names the certificate of a client that left during its forced release', async () => {
+  test('the log names the certificate of a client that left during its forced release', async () => {
     const engine = await openMemoryEngine();
     const left = deferred<void>();
     const txn: typeof engine.txn = async (request, options) => {
@@ -472,10 +474,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     client.destroy();
     await expect.poll(() => fixture.server.metrics.render()).toContain('holdfast_connections 0');
     left.resolve();
-    const entries = () => fixture.server.backend.audit.log!.entries(1, 100);
-    await expect
-      .poll(entries)
-      .toContainEqual(expect.objectContaining({ act: 'lock.break', certificate: 'ann' }));
+    await expect.poll(() => fixture.logged.at(-1)).toMatch(/forced release.*"certificate":"ann"/);
   });
 
   test('the JSON interface refuses certificate users, with an empty login, too', async () => {
@@ -502,11 +501,43 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     const client = fixture.client({ tls: trusting(ann) });
     const said = await refusedCall(client, AuthService.UserList, {});
     expect(said?.message).toBe('etcdserver: permission denied');
-    const { log } = fixture.server.backend.audit;
-    await log!.note({ act: 'x' });
-    const [denied] = (await log!.entries(1, 0)).filter(({ act }) => act === 'user.list');
-    expect(denied).toMatchObject({ user: 'ann', certificate: 'ann', outcome: 'refused' });
   });
+
+  test.skipIf(!locate('curl') || !locate('etcdctl'))(
+    'one port serves curl, etcdctl and grpc-js',
+    async () => {
+      await using fixture = await ServerFixture.open({ tls: own });
+      const { url, port } = fixture.server;
+      const run = async (command: string, ...args: string[]): Promise<string> =>
+        (
+          await promisify(execFile)(locate(command)!, [
+            '--cacert',
+            join(authority.directory, 'ca.pem'),
+            ...args,
+          ])
+        ).stdout;
+      await run('etcdctl', '--endpoints', url, 'put', 'a', 'b');
+      expect(await run('curl', '--http2', `${url}/v3/kv/range`, '-d', '{"key":"YQ=="}')).toContain(
+        '"value":"Yg=="',
+      );
+      const client = new Client(
+        `localhost:${port}`,
+        credentials.createSsl(Buffer.from(authority.ca)),
+      );
+      const same = (bytes: Buffer): Buffer => bytes;
+      const error = await new Promise((resolve) =>
+        client.makeUnaryRequest(
+          '/grpc.health.v1.Health/Check',
+          same,
+          same,
+          Buffer.alloc(0),
+          resolve,
+        ),
+      );
+      client.close();
+      expect(error).toBeNull();
+    },
+  );
 
   test('TLS settings apply to every endpoint, however it was found', async () => {
     await using secure = await ServerFixture.open({ tls: own });

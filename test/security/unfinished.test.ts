@@ -8,7 +8,7 @@ import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
-import { eventually, turn } from '../../src/testing/waiting.ts';
+import { eventually } from '../../src/testing/waiting.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { ServerFixture } from './server-fixture.ts';
 
@@ -32,7 +32,7 @@ afterEach(async () => {
   await fixture[Symbol.asyncDispose]();
 });
 
-function overHttp2(path: string, body: Buffer, type = 'application/grpc'): Attacker {
+function overHttp2(path: string, body: Buffer): Attacker {
   const session = connectHttp2(fixture.server.url);
   sockets.push(session);
   session.on('error', () => {});
@@ -40,7 +40,7 @@ function overHttp2(path: string, body: Buffer, type = 'application/grpc'): Attac
   const stream = session.request({
     ':method': 'POST',
     ':path': path,
-    'content-type': type,
+    'content-type': 'application/grpc',
     te: 'trailers',
   });
   stream.on('error', () => {});
@@ -66,9 +66,6 @@ function overHttp1(path: string, body: Buffer, isWhole = false): Attacker {
 const BEGUN: Readonly<Record<string, () => Attacker>> = {
   'a gRPC request': () => overHttp2('/etcdserverpb.KV/Put', PART_OF_MESSAGE),
   'a message on a gRPC stream': () => overHttp2('/etcdserverpb.Watch/Watch', PART_OF_MESSAGE),
-  'a JSON request over HTTP/2': () => overHttp2('/v3/kv/put', PART_OF_OBJECT, 'application/json'),
-  'an object on a JSON stream over HTTP/2': () =>
-    overHttp2('/v3/watch', PART_OF_OBJECT, 'application/json'),
   'a JSON request over HTTP/1.1': () => overHttp1('/v3/kv/put', PART_OF_OBJECT),
   'an object on a JSON stream over HTTP/1.1': () => overHttp1('/v3/watch', PART_OF_OBJECT),
 };
@@ -173,28 +170,10 @@ test('streams without a message count with the headers that opened them', async 
   await eventually(() => clientMemory.heldBytes === 0, 'them to be forgotten');
 });
 
-test('parts of a body that wait to be read count, however short they are', async () => {
-  fixture = await ServerFixture.open();
-  const session = connectHttp2(fixture.server.url, { settings: { initialWindowSize: 0 } });
-  sockets.push(session);
-  session.on('error', () => {});
-  const stream = session.request({ ':method': 'POST', ':path': '/v3/lease/keepalive' });
-  stream.on('error', () => {});
-  // The response fills the window, so the server reads no further request.
-  stream.write('{"ID":1}\n');
-  await once(stream, 'response');
-  for (let i = 0; i < 500; i++) {
-    stream.write(' ');
-    await turn();
-  }
-  const { clientMemory } = fixture.server.backend;
-  await eventually(() => clientMemory.heldBytes > 50_000, 'them to be counted');
-});
-
 test('the last request of an idle JSON stream counts', async () => {
   fixture = await ServerFixture.open();
   const request = { cancel_request: { watch_id: 1 }, unknown: 'a'.repeat(1_000_000) };
-  overHttp2('/v3/watch', Buffer.from(JSON.stringify(request)), 'application/json');
+  overHttp1('/v3/watch', Buffer.from(JSON.stringify(request)));
   const { clientMemory } = fixture.server.backend;
   await eventually(() => clientMemory.heldBytes >= 2_000_000, 'it to be counted');
 });

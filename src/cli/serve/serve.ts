@@ -38,7 +38,6 @@ TLS and access
   --client-crl FILE      refuse client certificates that are revoked in this list
   --certificate-users    use the common name of a client certificate as the user
   --password-length N    the shortest password for new users          (1)
-  --no-audit             do not record administrative acts in the store
   --insecure             allow a public address without TLS and access control
 
 Limits
@@ -95,7 +94,6 @@ const OPTIONS = {
   'log-level': { type: 'string' },
   'drain-delay': { type: 'string' },
   grace: { type: 'string' },
-  'no-audit': { type: 'boolean' },
   insecure: { type: 'boolean' },
 } as const;
 
@@ -187,7 +185,6 @@ function serverOptions(settings: Values): Omit<ServeOptions, 'engine'> {
     },
     passwordLengthMin: count(settings, 'password-length'),
     busyPollMs: (count(settings, 'busy-poll', 0) ?? BUSY_POLL_MICROSECONDS) / 1_000,
-    audit: !settings['no-audit'],
     insecure: settings.insecure,
   };
 }

@@ -57,7 +57,6 @@ import type {
   Status,
   TxnOptions,
 } from '../contract.ts';
-import { type Auditor, createAuditor } from './auditor.ts';
 import type { Footprint } from './batch/footprint.ts';
 import { nestTxns, unnestResults } from './batch/nested-txns.ts';
 import { type SendOptions, TxnBatcher } from './batch/txn-batcher.ts';
@@ -85,7 +84,6 @@ export class EtcdEngine implements Engine {
   readonly operator?: Operator;
   readonly sealer?: Sealer;
   readonly authorityName?: () => Promise<string | undefined>;
-  readonly auditor: Auditor;
   /** Calls any method of the server, with the login of this engine. */
   readonly unary: Channel['unary'];
   readonly #channel: Channel;
@@ -135,7 +133,6 @@ export class EtcdEngine implements Engine {
     this.#eras = new Eras(channel, history, () => {
       for (const watches of this.#watches.all) watches.failOutdated();
     });
-    this.auditor = createAuditor(channel);
     this.unary = channel.unary.bind(channel);
     if (history.serverSendsEra) {
       this.sealer = createSealer(channel);

@@ -361,22 +361,6 @@ describe('the access store', () => {
     await small.close();
   });
 
-  test('a change of another server that is read during a change is not overwritten', async () => {
-    const [a, b] = [await AccessStore.open(engine, KEY), await AccessStore.open(engine, KEY)];
-    let isFirst = true;
-    const addition = async () => {
-      if (isFirst) {
-        isFirst = false;
-        await b.change((state) => users.addRole(state, 'two'));
-        await a.reload();
-      }
-      return { compare: [], success: [] };
-    };
-    await a.commit((state) => users.addRole(state, 'one'), addition);
-    expect([...a.state.roles.keys()]).toEqual(['two', 'one']);
-    await engine.close();
-  });
-
   test('a late answer to a read does not undo a change', async () => {
     const late = deferred<void>();
     let isLate = false;

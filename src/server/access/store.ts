@@ -7,7 +7,6 @@ import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
 import type { KeyValue, TxnRequest } from '../../model/transaction.ts';
-import { type MakeTxnAddition, NO_ADDITION } from '../audit/txn-addition.ts';
 import type { Permission } from './permission.ts';
 import { type AccessState, NO_ACCESS_CONTROL, type Role, type User } from './users.ts';
 
@@ -65,14 +64,8 @@ export class AccessStore {
     await this.settled();
   }
 
-  /**
-   * Stores the result of `transition`. If that throws, nothing is stored. The transaction includes
-   * what `makeAddition` returns. Both functions are called again for each attempt.
-   */
-  async commit(
-    transition: (state: AccessState) => AccessState,
-    makeAddition: MakeTxnAddition = NO_ADDITION,
-  ): Promise<void> {
+  /** Stores the result of `transition`, which is called again for each attempt. If it throws, nothing is stored. */
+  async commit(transition: (state: AccessState) => AccessState): Promise<void> {
     // Reload first. If `transition` changes nothing or throws, no transaction runs that would detect a stale record.
     await this.reload();
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
@@ -80,14 +73,12 @@ export class AccessStore {
       const [state, modRevision] = [this.#state, this.#modRevision];
       const next = transition(state);
       if (next === state) return;
-      const { compare, success } = await makeAddition();
       const unchanged = { target: 'mod', result: '=', value: modRevision } as const;
       const request: TxnRequest = {
-        compare: [{ key: this.#key, ...unchanged }, ...compare],
+        compare: [{ key: this.#key, ...unchanged }],
         success: [
           { type: 'put', key: this.#key, value: encode(next) },
           ...(next.enabled && !state.enabled ? [DELETE_TOKEN_KEYS] : []),
-          ...success,
         ],
       };
       const { succeeded, header } = await this.#engine.txn(request).catch(explainSize);

@@ -76,9 +76,6 @@ class SharedPage {
   }
 }
 
-/** The most page requests that one connection may queue. Thousands of them cause long pauses for garbage collection. */
-const WAITING_PAGES_MAX = 100;
-
 /** Alarms that a health check can ignore. Other queries have no effect. */
 const EXCLUDABLE = ['NOSPACE', 'CORRUPT'];
 
@@ -90,8 +87,6 @@ export class Endpoints {
   readonly #pages: ReadonlyMap<string, MakePage>;
   readonly #probes: ReadonlyMap<string, MakePage>;
   readonly #timeSlicer: TimeSlicer;
-  /** How many requests of each connection wait for their turn. */
-  readonly #waiting = new WeakMap<object, number>();
   /** The number of requests for pages so far. */
   #requests = 0;
   /** The newest response for each path and query. */
@@ -141,19 +136,11 @@ export class Endpoints {
 
   /**
    * Starts one page request per turn of the event loop, because clients can send thousands at once. Returns its sequence
-   * number. Check `exchange.isOver` afterwards: the request may have been refused, or the client may have disconnected.
+   * number. Check `exchange.isOver` afterwards: the client may have disconnected.
    */
   async #waitForTurn(exchange: Exchange): Promise<number> {
     const number = ++this.#requests;
-    const { socket } = exchange;
-    const waiting = this.#waiting.get(socket) ?? 0;
-    if (waiting >= WAITING_PAGES_MAX) {
-      respond(exchange, page(429, 'text/plain', 'too many requests on this connection\n'));
-      return number;
-    }
-    this.#waiting.set(socket, waiting + 1);
     await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
-    this.#waiting.set(socket, this.#waiting.get(socket)! - 1);
     return number;
   }
 
@@ -182,8 +169,7 @@ export class Endpoints {
       await shared.waitUntilReadyOrDisconnected(exchange);
       if (!shared.isReady) return;
       if (shared.lastRequestNumber < number) continue;
-      const response = await shared.page;
-      return exchange.whenWritable(() => respond(exchange, response));
+      return respond(exchange, await shared.page);
     }
   }
 

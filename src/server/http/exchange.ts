@@ -1,14 +1,7 @@
-/**
- * A plain HTTP request and its response, for both versions of HTTP. The gateway and all pages use
- * only this interface.
- */
+/** A plain HTTP request and its response, as the gateway and the pages see them. */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { Ending } from '../../base/abort.ts';
-import type { Connection } from '../call.ts';
-
-/** Estimated memory of a request and its response, without their bodies and headers. */
-export const EXCHANGE_BYTES = 8_192;
 
 export type Fields = Readonly<Record<string, string>>;
 
@@ -37,11 +30,6 @@ export interface Exchange extends Ending {
   countAnswerBytes(bytes: number): void;
   /** Waits before the next part of the body may be read. `bytes` is the size of the last part. */
   turn(bytes: number): Promise<void>;
-  /**
-   * Calls `begin` when the client has read enough of earlier responses, or has left. The data that `begin` sends is
-   * counted before the next exchange begins.
-   */
-  whenWritable(begin: () => void): void;
 
   readonly headSent: boolean;
   /** Whether nothing can be sent any more. */
@@ -53,38 +41,6 @@ export interface Exchange extends Ending {
   end(text?: string): void;
   /** Aborts the request without a complete response. */
   destroy(): void;
-}
-
-const CONNECTIONS = new WeakMap<Socket, SocketConnection>();
-
-interface SocketConnection extends Connection {
-  /** Whether something, such as a lock, would end if the connection closed. */
-  readonly isNeeded: boolean;
-}
-
-/** Returns the connection of a socket. Each call for one socket returns the same object. */
-export function connectionOn(socket: Socket): SocketConnection {
-  const connection = CONNECTIONS.get(socket) ?? newConnection(socket);
-  CONNECTIONS.set(socket, connection);
-  return connection;
-}
-
-function newConnection(socket: Socket): SocketConnection {
-  // Register a single listener on the socket, because Node.js warns of a leak at more than ten.
-  const listeners = new Set<() => void>();
-  socket.once('close', () => {
-    for (const listener of listeners) listener();
-  });
-  return {
-    get isNeeded() {
-      return listeners.size > 0;
-    },
-    onEnd(listener) {
-      if (socket.destroyed) listener();
-      else listeners.add(listener);
-      return () => listeners.delete(listener);
-    },
-  };
 }
 
 /** A complete response. Several exchanges may send the same one. */

@@ -5,10 +5,9 @@
  * covers all methods, with the same permissions and limits.
  */
 import { STATUS_CODES } from 'node:http';
-import { abortable, linkAbort } from '../../base/abort.ts';
+import { linkAbort } from '../../base/abort.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import type { QueueKey } from '../../base/collections/round-robin.ts';
-import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Expiring } from '../../wire/grpc/deadlines.ts';
 import { parseTimeout } from '../../wire/grpc/timeout.ts';
@@ -37,7 +36,7 @@ import { STREAM_FIELDS_MAX } from '../../wire/net/server/grpc-server-stream.ts';
 import type { Call } from '../call.ts';
 import { type Callers, certificateName } from '../callers.ts';
 import type { Handler, StreamHandler, UnaryHandler } from '../services/service.ts';
-import { connectionOn, type Exchange } from './exchange.ts';
+import type { Exchange } from './exchange.ts';
 
 export interface GatewayOptions {
   readonly clock: Clock;
@@ -117,13 +116,9 @@ export class Gateway {
     }
     return {
       identity,
-      // A getter, because creating a signal costs as much as a short call, and most calls never need one.
-      get signal() {
-        return end.signal;
-      },
+      signal: end.signal,
       address,
-      connection: connectionOn(socket),
-      isGateway: true,
+      connection: socket,
       queueKey: queueKeyOf(exchange),
       certificate: certificateName(tls),
       countAnswerBytes: (bytes) =>
@@ -163,31 +158,13 @@ export class Gateway {
     return piece;
   }
 
-  /**
-   * Reads the single request of a call, and waits until the client has read earlier responses. Returns undefined if the
-   * client has left.
-   */
+  /** Reads the single request of a call. Returns undefined if the client has left. */
   async #request(method: Method, exchange: Exchange, call: Call): Promise<object | undefined> {
     const body = await this.#body(exchange, call);
-    await this.#turnWithRoom(exchange, call);
-    return exchange.isOver ? undefined : this.#decode(method, body, call);
-  }
-
-  /** A few bytes of input can complete thousands of requests, so each begins in its own turn of the event loop. */
-  async #turnWithRoom(exchange: Exchange, call: Call): Promise<void> {
-    for (let hasRoom = false; !hasRoom; ) {
-      await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
-      const room = deferred<void>();
-      let hasBegun = false;
-      exchange.whenWritable(() => {
-        hasBegun = true;
-        room.resolve();
-      });
-      hasRoom = hasBegun;
-      if (!hasRoom) await abortable(room.promise, call.signal);
-    }
+    await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
     // The deadline may have passed during the wait for the turn.
     if (exchange.header(TIMEOUT_HEADER) !== undefined) call.signal.throwIfAborted();
+    return exchange.isOver ? undefined : this.#decode(method, body, call);
   }
 
   async #body(exchange: Exchange, call: Call): Promise<string> {

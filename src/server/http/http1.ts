@@ -14,8 +14,10 @@ import { FULL_READ_BYTES, READ_AHEAD_BYTES } from '../../wire/net/read-into.ts';
 import { REQUEST_MS } from '../../wire/net/server/grpc-server-call.ts';
 import type { Shutdown } from '../shutdown.ts';
 import type { Endpoints } from './endpoints.ts';
-import { EXCHANGE_BYTES, type Exchange, type Fields, page, respond } from './exchange.ts';
+import { type Exchange, type Fields, page, respond } from './exchange.ts';
 
+/** Estimated memory of a request and its response, without their bodies and headers. */
+const EXCHANGE_BYTES = 8_192;
 /** Estimated memory of the name or value of a header, without its characters. */
 const HEADER_TEXT_BYTES = 40;
 /** Pipelined requests that may wait for earlier responses. With more, the connection is closed. */
@@ -288,11 +290,6 @@ class Http1Exchange implements Exchange {
   turn(bytes: number): Promise<void> {
     const { budget, connection } = this.#options;
     return budget.waitForTurn(connection, bytes);
-  }
-
-  /** Calls `begin` at once: earlier responses were sent before this request began. */
-  whenWritable(begin: () => void): void {
-    begin();
   }
 
   get headSent(): boolean {

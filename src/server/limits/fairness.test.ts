@@ -15,7 +15,7 @@ import { addRole } from '../access/users.ts';
 import { serve } from '../serve.ts';
 
 async function start(engine: Engine) {
-  const server = await serve({ engine, listen: { port: 0 }, audit: false });
+  const server = await serve({ engine, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   onTestFinished(async () => {
     client.destroy();

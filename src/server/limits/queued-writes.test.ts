@@ -29,7 +29,7 @@ test.each([
     return engine.txn(request, options);
   };
   const tokens = new StoredAuthTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const options = { name: 'test', clientUrls: () => [], tokens };
   const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
   await backend.access.change((state) => addRoot(addRoot(state, 'root'), 'ann'));
   if (user) await backend.access.change(users.enable);
@@ -67,7 +67,7 @@ test.each([undefined, 'root'])(
     await using engine = await openMemoryEngine({ clock });
     await engine.txn({ success: [{ type: 'put', key: KEY }] });
     const tokens = new StoredAuthTokens(engine, clock);
-    const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+    const options = { name: 'test', clientUrls: () => [], tokens };
     const backend = await Backend.open({ engine, clock, ...options });
     if (user) await backend.access.change((state) => users.enable(addRoot(state, user)));
     const leaving = new AbortController();
@@ -108,7 +108,7 @@ test.each([
       return engine.txn(request, { ...options, authorize });
     };
     const tokens = new StoredAuthTokens(engine, clock);
-    const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+    const options = { name: 'test', clientUrls: () => [], tokens };
     const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
     if (user)
       await backend.access.change((state) => users.enable(addRoot(addRoot(state, 'root'), user)));

@@ -88,7 +88,7 @@ beforeEach(async () => {
     await engine.txn({ success: Array.from({ length: 100 }, put) });
   }
   const tokens = new StoredAuthTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const options = { name: 'test', clientUrls: () => [], tokens };
   backend = await Backend.open({ engine, clock, ...options });
 });
 

@@ -48,7 +48,7 @@ async function open(store: Engine): Promise<void> {
 }
 
 function callOf(user: string, parts: Partial<Call> = {}): Call {
-  const connection = { onEnd: () => () => {} };
+  const connection = {};
   return {
     identity: { user },
     address: '',

@@ -14,7 +14,6 @@ import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';
 import type { PublicSealKey } from '../../model/seal-keys.ts';
 import type { Header } from '../../model/transaction.ts';
-import { type MakeTxnAddition, NO_ADDITION } from '../audit/txn-addition.ts';
 import {
   decodeKeyring,
   encodeKeyring,
@@ -35,8 +34,6 @@ export interface SealKeysOptions {
   readonly clock: Clock;
   /** Called with the id of the new signing key. */
   readonly onRotate: (keyId: string) => void;
-  /** Added to the transaction of an automatic rotation, for example an audit entry. */
-  readonly makeAddition?: MakeTxnAddition | undefined;
 }
 
 /** A key to sign with, and the era of the tokens it may sign. */
@@ -92,11 +89,11 @@ export class SealKeys {
    * Signs with the next key from now on. With `discard`, all keys are replaced and the tokens that
    * they signed become invalid. This also repairs a damaged record.
    */
-  async rotate(discard: boolean, makeAddition: MakeTxnAddition = NO_ADDITION): Promise<Keyring> {
+  async rotate(discard: boolean): Promise<Keyring> {
     return this.#change((stored, moment) => {
       const present = discard ? undefined : stored && decodeKeyring(stored);
       return present ? rotateKeyring(present, moment, makeKey) : newKeyring(moment, makeKey);
-    }, makeAddition);
+    });
   }
 
   /** Reads the keys. Makes them if there are none, and rotates them if they are due. */
@@ -109,30 +106,25 @@ export class SealKeys {
         usable = present.era === moment.era ? present : undefined;
         const due = isRotationDue(present, moment);
         return due ? rotateKeyring(present, moment, makeKey) : present;
-      }, this.#options.makeAddition);
+      });
     } catch (error) {
-      // With a full disk or a damaged audit log, the old key keeps signing, so that holders can seal.
-      const { code } = HoldfastError.from(error);
-      if (usable && (code === 'no-space' || code === 'corrupt')) return usable;
+      // With a full disk, the old key keeps signing, so that holders can seal.
+      if (usable && HoldfastError.is(error, 'no-space')) return usable;
       throw error;
     }
   }
 
-  async #change(
-    transition: Transition,
-    makeAddition: MakeTxnAddition = NO_ADDITION,
-  ): Promise<Keyring> {
+  async #change(transition: Transition): Promise<Keyring> {
     const { engine, clock, onRotate } = this.#options;
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
       const { value, modRevision, header } = await this.#read();
       const next = transition(value, { wallMs: clock.wall(), era: header.era });
       const encoded = encodeKeyring(next);
       if (value && equalBytes(encoded, value)) return next;
-      const { compare, success } = await makeAddition({ subject: next.signing.id });
       const unchanged = { target: 'mod', result: '=', value: modRevision } as const;
       const { succeeded } = await engine.txn({
-        compare: [{ key: SEAL_KEYS_KEY, ...unchanged }, ...compare],
-        success: [{ type: 'put', key: SEAL_KEYS_KEY, value: encoded }, ...success],
+        compare: [{ key: SEAL_KEYS_KEY, ...unchanged }],
+        success: [{ type: 'put', key: SEAL_KEYS_KEY, value: encoded }],
       });
       if (!succeeded) continue;
       onRotate(next.signing.id);

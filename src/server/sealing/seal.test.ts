@@ -17,7 +17,7 @@ const call: Call = {
   identity: { user: undefined },
   address: '127.0.0.1',
   signal: new AbortController().signal,
-  connection: { onEnd: () => () => {} },
+  connection: {},
   queueKey: { group: '', member: {} },
   countAnswerBytes: () => {},
   countBytesUntilEnd: () => true,
@@ -56,7 +56,7 @@ beforeEach(async () => {
   clock = new ManualClock();
   engine = new InterruptedEngine(await openMemoryEngine({ clock }));
   const tokens = new StoredAuthTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const options = { name: 'test', clientUrls: () => [], tokens };
   backend = await Backend.open({ engine, clock, ...options });
 });
 

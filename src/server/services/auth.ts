@@ -10,7 +10,6 @@ import type { Attempt } from '../access/login-throttle.ts';
 import { PASSWORD_LENGTH_MAX, PASSWORD_LENGTH_MIN } from '../access/passwords.ts';
 import type { Permission, PermissionType } from '../access/permission.ts';
 import * as users from '../access/users.ts';
-import { type Act, describeAct } from '../audit/audited-methods.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { type Handler, type RequestOf, type UnaryHandler, unary } from './service.ts';
@@ -30,20 +29,18 @@ export function authService(backend: Backend): Handler[] {
   const header = async (): Promise<HeaderOnly> => ({
     header: backend.header((await backend.reads.status()).header),
   });
-  const commit = async (call: Call, act: Act, transition: Transition): Promise<void> => {
+  const commit = async (call: Call, transition: Transition): Promise<void> => {
     backend.requireOperator(call);
     const allowed: Transition = (state) => {
       // Checked again, because another operator may have deleted the caller in between.
       backend.requireOperator(call);
       return transition(state);
     };
-    await backend.audit.inSameTransaction(call, act, (makeAddition) =>
-      backend.access.commit(allowed, makeAddition),
-    );
+    await backend.access.commit(allowed);
   };
   /** Stores an operator's change. A permission that it revokes ends before the response is sent. */
-  const change = async (call: Call, act: Act, transition: Transition): Promise<HeaderOnly> => {
-    await commit(call, act, transition);
+  const change = async (call: Call, transition: Transition): Promise<HeaderOnly> => {
+    await commit(call, transition);
     await backend.access.settled();
     return header();
   };
@@ -59,7 +56,7 @@ export function authService(backend: Backend): Handler[] {
     transition: (state: users.AccessState, request: RequestOf<M>) => users.AccessState,
   ): Handler => {
     const run = (request: RequestOf<M>, call: Call): Promise<HeaderOnly> =>
-      change(call, describeAct(method, request as object)!, (state) => transition(state, request));
+      change(call, (state) => transition(state, request));
     return { kind: 'unary', method, run: run as UnaryHandler['run'] };
   };
   return [
@@ -79,7 +76,7 @@ export function authService(backend: Backend): Handler[] {
       const hasEarlierToken = hasLoggedInBefore(backend, name, call);
       const attempt = { name, password, address, connection, signal, hasEarlierToken };
       const token = await logIn(backend, attempt).catch((error: unknown) => {
-        recordRefusedLogin(backend, { name, address }, error);
+        logRefusedLogin(backend, { name, call }, error);
         throw error;
       });
       return { ...(await header()), token };
@@ -88,8 +85,7 @@ export function authService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const user = await newUser(backend, request);
       await revokeLeftoverLeases(call, user.name);
-      const act = describeAct(AuthService.UserAdd, request)!;
-      return change(call, act, (state) => users.addUser(state, user));
+      return change(call, (state) => users.addUser(state, user));
     }),
     unary(AuthService.UserGet, async ({ name }, call) => {
       backend.authorizer.authorizeShowUser(call.identity, name);
@@ -102,10 +98,9 @@ export function authService(backend: Backend): Handler[] {
     }),
     unary(AuthService.UserDelete, async (request, call) => {
       const { name } = request;
-      const act = describeAct(AuthService.UserDelete, request)!;
       // An earlier call may have deleted the user and then failed.
       await revokeLeftoverLeases(call, name);
-      await commit(call, act, (state) => users.deleteUser(state, name));
+      await commit(call, (state) => users.deleteUser(state, name));
       // Free the user's locks before the wait for earlier writes, which any user can make long.
       await backend.leaseOwners.revokeAll(name);
       await backend.access.settled();
@@ -117,8 +112,7 @@ export function authService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const { name, password } = request;
       const hash = await backend.passwords.hash(validPassword(backend, password));
-      const act = describeAct(AuthService.UserChangePassword, request)!;
-      return change(call, act, (state) => users.changePassword(state, name, hash));
+      return change(call, (state) => users.changePassword(state, name, hash));
     }),
     changing(AuthService.UserGrantRole, (state, { user, role }) =>
       users.grantRole(state, user, role),
@@ -182,18 +176,19 @@ async function logIn(
 }
 
 /**
- * Records a refused login. The name is recorded only if the user exists, because people type
+ * Logs a refused login. The name is logged only if the user exists, because people type
  * passwords into the name field.
  */
-function recordRefusedLogin(
+function logRefusedLogin(
   backend: Backend,
-  { name, address }: Pick<Attempt, 'name' | 'address'>,
+  { name, call }: { readonly name: string; readonly call: Call },
   error: unknown,
 ): void {
   const { enabled, users: known } = backend.access.state;
   const { code, message } = HoldfastError.from(error);
   if (!enabled || code === 'cancelled' || code === 'deadline-exceeded') return;
-  backend.audit.loginRefused({ address }, known.has(name) ? name : undefined, message);
+  const subject = known.has(name) ? name : undefined;
+  backend.adminLog.about(call)('warn', 'login refused', { subject, reason: message });
 }
 
 async function newUser(backend: Backend, request: AuthUserAddRequest): Promise<users.NewUser> {

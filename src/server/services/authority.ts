@@ -1,6 +1,5 @@
 /** The Authority service: Holdfast's own methods, which etcd does not have. */
 import { AuthorityService } from '../../wire/messages/methods.ts';
-import { describeAct } from '../audit/audited-methods.ts';
 import type { Backend } from '../backend.ts';
 import { publicKeys } from '../sealing/keyring.ts';
 import { seal } from '../sealing/seal.ts';
@@ -29,12 +28,7 @@ export function authorityService(backend: Backend): Handler[] {
     }),
     unary(AuthorityService.RotateSealKeys, async (request, call) => {
       backend.requireOperator(call);
-      const act = describeAct(AuthorityService.RotateSealKeys, request)!;
-      const keyring = await backend.audit.inSameTransaction(call, act, (makeAddition) => {
-        // Again, because the audit log may have been busy.
-        backend.requireOperator(call);
-        return backend.sealKeys.rotate(request.discard, makeAddition);
-      });
+      const keyring = await backend.sealKeys.rotate(request.discard);
       return {
         header: backend.header((await backend.reads.status()).header),
         keyId: keyring.signing.id,

@@ -1,8 +1,6 @@
 /** All services of a server: the handler of each method, by gRPC path. */
 import { METHODS } from '../../wire/messages/methods.ts';
-import { audited } from '../audit/audited.ts';
 import type { Backend } from '../backend.ts';
-import { auditService } from './audit.ts';
 import { authService } from './auth.ts';
 import { authorityService } from './authority.ts';
 import { clusterService } from './cluster.ts';
@@ -25,9 +23,8 @@ export function services(backend: Backend, readiness: Readiness): ReadonlyMap<st
     ...lockAndElectionServices(backend),
     ...healthService(readiness, backend.shutdown),
     ...authorityService(backend),
-    ...auditService(backend),
   ]
-    .map((handler) => audited(handler, backend))
+    .map((handler) => backend.adminLog.logged(handler))
     .map((handler) => backend.remoteCalls.limited(handler));
   const table = new Map(handlers.map((handler) => [handler.method.path, handler]));
   for (const { path } of METHODS) {

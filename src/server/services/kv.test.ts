@@ -34,7 +34,7 @@ beforeEach(async () => {
     },
   };
   const tokens = new StoredAuthTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const options = { name: 'test', clientUrls: () => [], tokens };
   backend = await Backend.open({ engine, clock, ...options });
   backend.tenants.view = () => slow;
 });

@@ -63,3 +63,11 @@ test('Proclaim and Resign require the key of a leader', async () => {
     expect(denial).toEqual({ code: UNKNOWN, message: '"leader" field must be provided' });
   }
 });
+
+test('a campaign without a lease gets one of 60 seconds, which outlives the connection', async () => {
+  const { leader } = await client.unary(Election.Campaign, { name, value: utf8('first') });
+  client.destroy();
+  client = await fixture.as('ann');
+  const { grantedTTL } = await client.unary(LeaseService.LeaseTimeToLive, { ID: leader!.lease });
+  expect([grantedTTL, await readLeader()]).toEqual([60, 'first']);
+});

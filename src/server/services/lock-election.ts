@@ -16,21 +16,18 @@ import type { Requirement } from '../access/authorizer.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import type { ScheduledEngine } from '../limits/reads.ts';
-import { ConnectionLeases } from '../locks/connection-leases.ts';
 import * as elections from '../locks/elections.ts';
-import { leaseOf, linePrefix } from '../locks/line.ts';
+import { linePrefix } from '../locks/line.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
 
 export function lockAndElectionServices(backend: Backend): Handler[] {
-  // One instance, so that a client's locks and campaigns count against the same limit.
-  const leases = new ConnectionLeases(backend);
-  return [...lockService(backend, leases), ...electionService(backend, leases)];
+  return [...lockService(backend), ...electionService(backend)];
 }
 
-function lockService(backend: Backend, leases: ConnectionLeases): Handler[] {
+function lockService(backend: Backend): Handler[] {
   return [
     withPlainErrors(LockService.Lock, async ({ name, lease }, call) => {
-      const { key, header } = await waitInLine(backend, { name, lease, leases, call }, (id, wait) =>
+      const { key, header } = await waitInLine(backend, { name, lease, call }, (id, wait) =>
         elections.lock(backend.reads.engine(call), { name, lease: id }, wait),
       );
       return { header: backend.header(header), key };
@@ -38,13 +35,12 @@ function lockService(backend: Backend, leases: ConnectionLeases): Handler[] {
     withPlainErrors(LockService.Unlock, async ({ key }, call) => {
       const view = backend.authorizedView(call, [{ right: 'write', range: { key } }]);
       const header = await elections.unlock(view, key);
-      leases.onClaimReleased(leaseOf(key));
       return { header: backend.header(header) };
     }),
   ];
 }
 
-function electionService(backend: Backend, leases: ConnectionLeases): Handler[] {
+function electionService(backend: Backend): Handler[] {
   const authorizeLeader = (
     own: WireLeaderKey | undefined,
     call: Call,
@@ -57,7 +53,7 @@ function electionService(backend: Backend, leases: ConnectionLeases): Handler[] 
   };
   return [
     withPlainErrors(ElectionService.Campaign, async ({ name, lease, value }, call) => {
-      const won = await waitInLine(backend, { name, lease, leases, call }, (id, wait) =>
+      const won = await waitInLine(backend, { name, lease, call }, (id, wait) =>
         elections.campaign(backend.reads.engine(call), { name, lease: id, value }, wait),
       );
       return { header: backend.header(won.header), leader: won.leader };
@@ -70,7 +66,6 @@ function electionService(backend: Backend, leases: ConnectionLeases): Handler[] 
     withPlainErrors(ElectionService.Resign, async ({ leader }, call) => {
       const { own, view } = authorizeLeader(leader, call);
       const header = await elections.resign(view, own);
-      leases.onClaimReleased(leaseOf(own.key));
       return { header: backend.header(header) };
     }),
     withPlainErrors(ElectionService.Leader, async ({ name }, call) => {
@@ -165,9 +160,8 @@ function withPlainErrors<M extends Method>(
 
 interface Claimant {
   readonly name: Uint8Array;
-  /** 0 if the client has sent no lease; `leases` then grants one. */
+  /** 0 if the client has sent no lease. */
   readonly lease: LeaseId;
-  readonly leases: ConnectionLeases;
   readonly call: Call;
 }
 
@@ -178,7 +172,7 @@ interface Claimant {
  */
 async function waitInLine<T>(
   backend: Backend,
-  { name, lease, leases, call }: Claimant,
+  { name, lease, call }: Claimant,
   work: (lease: LeaseId, wait: elections.Wait) => Promise<T>,
 ): Promise<T> {
   reserveMemory(call, name);
@@ -191,11 +185,21 @@ async function waitInLine<T>(
       withoutQuotas: backend.reads.withoutQuotas(call),
     });
   try {
-    if (lease === 0n) return await leases.claim(call, claim);
+    if (lease === 0n) return await claim(await grantDefaultLease(backend, call));
     await backend.leaseAccess.authorize(lease, 'write', call);
     return await claim(lease);
   } finally {
     stop.unlink();
     allowed.unlink();
   }
+}
+
+const DEFAULT_TTL_MS = 60_000;
+
+/** As in etcd, a call that names no lease gets one that is never renewed. */
+async function grantDefaultLease(backend: Backend, call: Call): Promise<LeaseId> {
+  const view = backend.authorizedView(call, []);
+  const grant = () => view.grantLease({ ttlMs: DEFAULT_TTL_MS }, { client: call.queueKey });
+  const add = () => backend.userLeases.add(call.identity.user, grant);
+  return (await backend.remoteCalls.run('lease of a lock', call, add)).id;
 }

@@ -79,7 +79,7 @@ async function mostInOneTurn(count: () => number): Promise<number> {
 function openBackend(engine: Engine): Promise<Backend> {
   const clock = new SlowClock();
   const tokens = new StoredAuthTokens(engine, clock);
-  const options = { name: 'test', clientUrls: () => [], tokens, audit: false };
+  const options = { name: 'test', clientUrls: () => [], tokens };
   return Backend.open({ engine, clock, ...options });
 }
 

@@ -351,7 +351,6 @@ export class Receiver implements FrameSink {
     const stream = this.#connection.streams.get(id);
     if (!stream) {
       if (this.#isIdle(id)) return protocolError('RST_STREAM on an idle stream');
-      this.#handler.onLateReset?.(id, getUint32(bytes, start));
       return this.floodLimits.useless('too many frames for closed streams');
     }
     this.#connection.retire(stream);

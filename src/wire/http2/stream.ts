@@ -15,8 +15,6 @@ export interface StreamHandler {
   /** The peer will send no more on this stream. */
   onTrailers(stream: Stream, headers: HeaderList): void;
   onReset(stream: Stream, code: number): void;
-  /** The peer has reset a stream that had ended, so it may not have received everything. */
-  onLateReset?(streamId: number, code: number): void;
   /** All queued data of the stream has been written. */
   onDrain?(stream: Stream): void;
 }

@@ -7,7 +7,6 @@
  *   KVService.Range …               one method with its exact types
  */
 import type { Method } from './descriptor.ts';
-import { AuditService } from './gen/audit.ts';
 import { AuthorityService } from './gen/authority.ts';
 import { ElectionService } from './gen/election.ts';
 import { HealthService } from './gen/health.ts';
@@ -22,7 +21,6 @@ import {
 } from './gen/rpc.ts';
 
 export {
-  AuditService,
   AuthorityService,
   AuthService,
   ClusterService,
@@ -46,7 +44,6 @@ export const METHODS: readonly Method[] = [
   ElectionService,
   HealthService,
   AuthorityService,
-  AuditService,
 ].flatMap((service) => Object.values(service) as Method[]);
 
 export const METHOD_BY_JSON_PATH: ReadonlyMap<string, Method> = new Map(

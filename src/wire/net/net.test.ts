@@ -153,21 +153,6 @@ describe('the server driver', () => {
     await open.trailers;
   });
 
-  it('does not close an idle connection that its handler needs', async () => {
-    const clock = new ManualClock();
-    const { server, echo } = await echoServer(undo, { clock, idleTimeoutMs: 10_000 });
-    let isNeeded = true;
-    Object.assign(echo, { isNeeded: () => isNeeded });
-    const session = await client(undo, { port: server.port, clock, keepaliveMs: 1e9 });
-    await echoes(session, 1, 1);
-    clock.advance(20_000);
-    await echoes(session, 1, 1);
-    expect(session.isEnding).toBe(false);
-    isNeeded = false;
-    clock.advance(20_000);
-    await until(() => session.isEnding);
-  });
-
   it('does not close a connection as idle when each call begins and ends in one turn of the event loop', async () => {
     const clock = new ManualClock();
     const { server } = await echoServer(undo, { clock, idleTimeoutMs: 10_000 });

@@ -1,9 +1,5 @@
-import { connect, Socket } from 'node:net';
+import { Socket } from 'node:net';
 import { expect, test } from 'vitest';
-import { ManualClock } from '../../../base/clock.ts';
-import { eventually } from '../../../testing/waiting.ts';
-import { PREFACE } from '../../http2/frame.ts';
-import { listen } from '../server/server.ts';
 import { type Newcomer, OpenConnections } from './open-connections.ts';
 
 const BUSY = Number.POSITIVE_INFINITY;
@@ -95,33 +91,4 @@ test('replacing an anonymous connection costs the same, however many connections
     world.accept('192.0.2.1');
   }
   expect(world.reads).toBeLessThan(1_000);
-});
-
-test('a full server keeps an idle connection with a lock, and closes one without', async () => {
-  const clock = new ManualClock();
-  let accepted = 0;
-  const server = await listen({
-    port: 0,
-    clock,
-    maxConnections: 2,
-    accept: () => {
-      const holdsLock = ++accepted === 1;
-      const ignore = (): void => {};
-      const events = { onHeaders: ignore, onData: ignore, onTrailers: ignore, onReset: ignore };
-      return { ...events, isNeeded: () => holdsLock };
-    },
-  });
-  const closed: number[] = [];
-  const sockets: Socket[] = [];
-  for (let i = 0; i < 3; i++) {
-    const socket = connect(server.port, '127.0.0.1').on('close', () => closed.push(i));
-    sockets.push(socket.on('error', () => {}).resume());
-    socket.write(PREFACE);
-    await eventually(() => accepted === i + 1, 'the connection');
-    clock.advance(1);
-  }
-  await eventually(() => closed.length > 0, 'the end of a connection');
-  expect(closed).toEqual([1]);
-  for (const socket of sockets) socket.destroy();
-  await server.close();
 });

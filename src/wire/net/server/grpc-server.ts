@@ -19,16 +19,15 @@
 import type { Clock } from '../../../base/clock.ts';
 import { systemClock } from '../../../base/node/system.ts';
 import {
-  isGrpcContentType,
   type RequestHead,
   type RequestRefusal,
   readRequest,
   trailersOnly,
 } from '../../grpc/request.ts';
 import { type ReadVersion, ResponseCache } from '../../grpc/response-cache.ts';
-import { CANCEL, NO_ERROR } from '../../http2/errors.ts';
-import { type HeaderList, headerValue } from '../../http2/headers.ts';
-import type { Stream, StreamHandler } from '../../http2/stream.ts';
+import { NO_ERROR } from '../../http2/errors.ts';
+import type { HeaderList } from '../../http2/headers.ts';
+import type { Stream } from '../../http2/stream.ts';
 import type { MessageType, Method } from '../../messages/descriptor.ts';
 import { UNIMPLEMENTED } from '../../messages/status.ts';
 import { DeadlineTimer } from '../deadline-timer.ts';
@@ -57,8 +56,6 @@ export interface GrpcServerOptions {
   readonly onHandlerError?: (error: unknown) => void;
   /** Called when a call has ended, with its gRPC code. */
   readonly onCallEnd?: (call: ServerCall, code: number) => void;
-  /** Handles streams that are not gRPC. Without it they are answered with 415. */
-  readonly createPlainHandler?: (session: ServerSession) => StreamHandler;
 }
 
 /** The decoded request of a method, and the response that its handler may return. */
@@ -71,11 +68,8 @@ const MESSAGE_BYTES = 1_572_864 + 524_288;
 type Route = UnaryRoute | StreamRoute;
 
 type Prepared =
-  | { readonly type: 'other' }
   | RequestRefusal
   | { readonly type: 'ready'; readonly head: RequestHead; readonly route: Route };
-
-const OTHER: Prepared = { type: 'other' };
 
 export class GrpcServer {
   readonly #options: GrpcServerOptions;
@@ -145,37 +139,12 @@ export class GrpcServer {
 
   /** For `listen({ accept })`. Passes the events of the connection's streams to their calls. */
   accept(session: ServerSession): ServerStreamHandler {
-    const plainHandler = this.#options.createPlainHandler?.(session);
     return {
-      onHeaders: (stream, headers, end) => {
-        if (this.#open(stream, session, headers, end)) return;
-        plainHandler?.onHeaders(stream, headers, end);
-      },
-      onData: (stream, bytes, end) => {
-        const call = callOn(stream);
-        if (call) call.onData(bytes, end);
-        else plainHandler?.onData(stream, bytes, end);
-      },
-      onTrailers: (stream, headers) => {
-        const call = callOn(stream);
-        if (call) call.onEnd();
-        else plainHandler?.onTrailers(stream, headers);
-      },
-      onReset: (stream, code) => {
-        const call = callOn(stream);
-        // The answer was sent, but waits for flow control.
-        if (call?.isOver && code === CANCEL) session.notifyUnreceived(stream.id);
-        if (call) call.onReset();
-        else plainHandler?.onReset(stream, code);
-      },
-      onLateReset: (streamId, code) => {
-        if (code === CANCEL) session.notifyUnreceived(streamId);
-      },
-      onDrain: (stream) => {
-        const call = callOn(stream);
-        if (call) call.onDrain();
-        else plainHandler?.onDrain?.(stream);
-      },
+      onHeaders: (stream, headers, end) => this.#open(stream, session, headers, end),
+      onData: (stream, bytes, end) => callOn(stream)?.onData(bytes, end),
+      onTrailers: (stream) => callOn(stream)?.onEnd(),
+      onReset: (stream) => callOn(stream)?.onReset(),
+      onDrain: (stream) => callOn(stream)?.onDrain(),
       onCheck: (stream, now) => callOn(stream)?.onCheck(now),
     };
   }
@@ -185,17 +154,13 @@ export class GrpcServer {
     this.#deadlines.stop();
   }
 
-  /**
-   * Begins the call of a new stream. Returns false if the stream is not gRPC and the handler from `createPlainHandler`
-   * must take it.
-   */
-  #open(stream: Stream, session: ServerSession, headers: HeaderList, end: boolean): boolean {
+  /** Begins the call of a new stream. */
+  #open(stream: Stream, session: ServerSession, headers: HeaderList, end: boolean): void {
     const prepared = this.#prepare(headers);
-    if (prepared.type === 'other') return false;
     if (prepared.type === 'refused') {
       stream.sendHeaders(prepared.answer, true);
       if (!end) stream.reset(NO_ERROR);
-      return true;
+      return;
     }
     const { head, route } = prepared;
     const call =
@@ -206,7 +171,6 @@ export class GrpcServer {
     this.#active++;
     this.#time(call);
     if (end) call.onEnd();
-    return true;
   }
 
   #time(call: ServerCall): void {
@@ -234,12 +198,6 @@ export class GrpcServer {
   }
 
   #read(headers: HeaderList): Prepared {
-    if (
-      this.#options.createPlainHandler &&
-      !isGrpcContentType(headerValue(headers, 'content-type'))
-    ) {
-      return OTHER;
-    }
     const head = readRequest(headers);
     if (head.type === 'refused') return head;
     const route = this.#routes.get(head.path);
@@ -251,7 +209,7 @@ export class GrpcServer {
   }
 }
 
-/** Undefined for a stream that is not gRPC. */
+/** Undefined for a stream that was refused. */
 function callOn({ context }: Stream): ServerCall | undefined {
   return context instanceof ServerCall ? context : undefined;
 }

@@ -49,8 +49,6 @@ export const DEFAULT_TIMES: SessionTimes = Object.freeze({
 export interface ServerStreamHandler extends StreamHandler {
   /** Called every few seconds for each open stream. Ends requests that take too long to arrive. */
   onCheck?(stream: Stream, now: number): void;
-  /** Whether the connection counts as busy without a stream, for example because a lock is tied to it. */
-  isNeeded?(): boolean;
 }
 
 export interface SessionOptions {
@@ -110,8 +108,6 @@ export class ServerSession implements CountedConnection {
   /** Complete requests that wait for the peer to read its answers, in order of arrival. */
   readonly #waiting = new Set<() => void>();
   #isBeginning = false;
-  /** By the id of a stream; see `onUnreceived`. */
-  readonly #unreceivedListeners = new Map<number, () => void>();
   /** Partly sent answers that wait for the peer to read. */
   readonly #sending = new Set<() => void>();
 
@@ -156,19 +152,6 @@ export class ServerSession implements CountedConnection {
       options.scheduler,
     );
     this.#driver.flush();
-  }
-
-  /**
-   * Calls the listener if the peer cancels the stream after its answer was sent. That happens when the call's deadline
-   * passes while the answer is in transit. Returns a function that removes the listener.
-   */
-  onUnreceived({ id }: Stream, listener: () => void): () => void {
-    this.#unreceivedListeners.set(id, listener);
-    return () => this.#unreceivedListeners.delete(id);
-  }
-
-  notifyUnreceived(streamId: number): void {
-    this.#unreceivedListeners.get(streamId)?.();
   }
 
   /** When the last bytes arrived. Within a request's handler: when that request arrived. */
@@ -336,10 +319,9 @@ export class ServerSession implements CountedConnection {
     this.#driver.flush();
   }
 
-  /** Since when no stream is open; infinite while one is open or the connection is needed. */
+  /** Since when no stream is open; infinite while one is open. */
   get idleSinceMs(): number {
-    const isBusy = this.#idleSinceMs < 0 || this.#handler.isNeeded?.();
-    return isBusy ? Number.POSITIVE_INFINITY : this.#idleSinceMs;
+    return this.#idleSinceMs < 0 ? Number.POSITIVE_INFINITY : this.#idleSinceMs;
   }
 
   /** Closes this connection to make room for another, because the server is full. */

@@ -236,7 +236,8 @@ export class Http2Server {
   #tlsServer(options: TlsOptions): TlsServer {
     const server = createTlsServer({
       minVersion: 'TLSv1.2',
-      ALPNProtocols: ['h2', 'http/1.1'],
+      // Browsers and curl offer both, and pages need HTTP/1.1. Clients of gRPC offer only h2.
+      ALPNProtocols: ['http/1.1', 'h2'],
       handshakeTimeout: this.#times.handshakeTimeoutMs,
       ...withOneHandshake(options),
     });

@@ -18,12 +18,12 @@ import { witnessServer } from '../../witness/server.ts';
 import { dealShares } from '../../witness/threshold.ts';
 import { Witness } from '../../witness/witness.ts';
 import { type Command, checkOptionDependencies } from '../command.ts';
-import { sealKeysFrom } from '../guards/seal-keys.ts';
 import { listenAt } from '../metrics-server.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
 import { tlsFrom } from '../serve/certificates.ts';
 import { waitForStopSignal } from '../signals.ts';
+import { sealKeysFrom } from './seal-keys.ts';
 
 const OPTIONS = {
   name: { type: 'string' },

@@ -6,7 +6,6 @@
 import { EMPTY, printable, text } from '../../base/bytes.ts';
 import type { TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { parseRecord } from '../../recipes/authority/authority.ts';
-import type { AuditActInit } from './log.ts';
 
 /** See `forcedReleaseKey`. */
 const NOTE_KEY = /\.holdfast\/attempt\/[^/]+\/broken\//;
@@ -30,17 +29,17 @@ function reasonIn({ success = [] }: TxnRequest): string | undefined {
 }
 
 /**
- * Returns the audit entry if the transaction forced a release. Only the subject, the deleted key, is verified. The
+ * Returns the deleted key and the reason if the transaction forced a release. Only the key is verified. The
  * reason comes from the note, which any client can write.
  */
 export function detectForcedRelease(
   request: TxnRequest,
   { succeeded, results: [result] }: TxnResult,
-): AuditActInit | undefined {
+): { readonly key: string; readonly reason: string } | undefined {
   const claim = request.success?.[0];
   if (!succeeded || claim?.type !== 'delete' || claim.end?.length) return undefined;
   if (result?.type !== 'delete' || result.deleted === 0) return undefined;
   const reason = reasonIn(request);
   if (reason === undefined) return undefined;
-  return { act: 'lock.break', subject: printable(claim.key), reason: `client: ${reason}` };
+  return { key: printable(claim.key), reason };
 }
