@@ -43,7 +43,6 @@ export const experiment: Experiment = {
     const ms = context.options.quick ? 400 : 2_000;
     const rows: string[] = [];
     const results: Record<string, number> = {};
-    // The PostgreSQL guard comes last, because its `AsyncLocalStorage` slows down all later promises of the process.
     for (const make of [redis, file, http, proxy, object, stream, postgres]) {
       for (const pair of await make(context)) {
         for (const atOnce of AT_ONCE) {

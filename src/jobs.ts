@@ -21,7 +21,7 @@ import type { Transaction } from './guard/postgres/query.ts';
 import type { Database, TransactionOf } from './guard/postgres/transaction.ts';
 import { HoldfastError, invalidArgument } from './model/errors.ts';
 import { checkOptions } from './model/options.ts';
-import { isInsideJob, resultAsJson } from './schedule/run-job.ts';
+import { resultAsJson } from './schedule/run-job.ts';
 import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
 
 /**
@@ -40,18 +40,17 @@ export function command(program: string, ...args: readonly string[]): Job {
 }
 
 /**
- * Refuses a call without a tick, and `await command(…)` inside another job. The latter would run nothing, and the tick
+ * Refuses a call without a tick, and `await command(…)`. The latter would run nothing, and the tick
  * would count as done.
  */
 function checkedJob<T>(run: (tick: Tick) => Promise<T>): (tick: Tick) => Promise<T> {
   const refuse = (): never => {
     throw invalidArgument(
-      'this is a job for a schedule: call it with the tick, as in `await command(…)(tick)`',
+      'this is a job for a schedule: call it with the tick, as in `await command(…)(tick)`. Do not await the job itself, or return it from an async function',
     );
   };
   const job = async (tick: Tick): Promise<T> => (tick?.scheduledAt ? await run(tick) : refuse());
-  // Outside of a job, an async function may return one.
-  return Object.defineProperty(job, 'then', { get: () => (isInsideJob() ? refuse : undefined) });
+  return Object.defineProperty(job, 'then', { value: refuse });
 }
 
 /** Returns the path of the `holdfast` executable, which supervises commands. */

@@ -159,6 +159,10 @@ const SOURCE_BANS: readonly Ban[] = [
     pattern: /\bmkdir(Sync)?\([^;]*recursive: true/,
     instead: 'makeDirectory of base/node/directories.ts: Node.js may loop forever',
   },
+  {
+    pattern: /\basync_hooks\b|\bAsyncLocalStorage\b/,
+    instead: 'an argument: pools and queues pass the async context on to other tasks',
+  },
   { pattern: /\bexport default\b/, instead: 'a named export' },
 ];
 
@@ -496,6 +500,7 @@ describe('control: planted faults are reported', () => {
     ['src/mvcc/a.ts', 'if (process.env.X) f();'],
     ['src/recipes/a.ts', 'console.log(1);'],
     ['src/recipes/a.ts', 'export default 1;'],
+    ['src/recipes/a.ts', "import { AsyncResource } from 'node:async_hooks';"],
     ['src/recipes/a.ts', 'AbortSignal.any([a, b]);'],
     ['src/base/a.test.ts', 'const { promise } = Promise.withResolvers();'],
     ['test/a.ts', 'using stack = new DisposableStack();'],

@@ -112,6 +112,8 @@ export type LossReason =
   /** The process was paused, or its event loop was blocked, until the deadline had passed. */
   | 'suspended'
   | 'unhealthy'
+  /** The grant that was passed as `within` has ended. */
+  | 'outer-ended'
   | 'released'
   | 'closed';
 

@@ -34,7 +34,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a try that should wait': () => hf.lock('x').tryAcquire({ wait: '5s' } as never),
   'a candidate with a mistyped option': () => hf.election('x').campaign({ valeu: 'a' } as never),
   'a read with a mistyped option': () => hf.cell('x').get({ timeout: 100 } as never),
-  'a lock with a mistyped option': async () => hf.lock('x', { reentrent: true } as never),
+  'a lock with a mistyped option': async () => hf.lock('x', { lockDealy: '1s' } as never),
   'a signal that is none': () => hf.lock('x').acquire({ signal: new AbortController() as never }),
   'a client with an empty URL': () => connect(''),
   'a client with a mistyped option': () => connect('memory:', { tll: '5s' } as never),
@@ -67,7 +67,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
       .election('x')
       .observe({ signal: new AbortController() as never })
       .next(),
-  'a lock with text for true': async () => hf.lock('x', { reentrant: 'yes' as never }),
+  'a lock within a token': () => hf.lock('x').acquire({ within: 5n as never }),
   'a listener that is no function': () => hf.lock('x').acquire({ onWait: 5 as never }),
   'a client with a wrong log': () => connect('memory:', { log: {} as never }),
   'a client with a logger like that of winston': () =>

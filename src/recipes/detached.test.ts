@@ -134,13 +134,9 @@ it('`detach` with an aborted signal keeps the grant', async () => {
 });
 
 it('a cooldown of a lock that cannot be detached is refused, and does not take it', async () => {
-  for (const options of [{ lockDelay: '10s' }, { reentrant: true }] as const) {
-    const cooldown = hf.lock('a', options).cooldown('1h');
-    await expect(finish(cooldown)).rejects.toMatchObject({ code: 'unsupported' });
-    const grant = await finish(other.lock('a').tryAcquire());
-    expect(grant).toBeDefined();
-    await finish(grant!.release());
-  }
+  const cooldown = hf.lock('a', { lockDelay: '10s' }).cooldown('1h');
+  await expect(finish(cooldown)).rejects.toMatchObject({ code: 'unsupported' });
+  expect(await finish(other.lock('a').tryAcquire())).toBeDefined();
 });
 
 it('`run` returns the text of a grant that its work has detached', async () => {

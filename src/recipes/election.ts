@@ -32,20 +32,25 @@ import {
 import { jsonable } from './call/jsonable.ts';
 import { rewrite } from './call/rewrite.ts';
 import { Grant } from './grant.ts';
-import { checkWork, runWithGrant } from './line/call-grants.ts';
 import { readCandidate } from './line/candidate.ts';
 import { claimToken, isClaim } from './line/claim.ts';
 import { readLine } from './line/inspect.ts';
 import { lineOf } from './line/line.ts';
 import { LockClaim } from './line/lock-claim.ts';
+import { checkWork, runWithGrant } from './line/run-with-grant.ts';
+import { acquireWithin, type WithinOptions } from './line/within.ts';
 import type { Session } from './session/session.ts';
 
-export interface CampaignOptions extends WaitOptions {
+export interface CampaignOptions extends WaitOptions, WithinOptions {
   /** The value that observers see. `proclaim` changes it. */
   readonly value?: string | Bytes | undefined;
 }
 
-const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = { ...WAIT_OPTIONS, value: true };
+const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
+  ...WAIT_OPTIONS,
+  value: true,
+  within: true,
+};
 
 export interface Leader {
   readonly key: Bytes;
@@ -76,14 +81,21 @@ export class Election {
     const prefix = linePrefix(context.authority.namespace, this.name);
     const lead = async (session: Session, interruption: Interruption): Promise<Leadership> => {
       const proclamation = toBytes(options.value ?? EMPTY);
-      const target = { kind: 'election', name: this.name, proclamation } as const;
+      const target = {
+        kind: 'election',
+        name: this.name,
+        proclamation,
+        within: options.within,
+      } as const;
       const line = lineOf(session, prefix, { marksHolds: false });
       const init = await new LockClaim(target, [line]).take(interruption);
       // A claim that may wait ends in a grant or an error.
       return new Leadership(init!);
     };
     const campaign = (interruption: Interruption): Promise<Leadership> =>
-      withSession(context, {}, interruption, (session) => lead(session, interruption));
+      acquireWithin(options.within, interruption, () =>
+        withSession(context, {}, interruption, (session) => lead(session, interruption)),
+      );
     const event = { recipe: 'election', name: this.name } as const;
     return instrumented(context, event, () =>
       withWaitOptions(context, options, campaign, CAMPAIGN_OPTIONS),
@@ -139,6 +151,7 @@ export class Election {
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
         if (!isLost) throw error;
         if (this.#context.closing()) return this.#logUnlessAbort(error);
+        if (options.within?.held === false) throw error;
         this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
       }
     }

@@ -40,7 +40,7 @@ import type { Session } from './session/session.ts';
 export interface GrantInit {
   readonly kind: GrantKind;
   readonly name: string;
-  /** Identifies the lock in `grantsOfCall`. */
+  /** Identifies the lock in `enclosingGrants`. */
   readonly lockPrefixes: readonly string[];
   readonly session: Session;
   readonly token: Token;
@@ -86,7 +86,8 @@ export class Grant implements AsyncDisposable {
   readonly session: Session;
   readonly #init: GrantInit;
   readonly #holdings: Holding[];
-  #endListeners: (() => void)[] | undefined;
+  #endListeners: Set<() => void> | undefined;
+  #within: Grant | undefined;
   #controller: AbortController | undefined;
   #ended: { readonly reason: LossReason; readonly message: string } | undefined;
   #error: HoldfastError | undefined;
@@ -142,7 +143,7 @@ export class Grant implements AsyncDisposable {
     return this.session.identity.holder;
   }
 
-  /** Identifies the lock among the grants of one call. */
+  /** Identifies the lock among the grants that enclose a call. */
   get lockPrefixes(): readonly string[] {
     return this.#init.lockPrefixes;
   }
@@ -159,14 +160,31 @@ export class Grant implements AsyncDisposable {
     return () => {};
   }
 
-  /** Calls `listener` once, when the grant has ended. */
-  onEnd(listener: () => void): void {
+  /** Calls `listener` once, when the grant has ended. Returns a function that unsubscribes. */
+  onEnd(listener: () => void): () => void {
     if (this.#ended) {
       listener();
-      return;
+      return ignore;
     }
-    this.#endListeners ??= [];
-    this.#endListeners.push(listener);
+    this.#endListeners ??= new Set();
+    this.#endListeners.add(listener);
+    return () => this.#endListeners?.delete(listener);
+  }
+
+  /** The grant that encloses this one. */
+  get within(): Grant | undefined {
+    return this.#within;
+  }
+
+  /** Ends this grant when `outer` ends. The lock stays taken until its release, because the work may still run. */
+  endWith(outer: Grant): void {
+    this.#within = outer;
+    const end = (): void =>
+      this.#end(
+        'outer-ended',
+        `the enclosing grant of "${outer.name}" has ended (${outer.lossReason})`,
+      );
+    this.onEnd(outer.onEnd(end));
   }
 
   /** Whether the lock outlives this grant. */
@@ -176,7 +194,7 @@ export class Grant implements AsyncDisposable {
 
   /** Whether the grant is held. Reads the clock. */
   get held(): boolean {
-    return !this.#ended && this.session.alive && !this.#ended;
+    return !this.#ended && this.session.alive && this.#within?.held !== false && !this.#ended;
   }
 
   get lossReason(): LossReason | undefined {
@@ -257,8 +275,8 @@ export class Grant implements AsyncDisposable {
 
   /**
    * Ends this grant, but keeps the lock. Returns a text that a later process passes to `client.resume(text)`. Await all
-   * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks that are
-   * reentrant or have a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other
+   * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks with
+   * a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other
    * errors change nothing.
    */
   async detach(options: DetachOptions = {}): Promise<string> {

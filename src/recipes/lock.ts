@@ -1,8 +1,7 @@
 /**
  * A fair lock: first come, first served. One transaction acquires a free lock, and one releases it.
  *
- * Each acquire is a separate claim, so tasks of one process and one session exclude each other as well. With
- * the option `reentrant`, the current owner can acquire the lock again.
+ * Each acquire is a separate claim, so tasks of one process and one session exclude each other as well.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
@@ -12,9 +11,8 @@ import { linePrefix } from './authority/keys.ts';
 import { type ClientContext, instrumented, withSession, withWaitOptions } from './call/context.ts';
 import { type Duration, parseDurationStrict } from './call/duration.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
-import { Grant, type GrantInit } from './grant.ts';
+import { Grant } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
-import { grantsOfCall, runWithGrant } from './line/call-grants.ts';
 import {
   type ForceReleaseOptions,
   forceRelease,
@@ -29,16 +27,10 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { createReentrantGrant, reenterGrant } from './line/reentrance.ts';
+import { runWithGrant } from './line/run-with-grant.ts';
 import type { Session } from './session/session.ts';
 
 export interface LockOptions {
-  /**
-   * The owner of the lock can acquire it again. The owner is a `run` with everything in its async context. A shared
-   * queue or pool may pass that context on to other tasks, which then enter too: bind their callbacks with
-   * `AsyncResource.bind`. Default false.
-   */
-  readonly reentrant?: boolean | undefined;
   /**
    * After a holder is lost without a release, the lock stays taken for this time. For resources that cannot
    * check tokens. A normal release has no delay.
@@ -46,20 +38,18 @@ export interface LockOptions {
   readonly lockDelay?: Duration | undefined;
 }
 
-const LOCK_OPTIONS: OptionNames<LockOptions> = { reentrant: 'boolean', lockDelay: true };
+const LOCK_OPTIONS: OptionNames<LockOptions> = { lockDelay: true };
 const NO_OPTIONS: AcquireOptions = {};
 
 export class Lock {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #reentrant: boolean;
   readonly #delayMs: number;
 
   constructor(name: string, context: ClientContext, options: LockOptions = {}) {
     checkOptions(options, LOCK_OPTIONS);
     this.name = name;
     this.#context = context;
-    this.#reentrant = options.reentrant ?? false;
     this.#delayMs = parseDurationStrict(options.lockDelay ?? 0, 'lockDelay');
   }
 
@@ -88,14 +78,14 @@ export class Lock {
   /**
    * Takes the lock for a time such as `'1h'`, even if the process ends earlier. Returns false if the lock is not free.
    * For work that may run at most once in this time. After an error the lock is released. Errors: `unsupported` if the
-   * lock is reentrant or has a lock-delay.
+   * lock has a lock-delay.
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // Requires a unit: a cooldown often lasts minutes or hours, so even a large number may be meant as seconds.
     const ttlMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
     if (ttlMs === 0) throw invalidArgument('cooldown: expected more than 0');
-    if (this.#reentrant || this.#delayMs > 0) {
-      const message = `"${this.name}": call \`cooldown\` on a lock without the options \`reentrant\` and \`lockDelay\``;
+    if (this.#delayMs > 0) {
+      const message = `"${this.name}": call \`cooldown\` on a lock without the option \`lockDelay\``;
       throw new HoldfastError('unsupported', message);
     }
     const grant = await this.tryAcquire(options);
@@ -157,15 +147,10 @@ export class Lock {
     interruption: Interruption | undefined,
   ): Promise<Grant | undefined> {
     const line = lineOfLock(session, this.name);
-    if (this.#reentrant) {
-      const again = reenterGrant(grantsOfCall(line)[0]);
-      if (again) return Promise.resolve(again);
-    }
     const take = (delayLease?: LeaseId): Promise<Grant | undefined> => {
-      const target = { kind: 'lock', name: this.name, delayLease } as const;
+      const target = { kind: 'lock', name: this.name, delayLease, within: options.within } as const;
       const claim = new LockClaim(target, [line], mayWait, options.onWait);
-      const grant = this.#reentrant ? createReentrantGrant : newGrant;
-      return claim.take(interruption).then((init) => init && grant(init));
+      return claim.take(interruption).then((init) => init && new Grant(init));
     };
     return this.#delayMs > 0 ? this.#takeWithDelay(session, interruption, take) : take();
   }
@@ -191,8 +176,6 @@ export class Lock {
     }
   }
 }
-
-const newGrant = (init: GrantInit): Grant => new Grant(init);
 
 /** The number of cached lines for each session. */
 const LINES_MAX = 1_000;

@@ -6,7 +6,6 @@ import { checkName, linePrefix } from './authority/keys.ts';
 import { type ClientContext, instrumented, withSession } from './call/context.ts';
 import { Grant, type GrantInit } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
-import { runWithGrant } from './line/call-grants.ts';
 import { lineOf } from './line/line.ts';
 import {
   type AcquireOptions,
@@ -15,6 +14,7 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
+import { runWithGrant } from './line/run-with-grant.ts';
 import { SealCache, type SealOptions } from './session/seals.ts';
 
 /** Engines limit the number of operations in a transaction, and each lock needs several. */
@@ -109,7 +109,12 @@ export class MultiLock {
     return withAcquireLimits(context, options, mayWait, (interruption) =>
       withSession(context, sessionRetry(options), interruption, async (session) => {
         const lines = this.names.map((name) => lineOf(session, linePrefix(namespace, name)));
-        const init = await new LockClaim(target, lines, mayWait, options.onWait).take(interruption);
+        const init = await new LockClaim(
+          { ...target, within: options.within },
+          lines,
+          mayWait,
+          options.onWait,
+        ).take(interruption);
         return init && new MultiGrant(init, this.names);
       }),
     );

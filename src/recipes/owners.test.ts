@@ -1,4 +1,3 @@
-import { AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -101,73 +100,6 @@ it('an update that arrives while a member leaves does not bring it back', async 
   expect([outcome, members]).toEqual(['grant-lost', []]);
 });
 
-describe('a re-entrant lock', () => {
-  it.each([
-    { isBound: true, isSameToken: false },
-    { isBound: false, isSameToken: true },
-  ])(
-    'excludes a task that the owner takes from a shared queue only if it is bound: $isBound',
-    async ({ isBound, isSameToken }) => {
-      const lock = connect('a').lock('x', { reentrant: true });
-      const task = (): Promise<bigint> => lock.run(({ token }) => token);
-      const queued = isBound ? AsyncResource.bind(task) : task;
-      const { token, other } = await lock.run(async ({ token }) => {
-        const other = queued();
-        await pause(20);
-        return { token, other };
-      });
-      expect((await other) === token).toBe(isSameToken);
-    },
-  );
-
-  it('is held by one task at a time, which can acquire it again', async () => {
-    const lock = connect('a').lock('x', { reentrant: true });
-    let inside = 0;
-    let most = 0;
-    const task = (): Promise<void> =>
-      lock.run(async (outer) => {
-        most = Math.max(most, ++inside);
-        await lock.run(async (inner) => {
-          expect(inner.token).toBe(outer.token);
-          await pause(2);
-        });
-        outer.ensureHeld();
-        inside--;
-      });
-    await Promise.all(Array.from({ length: 5 }, task));
-    expect(most).toBe(1);
-    expect(await connect('b').lock('x').tryAcquire()).toBeDefined();
-  });
-
-  it('gives each concurrent call a claim and limits of its own', async () => {
-    const lock = connect('a').lock('x', { reentrant: true });
-    const [first, tried] = await Promise.all([lock.acquire(), lock.tryAcquire()]);
-    expect([first?.held, tried]).toEqual([true, undefined]);
-    const patient = lock.acquire();
-    await expect(lock.acquire({ wait: 20 })).rejects.toMatchObject({ code: 'not-acquired' });
-    await first.release();
-    expect((await patient).held).toBe(true);
-  });
-});
-
-it('a nested acquire of the same lock fails instead of waiting for itself', async () => {
-  const hf = connect('a');
-  const nested = {
-    lock: () => hf.lock('x').run(() => hf.lock('x').acquire()),
-    several: () => hf.lock('x').run(() => hf.locks(['w', 'x']).acquire()),
-    'read-write lock': () =>
-      hf.readWriteLock('x').read(() => hf.readWriteLock('x').write(() => {})),
-    semaphore: () => hf.semaphore('x', 1).run(() => hf.semaphore('x', 1).acquire()),
-  };
-  for (const [name, run] of Object.entries(nested)) {
-    const error = await run().catch((caught: unknown) => caught);
-    expect(error, name).toMatchObject({ code: 'deadlock' });
-    expect(String(error), name).toContain('AsyncResource.bind');
-    expect(String(error), name).not.toContain('reentrant');
-  }
-  expect(await hf.lock('x').run(() => hf.lock('x').tryAcquire())).toBeUndefined();
-});
-
 it('a slow answer to a renewal does not count as lag of the event loop', async () => {
   const clock = new ManualClock();
   const slow = new EngineWrapper(engine);
@@ -206,9 +138,9 @@ it('a call that holds a permit may wait for another one behind other waiters', a
   const semaphore = connect('a').semaphore('x', 2);
   const other = await semaphore.acquire();
   const [ahead, behind] = [deferred<void>(), deferred<void>()];
-  const outer = semaphore.run(async () => {
+  const outer = semaphore.run(async (within) => {
     await ahead.promise;
-    await semaphore.run(() => {}, { onWait: () => behind.resolve() });
+    await semaphore.run(() => {}, { within, onWait: () => behind.resolve() });
   });
   await pause(10);
   const waiter = semaphore.run(() => {}, { onWait: () => ahead.resolve() });

@@ -8,7 +8,6 @@ import { checkName, sharedLockPrefix } from './authority/keys.ts';
 import { type ClientContext, instrumented, withSession } from './call/context.ts';
 import { Grant } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
-import { runWithGrant } from './line/call-grants.ts';
 import { type Line, lineOf } from './line/line.ts';
 import {
   type AcquireOptions,
@@ -17,6 +16,7 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
+import { runWithGrant } from './line/run-with-grant.ts';
 import type { Session } from './session/session.ts';
 
 export type ReadWriteMode = 'read' | 'write';
@@ -78,7 +78,12 @@ export class ReadWriteLock {
     return withAcquireLimits(context, options, mayWait, (interruption) =>
       withSession(context, sessionRetry(options), interruption, async (session) => {
         const line = this.#line(mode, session);
-        const init = await new LockClaim(about, [line], mayWait, options.onWait).take(interruption);
+        const init = await new LockClaim(
+          { ...about, within: options.within },
+          [line],
+          mayWait,
+          options.onWait,
+        ).take(interruption);
         return init && new Grant({ ...init, mode });
       }),
     );

@@ -1,9 +1,10 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
-import { utf8 } from '../base/bytes.ts';
+import { type Bytes, binaryString, utf8 } from '../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { tokenEra } from '../model/token.ts';
 import type { KeyValue, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
+import { linePrefix, sharedLockPrefix } from './authority/keys.ts';
 import { type ClientContext, withSession, withWaitOptions } from './call/context.ts';
 import type { Duration } from './call/duration.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
@@ -136,12 +137,17 @@ async function resumeOn(
     createRevision,
     order,
     ...(mode && { mode }),
-    lockPrefixes: [],
+    lockPrefixes: [binaryString(lockPrefixOf(detached, authority.namespace))],
     token: BigInt(detached.token),
     deleteClaim,
     closeAttempt: () => Promise.resolve(),
   };
   return slot === undefined ? new Grant(init) : new Permit(init, slot);
+}
+
+function lockPrefixOf({ kind, name }: DetachedGrant, namespace: string): Bytes {
+  if (kind === 'lock') return linePrefix(namespace, name);
+  return sharedLockPrefix(namespace, name, kind === 'semaphore' ? kind : 'read-write');
 }
 
 /** Returns a function that deletes the claim, unless its key belongs to a later one. */

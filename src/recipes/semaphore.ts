@@ -18,7 +18,6 @@ import { follow } from './call/follow.ts';
 import type { Interruption } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
-import { grantsOfCall, runWithGrant } from './line/call-grants.ts';
 import { type ClaimRecord, toClaim } from './line/claim.ts';
 import { emptyLine, hasCreateRevision, type Line, lineOf } from './line/line.ts';
 import {
@@ -34,7 +33,9 @@ import {
   withAcquireLimits,
 } from './line/lock-claim.ts';
 import { readOldest } from './line/read-oldest.ts';
+import { runWithGrant } from './line/run-with-grant.ts';
 import { logWait } from './line/wait-log.ts';
+import { enclosingGrants, type WithinOptions } from './line/within.ts';
 import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 
@@ -53,7 +54,7 @@ export class Permit extends Grant {
 }
 
 /** The state of one call on one session. */
-interface Call {
+interface Call extends WithinOptions {
   readonly session: Session;
   readonly permits: Bytes;
   readonly line: Line;
@@ -108,7 +109,7 @@ export class Semaphore {
     return { recipe: 'semaphore', name: this.name };
   }
 
-  #call<T>(
+  #call<T extends Permit | undefined>(
     options: AcquireOptions,
     mayWait: boolean,
     work: (call: Call) => Promise<T>,
@@ -125,6 +126,7 @@ export class Semaphore {
           permits,
           interruption,
           onWait: options.onWait,
+          within: options.within,
           line: lineOf(session, prefix, { lockPrefix }),
         }),
       ).catch(async (error) => {
@@ -166,7 +168,8 @@ export class Semaphore {
 
   async #waitInLine(call: Call): Promise<Permit> {
     const { session, line, interruption } = call;
-    const held = grantsOfCall(line);
+    // A call may wait for a permit while it holds others, but not while it holds all.
+    const held = enclosingGrants(call.within, line);
     const about = { kind: 'semaphore', name: this.name } as const;
     if (held.length >= this.permits) throw selfDeadlockError(about, held[0]!.token);
     const onWait = ({ ahead }: WaitReport): void => this.#reportWait(call, ahead);

@@ -21,7 +21,7 @@ import { applyOnce, applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, readWithRetry, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant } from './grant.ts';
-import { checkWork } from './line/call-grants.ts';
+import { checkWork } from './line/run-with-grant.ts';
 import type { Applied } from './session/apply.ts';
 
 export interface Transaction {

@@ -5,7 +5,7 @@ import { connect } from '../client.ts';
 test('a job inherits neither the locks nor the async context of the call that asked for its tick', async () => {
   await using hf = await connect('memory:');
   const tenant = new AsyncLocalStorage<string>();
-  const lock = hf.lock('db', { reentrant: true });
+  const lock = hf.lock('db');
   const schedule = hf.schedule('s', '0 0 1 1 *', async () => ({
     tenant: tenant.getStore() ?? 'none',
     hasEntered: (await lock.tryAcquire()) !== undefined,

@@ -1,13 +1,10 @@
 /** Runs the job of a schedule for one tick, and limits its time. */
-import { AsyncLocalStorage } from 'node:async_hooks';
 import { onAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Grant } from '../recipes/grant.ts';
 import { atomicJobs, type Job, type Tick } from './tick.ts';
-
-const INSIDE_JOB = new AsyncLocalStorage<true>();
 
 /**
  * After its signal aborts, a job has this long to end. Then its attempt is over, and guards refuse what it still does.
@@ -45,8 +42,7 @@ export async function runJob(
   };
   cancels.push(onAbort(signal, onStop));
   try {
-    const working = INSIDE_JOB.run(true, async () => job(tick));
-    const value = await Promise.race([working, abandoned.promise]);
+    const value = await Promise.race([job(tick), abandoned.promise]);
     if (typeof value === 'function') {
       const text = 'the job returned a function instead of running it: call it with the tick';
       throw invalidArgument(text);
@@ -57,10 +53,6 @@ export async function runJob(
   } finally {
     for (const cancel of cancels) cancel();
   }
-}
-
-export function isInsideJob(): boolean {
-  return INSIDE_JOB.getStore() === true;
 }
 
 /** A job may throw any value, even one that cannot be converted to a string. */

@@ -6,7 +6,6 @@
  * triggers the next tick as soon as it is due. The others trigger it only after `STANDBY_MS`. The lock and the stored
  * state ensure that two attempts of a tick never run at the same time, whichever process triggers it.
  */
-import { AsyncResource } from 'node:async_hooks';
 import { sleep } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import type { ConcurrencyLimit } from '../model/concurrency-limit.ts';
@@ -14,7 +13,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { type ClientContext, withWaitOptions } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { Grant } from '../recipes/grant.ts';
-import { isInWorkOf, runWithGrant } from '../recipes/line/call-grants.ts';
+import { runWithGrant } from '../recipes/line/run-with-grant.ts';
 import { Lock } from '../recipes/lock.ts';
 import type { Transaction } from '../recipes/transact.ts';
 import { type Definition, storeExpression, wasClockSet } from './definition.ts';
@@ -60,12 +59,6 @@ const STANDBY_MS = 1_000;
  */
 export const ROUND_MS = 30_000;
 
-/**
- * The async context of all ticks. A timer has the context of the call that has set it, so later ticks would inherit the
- * grants and the `AsyncLocalStorage` of a request that called `run`.
- */
-const TICK_CONTEXT = new AsyncResource('HoldfastTick');
-
 export class ScheduleRunner implements Schedule {
   readonly name: string;
   readonly #context: ClientContext;
@@ -92,6 +85,7 @@ export class ScheduleRunner implements Schedule {
   /** No further start before this time, on the monotonic clock. */
   #pausedUntilMs = 0;
   #dueSinceMs = Number.POSITIVE_INFINITY;
+  #due = deferred<void>();
   #cancelTimer = (): void => {};
 
   /** `starts` limits how many schedules of the client start a tick at a time. */
@@ -136,16 +130,13 @@ export class ScheduleRunner implements Schedule {
   async #stop(): Promise<void> {
     this.#isStopping = true;
     this.setTimer();
-    // A job may stop its own schedule, and then must not wait: requested ticks may be waiting for that job, and so may
-    // other jobs that call `stop`.
-    const isInJob = [...this.#attempts.values()].some(({ grant }) => isInWorkOf(grant));
-    if (!isInJob && !this.#requests.areStarted(this.#state)) await this.#waitForRequestedTicks();
+    if (!this.#requests.areStarted(this.#state)) await this.#waitForRequestedTicks();
     // Aborts a pending `define`, which could overwrite the expression of a schedule that replaces this one.
     this.#stopped.abort();
     this.setTimer();
     await this.#defining;
     await this.#starting;
-    if (!isInJob) await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
+    await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
   }
 
   /** Waits until the requested ticks have started. During an outage, they are left to the next process. */
@@ -285,10 +276,20 @@ export class ScheduleRunner implements Schedule {
     if (inMs > 2 * ROUND_MS) return;
     const isLeader = this.#state?.by === this.#context.identity.holder;
     const atMs = Math.max(this.#dueSinceMs + (isLeader ? 0 : STANDBY_MS), this.#pausedUntilMs);
-    const wake = (): void => {
-      this.#starting = TICK_CONTEXT.runInAsyncScope(() => this.#onDue());
-    };
-    this.#cancelTimer = clock.wakeAt(atMs, wake, true);
+    this.#cancelTimer = clock.wakeAt(atMs, () => this.#due.resolve(), true);
+  }
+
+  /**
+   * Starts ticks from this loop, and not from the timer. A timer has the async context of the call that has set it, so
+   * jobs would see the user or the trace of a request that called `run`.
+   */
+  async startWhenDue(): Promise<never> {
+    for (;;) {
+      await this.#due.promise;
+      this.#due = deferred<void>();
+      this.#cancelTimer();
+      this.#starting = this.#onDue();
+    }
   }
 
   /** The wall time at which there is something to do, or infinity if there is nothing until the next change. */

@@ -17,7 +17,7 @@ export interface Schedule {
   /**
    * Stops starting ticks in this process. Ticks that were requested with `run` still start. Resolves when they have started,
    * and all running attempts have ended. Another process repeats failed attempts. A time limit or a signal ends the wait, but
-   * not the attempts.
+   * not the attempts. A job that stops its own schedule must not await this call.
    */
   stop(options?: WaitOptions): Promise<void>;
 }

@@ -119,6 +119,7 @@ export class Scheduler {
     if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
     this.#checkMoments(name, settings);
     const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
+    void schedule.startWhenDue();
     if (former && !former.hasEnded) this.#replaced.add(former);
     this.#schedules.set(name, schedule);
     for (const key of this.#runningKeys) {

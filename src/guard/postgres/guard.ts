@@ -19,7 +19,6 @@ import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Mark } from '../marks/mark.ts';
-import { locksOfCall, runUnderLocks } from './nesting.ts';
 import { ensureTransaction, type QueryFunction, queryOf, type Transaction } from './query.ts';
 import { foreignObjectAdvice, installSql, SCHEMA_VERSION, TOO_OLD, TRUST_QUERY } from './schema.ts';
 import {
@@ -81,8 +80,7 @@ export class PostgresGuard {
    * Runs `work` in a transaction that begins with `admit`, and commits it. `database` is a pool of `pg`, the `sql` of
    * postgres.js, Kysely, or PGlite. If `work` throws, the transaction is rolled back. Errors: those of `admit` and of
    * `work`; `unavailable` with the outcome `unknown` when the answer to the commit was lost; `deadline-exceeded` when
-   * the transaction was idle for longer than `idleMsMax`; `deadlock` when called within the work of another transaction
-   * under the same lock.
+   * the transaction was idle for longer than `idleMsMax`.
    */
   async transaction<D extends Database, T>(
     database: D,
@@ -96,15 +94,13 @@ export class PostgresGuard {
     const admitted = async (tx: TransactionOf<D>): Promise<T> => {
       isAdmitting = true;
       const grants = await this.#admit(tx as Transaction, presented, options);
-      const locks = grants.map(({ resource }) => resource);
-      const result = await runUnderLocks(database, locks, () => runWork(work, tx));
+      const result = await runWork(work, tx);
       // Do not commit if the grant was released in the meantime, for example because of a forgotten `await`.
       for (const grant of grants) grant.ensureHeld?.();
       isCommitting = true;
       return result;
     };
     try {
-      await this.#refuseNested(database, presented, options.lock);
       const { clock } = this.#verifier;
       return await runTransaction(database, admitted, { ...options, clock });
     } catch (error) {
@@ -113,21 +109,6 @@ export class PostgresGuard {
       if (!isAdmitting) throw withOutcome(databaseError(error), 'rejected');
       throw isCommitting ? commitError(error) : error;
     }
-  }
-
-  /** Runs before a connection is taken, because the outer transaction may hold the pool's only connection. */
-  async #refuseNested(
-    database: Database,
-    presented: PresentedGrant,
-    lock: string | undefined,
-  ): Promise<void> {
-    const held = locksOfCall(database);
-    if (held.length === 0) return;
-    const grants = await this.#verifier.verifyAny(presented, lock);
-    const again = grants.find(({ resource }) => held.includes(resource))?.resource;
-    if (again === undefined) return;
-    const text = `this call already runs in a transaction under "${again}", and another one would wait for its end: use that transaction, or begin this one afterwards`;
-    throw new HoldfastError('deadlock', text, { cycle: [again] });
   }
 
   /**

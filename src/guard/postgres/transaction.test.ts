@@ -330,30 +330,15 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     await single.end();
   });
 
-  it('refuses a nested transaction under the same lock, which would wait for the outer one', async () => {
-    const single = new pg.Pool({ connectionString: server.url, max: 1 });
-    const insert = (database: pg.Pool, lock: string, id: string): Promise<unknown> =>
-      guard.transaction(database, held(lock, 5n), (tx) =>
-        tx.query('insert into seat values ($1)', [id]),
-      );
-    for (const own of [pool, single]) {
-      const nested = guard.transaction(own, held('r', 5n), () => insert(own, 'r', 'inner'));
-      await expect(nested).rejects.toMatchObject({ code: 'deadlock', outcome: 'rejected' });
-    }
-    let afterwards: Promise<unknown> | undefined;
-    let endWork = (): void => {};
-    const ended = new Promise<void>((resolve) => {
-      endWork = resolve;
-    });
-    await guard.transaction(pool, held('r', 5n), async () => {
-      await insert(pool, 's', 'other lock');
-      await insert(single, 's', 'other pool');
-      afterwards = ended.then(() => insert(pool, 'r', 'task that the work has started'));
-    });
-    endWork();
-    await afterwards;
-    expect((await pool.query('select id from seat')).rowCount).toBe(3);
-    await single.end();
+  it('ends a transaction that waits for a nested one under the same lock', async () => {
+    let inner: Promise<unknown> | undefined;
+    const nest = async (): Promise<void> => {
+      inner = guard.transaction(pool, held('r', 5n), async () => {});
+      await inner;
+    };
+    const outer = guard.transaction(pool, held('r', 5n), nest, { idleMsMax: 300 });
+    await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    await inner;
   });
 
   it('reports work that has ended the transaction within a longer text', async () => {

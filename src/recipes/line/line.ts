@@ -57,7 +57,7 @@ export type Blocks = (other: KeyValue) => boolean;
 export interface Line {
   readonly session: Session;
   readonly prefix: Bytes;
-  /** Identifies the lock in `grantsOfCall`. A read-write lock has several lines. */
+  /** Identifies the lock in `enclosingGrants`. A read-write lock has several lines. */
   readonly lockPrefix: string;
   readonly joinLimit: JoinLimit;
   readonly blocks: Blocks;

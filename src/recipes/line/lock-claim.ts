@@ -28,11 +28,10 @@ import {
   WAIT_OPTIONS,
   type WaitOptions,
 } from '../call/interruption.ts';
-import type { GrantInit } from '../grant.ts';
+import type { Grant, GrantInit } from '../grant.ts';
 import type { Attempt, ClaimName } from '../session/attempt.ts';
 import type { Holding } from '../session/claim-monitor.ts';
 import type { Session } from '../session/session.ts';
-import { grantsOfCall } from './call-grants.ts';
 import { candidateKey, readCandidate } from './candidate.ts';
 import { type ClaimRecord, describeClaim, encodeClaim, toClaim } from './claim.ts';
 import { readClaimsAhead } from './inspect.ts';
@@ -49,8 +48,9 @@ import {
 } from './line.ts';
 import { readOldest } from './read-oldest.ts';
 import { logWait } from './wait-log.ts';
+import { acquireWithin, enclosingGrants, type WithinOptions } from './within.ts';
 
-export interface AcquireOptions extends WaitOptions {
+export interface AcquireOptions extends WaitOptions, WithinOptions {
   /** The TTL of the session. Default: that of the client. */
   readonly ttl?: Duration | undefined;
   /**
@@ -62,6 +62,7 @@ export interface AcquireOptions extends WaitOptions {
 const ACQUIRE_OPTIONS: OptionNames<AcquireOptions> = {
   ...WAIT_OPTIONS,
   ttl: true,
+  within: true,
   onWait: 'function',
 };
 
@@ -82,7 +83,7 @@ export interface WaitReport {
 type OnWait = (report: WaitReport) => void;
 
 /** Runs `work` with the limits of the caller. If it may not wait for other holders, a short time limit replaces `wait`. */
-export function withAcquireLimits<T>(
+export function withAcquireLimits<T extends Grant | undefined>(
   context: ClientContext,
   options: AcquireOptions,
   mayWait: boolean,
@@ -90,7 +91,8 @@ export function withAcquireLimits<T>(
 ): Promise<T> {
   if (!mayWait && options?.wait !== undefined) return Promise.reject(tryWithWaitError());
   const limits = mayWait ? options : { ...options, wait: TRY_TIMEOUT_MS };
-  return withWaitOptions(context, limits, work, ACQUIRE_OPTIONS);
+  const acquire = (call: Interruption): Promise<T> => acquireWithin(options.within, call, work);
+  return withWaitOptions(context, limits, acquire, ACQUIRE_OPTIONS);
 }
 
 function tryWithWaitError(): HoldfastError {
@@ -108,7 +110,7 @@ export function sessionRetry(options: AcquireOptions): SessionRetry {
   return { ttl, onLost: (lost) => void report(lost).catch(() => {}) };
 }
 
-export interface ClaimTarget {
+export interface ClaimTarget extends WithinOptions {
   readonly kind: GrantKind;
   readonly name: string;
   /** The lease of a second key that outlives the session, for a lock-delay. */
@@ -259,8 +261,7 @@ export class LockClaim {
         const first = await findPredecessor(line, createRevision, read, interruption);
         // The older keys below this name belong to locks with longer names.
         if (!first) continue;
-        // A call may wait for a permit while it holds others. The semaphore checks that the call does not hold all.
-        const [held] = this.#target.kind === 'semaphore' ? [] : grantsOfCall(line);
+        const [held] = enclosingGrants(this.#target.within, line);
         if (held) throw selfDeadlockError(this.#target, held.token);
         interruption.startWaiting(session);
         await waitForTurn(line, createRevision, first, { interruption, onChange });
@@ -465,11 +466,9 @@ export function notAcquiredError(name: string, holder: ClaimRecord | undefined):
 
 export function selfDeadlockError({ kind, name }: ClaimTarget, token: bigint): HoldfastError {
   const passOn = kind === 'lock' ? ', or pass its grant on' : '';
-  const otherTask =
-    'If this is another task, a shared queue or pool has run it in the async context of the holder: bind it with AsyncResource.bind';
   return new HoldfastError(
     'deadlock',
-    `"${name}" would wait for itself: this call already holds it with token ${token}. Release it first${passOn}. ${otherTask}`,
+    `"${name}" would wait for itself: an enclosing grant holds it with token ${token}. Release it first${passOn}`,
     { cycle: [name] },
   );
 }

@@ -189,7 +189,6 @@ const CASES = [
         await hf.election('e').campaign(),
         await hf.locks(['b', 'c']).acquire(),
         await hf.lock('d', { lockDelay: world.ttlMs }).acquire(),
-        await hf.lock('r', { reentrant: true }).acquire(),
       ]) {
         await expectError(grant.detach(), 'unsupported');
         grant.ensureHeld();

@@ -227,18 +227,12 @@ const LOCKS = [
     },
   },
   {
-    name: 'a re-entrant lock is granted to its owner again, and freed by the last release',
+    name: 'a call within a grant of the same lock fails, and leaves no claim',
     run: async (world: World) => {
-      const lock = world.client().lock('a', { reentrant: true });
+      const lock = world.client().lock('a');
       const rival = world.client('rival').lock('a');
-      const inner = await lock.run(async (outer) => {
-        const again = await lock.acquire();
-        expectEqual(again.token, outer.token);
-        return again;
-      });
-      inner.ensureHeld();
-      expectEqual(await rival.tryAcquire(), undefined);
-      await inner.release();
+      await lock.run((within) => expectError(lock.acquire({ within }), 'deadlock'));
+      await rival.run(() => {});
       expectTrue((await rival.tryAcquire()) !== undefined, 'free');
     },
   },
