@@ -45,7 +45,7 @@ import { Lock, type LockOptions } from './recipes/lock.ts';
 import { MultiLock } from './recipes/multi-lock.ts';
 import { Once } from './recipes/once.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
-import { type ResumeOptions, renewDetached, resume } from './recipes/resume.ts';
+import { type ResumeOptions, releaseDetached, renewDetached, resume } from './recipes/resume.ts';
 import { Semaphore } from './recipes/semaphore.ts';
 import type { HealthCheck } from './recipes/session/health.ts';
 import { TTL_MS_DEFAULT } from './recipes/session/options.ts';
@@ -352,6 +352,11 @@ export class Client implements AsyncDisposable {
   /** Renews a detached grant for its whole TTL, and returns that TTL in ms. Errors: as with `resume`. */
   renewDetached(text: string, options?: WaitOptions): Promise<number> {
     return renewDetached(this.#context, text, options);
+  }
+
+  /** Releases a detached grant, even if the store is full. Errors: as with `resume`. */
+  releaseDetached(text: string, options?: WaitOptions): Promise<void> {
+    return releaseDetached(this.#context, text, options);
   }
 
   #beginCall(fail: (error: unknown) => void): () => void {

@@ -2,13 +2,16 @@
  * Simulates processes that share one schedule, under pauses, partitions, and lost and late messages. Each tick writes
  * a bill. Afterwards every tick must be reported, and no tick may have two bills.
  */
-import { utf8 } from '../../src/base/bytes.ts';
+
+import { binaryString, utf8 } from '../../src/base/bytes.ts';
 import { sleep } from '../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
+import type { Engine } from '../../src/engine/contract.ts';
 import { JobGuard, MemoryJobs } from '../../src/guard/job.ts';
-import { parseState } from '../../src/schedule/records.ts';
+import { parseState, reportsRange } from '../../src/schedule/records.ts';
 import type { ScheduleOptions } from '../../src/schedule/scheduler.ts';
 import type { TickReport } from '../../src/schedule/state.ts';
+import { parseReport } from '../../src/schedule/store.ts';
 import type { Tick } from '../../src/schedule/tick.ts';
 import { GOOD_CONDITIONS, type NetworkConditions } from '../../src/testing/simulation/network.ts';
 import { type SimulatedProcess, SimulatedWorld } from '../../src/testing/simulation/world.ts';
@@ -54,28 +57,44 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
       bills.write(process, tick),
     );
   }
+  const history = recordHistory(world.engine);
   const endMs = world.clock.now() + ticks * EVERY_MS;
   if (faultAtStep === undefined) world.startFaults(endMs);
   else await breakLeader(world, faultAtStep);
   await world.run(endMs);
   world.stopFaults();
   const untilMs = world.clock.wall();
-  const [first] = world.processes;
   // Attempts that were lost, and requests that arrive late, end within this time.
   await world.run(world.clock.now() + 12 * TTL_MS);
-  let reports: readonly TickReport[] | undefined;
-  void first!.client.schedules.history('billing', { limit: 1e6 }).then((found) => {
-    reports = found;
-  });
-  await world.run(world.clock.now() + 60_000, () => reports !== undefined);
-  check(world, bills, reports ?? [], { beginMs, untilMs });
+  const reports = await history.end();
+  check(world, bills, reports, { beginMs, untilMs });
   await world.dispose();
   return {
     violations: world.violations,
     ticks,
     bills: bills.counts.size,
-    skipped: (reports ?? []).filter(({ state }) => state === 'skipped').length,
-    takenOver: (reports ?? []).filter(({ takenOver }) => takenOver).length,
+    skipped: reports.filter(({ state }) => state === 'skipped').length,
+    takenOver: reports.filter(({ takenOver }) => takenOver).length,
+  };
+}
+
+/** Collects all reports, the newest first. The store keeps only some of them. */
+function recordHistory(engine: Engine): { end(): Promise<TickReport[]> } {
+  const reports = new Map<string, TickReport>();
+  const watch = engine.watch(reportsRange('', 'billing'));
+  const reading = (async () => {
+    for await (const { events } of watch) {
+      for (const { type, kv } of events) {
+        if (type === 'put') reports.set(binaryString(kv.key), parseReport(kv));
+      }
+    }
+  })();
+  return {
+    async end() {
+      await watch.close();
+      await reading;
+      return [...reports].sort(([a], [b]) => (a < b ? 1 : -1)).map(([, report]) => report);
+    },
   };
 }
 

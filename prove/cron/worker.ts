@@ -18,7 +18,7 @@ const hf = await connect(url, {
 });
 for (const lock of schedules) {
   const jobs = new JobGuard(FileJobs.open(join(folder, `jobs-${lock}`)), { lock });
-  hf.schedule(lock, '* * * * * *', { missed: 'all' }, async (tick) => {
+  hf.schedule(lock, '* * * * * *', { missed: 'all', historyMax: 1_000 }, async (tick) => {
     const start = await jobs.start(tick, tick.id);
     if (start.state === 'done') return;
     await pause(Math.random() * 600);

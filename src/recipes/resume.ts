@@ -1,10 +1,13 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
 import { type Bytes, binaryString, utf8 } from '../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { tokenEra } from '../model/token.ts';
+import { ORDERS_PER_HOLDER } from '../model/grant.ts';
+import { tokenEra, tokenRevision } from '../model/token.ts';
 import type { KeyValue, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
+import { readNameIfAllowed } from './authority/authority-name.ts';
 import { linePrefix, sharedLockPrefix } from './authority/keys.ts';
+import { applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, withSession, withWaitOptions } from './call/context.ts';
 import type { Duration } from './call/duration.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
@@ -52,6 +55,33 @@ export function renewDetached(
   return withDetached(context, text, options, renew, true);
 }
 
+/** Releases a detached grant. A full store cannot resume it, so there its claim is deleted directly. */
+export async function releaseDetached(
+  context: ClientContext,
+  text: string,
+  options: WaitOptions = {},
+): Promise<void> {
+  try {
+    return await (await resume(context, text, options)).release();
+  } catch (error) {
+    if (!HoldfastError.is(error, 'no-space')) throw error;
+  }
+  const detached = parseDetached(text);
+  const key = utf8(detached.key);
+  const compare = [
+    hasCreateRevision(key, tokenRevision(BigInt(detached.token))),
+    { key, target: 'version', result: '=', value: detached.order / ORDERS_PER_HOLDER } as const,
+  ];
+  const { applied } = await withWaitOptions(context, options, async (call) => {
+    ensureSameAuthority(
+      detached,
+      await call.race(readNameIfAllowed(context.authority, context.log)),
+    );
+    return await applyOnceWithin(context, { compare, success: [{ type: 'delete', key }] }, call);
+  });
+  if (!applied) throw endedError(detached);
+}
+
 /** Renews the lease of a detached claim, and returns its TTL in ms. */
 async function renew(
   session: Session,
@@ -91,11 +121,7 @@ async function withDetached<T>(
     options,
     (interruption) =>
       withSession(context, { ttl: options.ttl, mayRetry }, interruption, async (session) => {
-        const here = session.authorityName;
-        if (authorityName && here && here !== authorityName) {
-          const message = `the grant is of the authority ${authorityName}, and this client is connected to ${here}: use the same URL`;
-          throw new HoldfastError('wrong-lock', message);
-        }
+        ensureSameAuthority(detached, session.authorityName);
         const claim = await findDetached(session, detached, interruption);
         hasBegun = true;
         // The text may have been used in a lost history, and both holders would have the same token and order.
@@ -109,6 +135,12 @@ async function withDetached<T>(
       }),
     { ...WAIT_OPTIONS, ttl: true },
   );
+}
+
+function ensureSameAuthority({ authorityName }: DetachedGrant, here: string | undefined): void {
+  if (!authorityName || !here || here === authorityName) return;
+  const message = `the grant is of the authority ${authorityName}, and this client is connected to ${here}: use the same URL`;
+  throw new HoldfastError('wrong-lock', message);
 }
 
 async function resumeOn(

@@ -2,10 +2,9 @@
 import type { Clock } from '../base/clock.ts';
 import type { ClientContext } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
-import type { Transaction } from '../recipes/transact.ts';
 import type { Expression } from './expression.ts';
 import { define, LATE_MS_MAX, type Rules, type ScheduleState } from './state.ts';
-import { type Change, changeState, readDecided } from './store.ts';
+import { type Change, changeState } from './store.ts';
 import { tickId } from './tick.ts';
 
 /** Includes the host and the pid, because several processes may have the same `holder`. */
@@ -30,7 +29,7 @@ export function wasClockSet(
   state: ScheduleState | undefined,
   clock: Clock,
 ): boolean {
-  if (!definition || !state || state.isRemoved) return false;
+  if (!definition || !state) return false;
   const { wallMs, nowMs } = definition;
   if (state.decidedMs !== wallMs) return false;
   return Math.abs(clock.wall() - wallMs - (clock.now() - nowMs)) > LATE_MS_MAX;
@@ -38,7 +37,7 @@ export function wasClockSet(
 
 /**
  * Stores the expression. `earlier` is set if this process has stored it before. Then an existing state is replaced only
- * if it was removed, was stored before the clock was set, or was defined by `ended`, a process that has ended.
+ * if it was stored before the clock was set, or was defined by `ended`, a process that has ended.
  */
 export async function storeExpression(
   context: ClientContext,
@@ -49,20 +48,19 @@ export async function storeExpression(
   const { clock } = context.authority;
   let definition = earlier;
   let droppedMs: number | undefined;
-  const step = async (stored: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+  const step = (stored: ScheduleState | undefined): Change => {
     const nowMs = clock.wall();
     const isWrong = wasClockSet(earlier, stored, clock);
     droppedMs = isWrong ? stored?.nextMs : undefined;
-    const isKept = earlier && !isWrong && !stored?.isRemoved && stored?.definedBy !== ended;
+    const isKept = earlier && !isWrong && stored?.definedBy !== ended;
     if (stored && isKept) return { state: stored };
     const present =
       stored && earlier && isWrong
-        ? { ...stored, decidedMs: earlier.decidedMs, nextMs: undefined, isRemoved: true }
+        ? { ...stored, decidedMs: earlier.decidedMs, nextMs: undefined }
         : stored;
-    const decidedMs = present ? 0 : await readDecided(at);
-    definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? decidedMs };
+    definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? 0 };
     const [by, definedBy] = [context.identity.holder, processName(context)];
-    const state = define(present, expression, { nowMs, decidedMs, by, definedBy });
+    const state = define(present, expression, { nowMs, by, definedBy });
     const { delayMs } = expression;
     return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs } };
   };

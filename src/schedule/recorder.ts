@@ -45,7 +45,7 @@ export class AttemptRecorder {
     };
     const record = async (): Promise<void> => {
       grant.ensureHeld();
-      onChange(await changeState(context, name, step, { grant }));
+      onChange(await changeState(context, name, step, { grant, historyMax: rules.historyMax }));
     };
     await this.#persist(record, () => grant.held);
   }
@@ -65,7 +65,7 @@ export class AttemptRecorder {
     };
     let change: Change | undefined;
     const record = async (): Promise<void> => {
-      change = await changeState(context, name, step, { wait: 0 });
+      change = await changeState(context, name, step, { wait: 0, historyMax: rules.historyMax });
     };
     await this.#persist(record, () => !isStopped()).catch(() => {});
     if (!change?.state) return false;

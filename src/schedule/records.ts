@@ -69,11 +69,7 @@ export interface StoredSchedule {
 }
 
 /** `kvs` are the keys below `schedulesPrefix`, in their order. */
-export function parseSchedules(
-  kvs: readonly KeyValue[],
-  namespace: string,
-  withRemoved = false,
-): StoredSchedule[] {
+export function parseSchedules(kvs: readonly KeyValue[], namespace: string): StoredSchedule[] {
   const { length } = schedulesPrefix(namespace);
   const found = new Map<string, { state: ScheduleState; runningMs: number[] }>();
   // A state comes before the keys of its running ticks.
@@ -82,8 +78,7 @@ export function parseSchedules(
     if (atMs === undefined) found.set(name, { state: parseState(kv), runningMs: [] });
     else found.get(name)?.runningMs.push(atMs);
   }
-  const all = [...found].map(([name, about]) => ({ name, ...about }));
-  return withRemoved ? all : all.filter(({ state }) => !state.isRemoved);
+  return [...found].map(([name, about]) => ({ name, ...about }));
 }
 
 export interface ScheduleStatus {

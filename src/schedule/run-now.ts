@@ -1,12 +1,17 @@
 /** Runs a schedule now, and waits for the end of the tick, in whichever process it runs. */
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { type ClientContext, followWhileOpen, withWaitOptions } from '../recipes/call/context.ts';
+import {
+  type ClientContext,
+  followWhileOpen,
+  readWithRetry,
+  withWaitOptions,
+} from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { describeClaim } from '../recipes/line/claim.ts';
 import { Lock } from '../recipes/lock.ts';
-import { reportsOfPeriod, type StoredSchedule } from './records.ts';
+import { parseState, reportsOfPeriod, type StoredSchedule, stateKey } from './records.ts';
 import { mayStart, type ScheduleState, type TickReport } from './state.ts';
-import { addTick, isTickLost, parseReport, readSchedules } from './store.ts';
+import { addTick, parseReport, readSchedules } from './store.ts';
 import { tickId } from './tick.ts';
 
 /** Normally, a tick starts within a second or two. */
@@ -60,19 +65,23 @@ async function waitForReport(
   atMs: number,
   signal: AbortSignal,
 ): Promise<TickReport | undefined> {
-  const range = reportsOfPeriod(context.authority.namespace, name, { fromMs: atMs, untilMs: atMs });
-  const isLost = (): Promise<boolean> =>
-    isTickLost(context, name, atMs, { signal }).catch((error) =>
-      signal.aborted ? false : Promise.reject(error),
+  const { engine, namespace } = context.authority;
+  const range = reportsOfPeriod(namespace, name, { fromMs: atMs, untilMs: atMs });
+  const key = stateKey(namespace, name);
+  for await (const update of followWhileOpen(context, { key }, { signal })) {
+    const stored =
+      update.type === 'state'
+        ? [update.kvs[0]]
+        : update.events.map(({ type, kv }) => (type === 'put' ? kv : undefined));
+    if (stored.every((kv) => kv && parseState(kv).open.some((tick) => tick.atMs === atMs)))
+      continue;
+    const read = await readWithRetry(context, () => engine.range(range), { signal }).catch(
+      (error) => (signal.aborted ? undefined : Promise.reject(error)),
     );
-  for await (const update of followWhileOpen(context, range, { signal })) {
-    const kvs = update.type === 'state' ? update.kvs : update.events.map(({ kv }) => kv);
-    if (kvs[0]) return parseReport(kvs[0]);
-    // The range is read again after each loss of history. History may also have been lost before the first read.
-    if (update.type === 'state' && (await isLost())) {
-      const text = `the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
-      throw new HoldfastError('job-failed', text);
-    }
+    if (!read) break;
+    if (read.kvs[0]) return parseReport(read.kvs[0]);
+    const text = `the schedule or its history was removed, or the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
+    throw new HoldfastError('job-failed', text);
   }
   return undefined;
 }

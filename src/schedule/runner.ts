@@ -237,7 +237,7 @@ export class ScheduleRunner implements Schedule {
   /** This schedule as the authority stores it. */
   get stored(): StoredSchedule | undefined {
     const state = this.#state;
-    if (!state || state.isRemoved) return undefined;
+    if (!state) return undefined;
     return { name: this.name, state, runningMs: [...this.#running] };
   }
 
@@ -249,7 +249,7 @@ export class ScheduleRunner implements Schedule {
     if (state && this.#state && state.version < this.#state.version) return;
     if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
     this.#state = state;
-    if (state?.isRemoved) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
+    if (!state) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
     this.setTimer();
   }
 
@@ -377,7 +377,8 @@ export class ScheduleRunner implements Schedule {
         const by = context.identity.holder;
         return { ...next, state: { ...next.state, by, seenMs: clock.wall() } };
       };
-      const change = await changeState(context, this.name, step, { grant }).catch((error) => {
+      const options = { grant, historyMax: this.#settings.historyMax };
+      const change = await changeState(context, this.name, step, options).catch((error) => {
         // The start may have been stored despite the error. Then every process would wait for the end of this attempt.
         if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
         throw error;

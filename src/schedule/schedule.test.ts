@@ -14,7 +14,7 @@ import { GOOD_CONDITIONS } from '../testing/simulation/network.ts';
 import { SimulatedWorld } from '../testing/simulation/world.ts';
 import { paddedMs, stateKey } from './records.ts';
 import type { ScheduleOptions } from './scheduler.ts';
-import type { ScheduleState, TickReport } from './state.ts';
+import type { ScheduleState } from './state.ts';
 import type { Tick } from './tick.ts';
 
 /** Every ten seconds. */
@@ -316,7 +316,7 @@ test('an attempt that was lost is taken over with a higher token', async () => {
 
 test('ticks that were skipped are back-filled once, also after their history was removed', async () => {
   const filled: number[] = [];
-  const schedule = a.schedule('s', CRON, ({ scheduledAt }) =>
+  const schedule = a.schedule('s', CRON, { historyMax: 4 }, ({ scheduledAt }) =>
     filled.push((scheduledAt.getTime() - firstMs) / 1_000),
   );
   await until(-1);
@@ -330,14 +330,9 @@ test('ticks that were skipped are back-filled once, also after their history was
   expect(await finish(schedule.backfill(from, to))).toEqual([]);
   const reports = await finish(b.schedules.history('s'));
   expect(reports.map(({ state, why }) => why ?? state)).toEqual(['paused', 'done', 'done', 'done']);
-  // The reports are removed after 30 days, once a day.
-  world.clock.skip(31 * 86_400_000);
-  await until(31 * 86_400 + 60);
-  world.clock.skip(86_400_000);
-  await until(32 * 86_400 + 120);
-  const left = await finish(b.schedules.history('s', { limit: 1_000 }));
-  const isOld = ({ atMs, untilMs = atMs }: TickReport): boolean => untilMs < firstMs + 86_400_000;
-  expect(left.filter(isOld)).toEqual([]);
+  await until(85);
+  const left = await finish(b.schedules.history('s'));
+  expect(left.map(({ atMs }) => (atMs - firstMs) / 1_000)).toEqual([80, 70, 60, 50]);
   await expect(finish(schedule.backfill(from, to))).rejects.toThrow(/history was removed/);
   expect(filled).toEqual([-10, 0, 10]);
 });
@@ -843,7 +838,7 @@ test('the expression of a process that has ended gives way, also to one with the
   expect(await cron()).toBe(CRON);
 });
 
-test('a removed schedule is gone, with a report on each tick, and comes back with a process that has it', async () => {
+test('a removed schedule is gone with its history, and comes back with a process that has it', async () => {
   const first = a.schedule('s', CRON, { overlap: 'allow' }, jobOf(5));
   await until(1);
   const cancelled = expect(first.run()).rejects.toMatchObject({ code: 'job-failed' });
@@ -855,13 +850,13 @@ test('a removed schedule is gone, with a report on each tick, and comes back wit
   await expect(finish(b.schedules.pause('s'))).rejects.toThrow(/there is no schedule "s"/);
   const states = async (): Promise<string[]> =>
     (await finish(b.schedules.history('s'))).map(({ state }) => state);
-  expect(await states()).toEqual(['cancelled', 'cancelled']);
+  expect(await states()).toEqual([]);
   await until(8);
   expect(log).toContain('0 ends 2');
-  expect(await states()).toEqual(['cancelled', 'cancelled']);
+  expect(await states()).toEqual([]);
   b.schedule('s', CRON, jobOf(0));
   await until(21);
-  expect(await states()).toEqual(['done', 'done', 'cancelled', 'cancelled']);
+  expect(await states()).toEqual(['done', 'done']);
 });
 
 test('a tick of a schedule that is renamed meanwhile goes on, and the new one has ticks of its own', async () => {
@@ -963,21 +958,20 @@ test('a machine whose clock is ahead deletes neither schedules nor history of ot
   await finish(ahead.close());
 });
 
-test('the record of a removed schedule is deleted after a month, and its ticks do not come back', async () => {
-  a.schedule('s', CRON, jobOf(0));
-  await until(1);
-  await finish(a.close());
+test('the history keeps the newest 100 reports, shrinks to a lower limit, and ends with its schedule', async () => {
+  const seconds = async (): Promise<number[]> =>
+    (await finish(b.schedules.history('s', { limit: 1_000 }))).map(
+      ({ atMs }) => (atMs - firstMs) / 1_000,
+    );
+  const first = a.schedule('s', CRON, () => {});
+  await until(1_205);
+  expect(await seconds()).toEqual(Array.from({ length: 100 }, (_, i) => 1_200 - 10 * i));
+  await finish(first.stop());
+  a.schedule('s', CRON, { historyMax: 2 }, () => {});
+  await until(1_305);
+  expect(await seconds()).toEqual([1_300, 1_290]);
   await finish(b.schedules.remove('s'));
-  b.schedule('other', '0 0 1 1 *', () => {});
-  world.clock.skip(31 * 86_400_000);
-  await until(31 * 86_400 + 120);
-  expect((await world.engine.range({ key: utf8('.holdfast/schedule/s') })).kvs).toEqual([]);
-  expect(await finish(b.schedules.history('s'))).toEqual([]);
-  world.clock.setWall(firstMs - 3_600_000);
-  b.schedule('s', CRON, jobOf(0));
-  await world.run(world.clock.now() + 1_000);
-  const next = (await finish(b.schedules.list())).find(({ name }) => name === 's')?.next;
-  expect(next?.getTime()).toBe(firstMs + 10_000);
+  expect(await seconds()).toEqual([]);
 });
 
 test.each([

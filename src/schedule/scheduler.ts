@@ -24,7 +24,6 @@ import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } f
 import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
 import { OPEN_MAX, type Rules } from './state.ts';
-import { deleteRemoved, forgetReports, readSchedules } from './store.ts';
 import { type Job, tickId } from './tick.ts';
 
 export interface ScheduleOptions {
@@ -53,6 +52,8 @@ export interface ScheduleOptions {
    * midnight. Default 0.
    */
   readonly jitter?: Duration | undefined;
+  /** The history keeps this many reports, those of the newest ticks. Default 100, at most 1,000. */
+  readonly historyMax?: number | undefined;
 }
 
 const OPTIONS: OptionNames<ScheduleOptions> = {
@@ -64,6 +65,7 @@ const OPTIONS: OptionNames<ScheduleOptions> = {
   backOff: true,
   timeLimit: true,
   jitter: true,
+  historyMax: 'number',
 };
 const MISSED: readonly string[] = ['skip', 'once', 'all'] satisfies Rules['missed'][];
 const OVERLAP: readonly string[] = [
@@ -76,10 +78,8 @@ const OVERLAP: readonly string[] = [
 const DEFINED_AT_ONCE = 50;
 /** Thousands of ticks may be due at midnight. If all started at once, each try would time out in the queue. */
 const STARTED_AT_ONCE = 50;
-const HOUR_MS = 3_600_000;
-const DAY_MS = 24 * HOUR_MS;
-/** Reports are kept for this time, and so are schedules that were removed. */
-const KEPT_MS = 30 * DAY_MS;
+/** Each tick reads the keys of the history, and one transaction must be able to delete all of it. */
+const HISTORY_MAX = 1_000;
 
 export class Scheduler {
   readonly #context: ClientContext;
@@ -96,11 +96,9 @@ export class Scheduler {
   #isDefining = false;
   readonly #starts = new ConcurrencyLimit(STARTED_AT_ONCE);
   #running: Promise<void> | undefined;
-  #cleanUpAtMs: number;
 
   constructor(context: ClientContext) {
     this.#context = context;
-    this.#cleanUpAtMs = context.authority.clock.now() + HOUR_MS;
   }
 
   /** Errors: `invalid-argument`. */
@@ -225,9 +223,6 @@ export class Scheduler {
     const { clock } = this.#context.authority;
     await sleep(clock, ROUND_MS, signal);
     await this.#replaceExpressions();
-    if (clock.now() < this.#cleanUpAtMs) return;
-    this.#cleanUpAtMs = clock.now() + DAY_MS;
-    await this.#cleanUp(clock.wall());
   }
 
   /**
@@ -243,19 +238,6 @@ export class Scheduler {
     for (const schedule of others) {
       const { otherDefiner } = schedule;
       if (otherDefiner && !alive.has(otherDefiner)) await schedule.define(otherDefiner);
-    }
-  }
-
-  /**
-   * Deletes old reports and removed schedules. The clock of this machine may be ahead, so it is not used to conclude
-   * that another program has ended. The history of a schedule ages only while its own processes run it.
-   */
-  async #cleanUp(wallMs: number): Promise<void> {
-    const context = this.#context;
-    for (const { name, state } of await readSchedules(context, { withRemoved: true })) {
-      const nowMs = state.isRemoved ? wallMs : Math.min(wallMs, state.seenMs);
-      await forgetReports(context, name, nowMs - KEPT_MS);
-      if (state.isRemoved) await deleteRemoved(context, name, nowMs - KEPT_MS);
     }
   }
 
@@ -317,13 +299,16 @@ export class Scheduler {
 export function parseSettings(name: string, cron: string, options: ScheduleOptions): Settings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
-  const { retries = 0, backOff = '10s', timeLimit, jitter = 0 } = options;
+  const { retries = 0, backOff = '10s', timeLimit, jitter = 0, historyMax = 100 } = options;
   if (!MISSED.includes(missed))
     throw invalidSchedule(`missed: expected one of ${MISSED.join(', ')}`);
   if (!OVERLAP.includes(overlap))
     throw invalidSchedule(`overlap: expected one of ${OVERLAP.join(', ')}`);
   if (!Number.isInteger(missedMax) || missedMax < 1 || missedMax > OPEN_MAX) {
     throw invalidSchedule(`missedMax: expected a whole number from 1 to ${OPEN_MAX}`);
+  }
+  if (!Number.isInteger(historyMax) || historyMax < 1 || historyMax > HISTORY_MAX) {
+    throw invalidSchedule(`historyMax: expected a whole number from 1 to ${HISTORY_MAX}`);
   }
   const part = crc32c(utf8(name)) / 2 ** 32;
   return {
@@ -333,6 +318,7 @@ export function parseSettings(name: string, cron: string, options: ScheduleOptio
     missedMax,
     overlap,
     retries,
+    historyMax,
     backOffMs: parseDurationStrict(backOff, 'backOff'),
     timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),
     delayMs: Math.round(parseDurationStrict(jitter, 'jitter') * part),

@@ -1,15 +1,17 @@
 /** Shows and controls the schedules of a namespace, also for clients that do not run them. */
+import { HoldfastError } from '../model/errors.ts';
 import type { ClientContext } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import { Group, type Member } from '../recipes/group.ts';
 import { SCHEDULERS, type ScheduleStatus, statusOf } from './records.ts';
 import { runNow } from './run-now.ts';
 import type { Scheduler } from './scheduler.ts';
-import { pause, remove, resume, type ScheduleState, type TickReport } from './state.ts';
+import { pause, resume, type ScheduleState, type TickReport } from './state.ts';
 import {
   addBackfillTicks,
   type Change,
   changeState,
+  deleteSchedule,
   ensureExists,
   readReports,
   readSchedules,
@@ -37,7 +39,7 @@ export class Schedules {
     return found.map((schedule) => statusOf(schedule, wallMs));
   }
 
-  /** What became of the ticks, the newest first. Reports are kept for 30 days, counted back from the last tick. */
+  /** What became of the ticks, the newest first. The option `historyMax` of the schedule limits how many are kept. */
   async history(name: string, options: HistoryOptions = {}): Promise<TickReport[]> {
     const { limit = 20, ...limits } = options;
     return await readReports(this.#context, name, { ...limits, limit });
@@ -80,16 +82,15 @@ export class Schedules {
   }
 
   /**
-   * Removes a schedule that no program has any more, and cancels its ticks. The signals of running jobs abort. The
-   * history stays for 30 days. A process that still has the schedule recreates it within a minute. Errors:
-   * `invalid-argument`.
+   * Deletes a schedule with its ticks and its history, even if the store is full. The signals of running jobs abort. A
+   * process that still has the schedule recreates it within a minute. Errors: `invalid-argument`.
    */
   async remove(name: string, options?: WaitOptions): Promise<void> {
-    const limits = await this.#scheduler.ensureStored(name, options);
-    const { clock } = this.#context.authority;
-    const step = (present: ScheduleState | undefined): Change =>
-      remove(ensureExists(present, name), clock.wall());
-    await changeState(this.#context, name, step, limits);
+    const limits = await this.#scheduler.ensureStored(name, options).catch((error) => {
+      if (HoldfastError.is(error, 'no-space')) return options;
+      throw error;
+    });
+    await deleteSchedule(this.#context, name, limits);
   }
 
   async #change(

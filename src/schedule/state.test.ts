@@ -25,6 +25,7 @@ const RULES: Rules = {
   missedMax: 3,
   overlap: 'skip',
   retries: 0,
+  historyMax: 100,
   backOffMs: 10_000,
   delayMs: 0,
 };
@@ -33,7 +34,7 @@ const at = (hours: number): number => BEGIN_MS + hours * HOUR_MS;
 const acceptAnyTick = (): boolean => true;
 
 function hourly(): ScheduleState {
-  return define(undefined, HOURLY, { nowMs: BEGIN_MS, decidedMs: 0, by: 'a', definedBy: 'a' });
+  return define(undefined, HOURLY, { nowMs: BEGIN_MS, by: 'a', definedBy: 'a' });
 }
 
 test('handovers do not count toward the limit of lost processes', () => {

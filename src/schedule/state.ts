@@ -41,21 +41,19 @@ export interface ScheduleState extends Expression {
   readonly nextMs?: number | undefined;
   /** The newest moment that was decided, or the time of the definition if that is later. */
   readonly decidedMs: number;
-  /** The newest moment whose report was removed. Stored before it is removed. */
+  /** The newest tick that has started, and whose report has left the history. */
   readonly forgottenMs?: number | undefined;
   readonly open: readonly OpenTick[];
   readonly paused?: boolean | undefined;
   /** The delay by `jitter`, so that other processes can tell whether a tick is late. */
   readonly delayMs?: number | undefined;
-  /** A removed schedule does not run until a process defines it again. Its record stays for as long as the history. */
-  readonly isRemoved?: boolean | undefined;
   /** The process that defined the schedule last; see `processName`. */
   readonly definedBy: string;
   /** When a tick last succeeded. */
   readonly doneMs?: number | undefined;
   /** The holder that made the last step. It triggers the next tick. Other processes do so only if it fails to. */
   readonly by: string;
-  /** When a process with this schedule last changed the state, or when it was removed. */
+  /** When a process with this schedule last changed the state. */
   readonly seenMs: number;
 }
 
@@ -66,6 +64,8 @@ export interface Rules {
   readonly missedMax: number;
   readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
   readonly retries: number;
+  /** The number of reports that the history keeps. */
+  readonly historyMax: number;
   readonly backOffMs: number;
   /** A tick is due this long after its moment. */
   readonly delayMs: number;
@@ -133,18 +133,6 @@ export function resume({ paused: _, ...state }: ScheduleState): ScheduleState {
   return state;
 }
 
-/** Ends a schedule until a process defines it again. Its open ticks are cancelled. */
-export function remove(present: ScheduleState, nowMs: number): Step {
-  const { open, paused: _, nextMs: _nextMs, ...state } = present;
-  const why = 'the schedule was removed';
-  const reports = open.map(
-    ({ atMs, attempts }) => ({ atMs, state: 'cancelled', why, attempts }) as const,
-  );
-  // A clock that was ahead may have decided moments that are still to come.
-  const decidedMs = Math.min(present.decidedMs, nowMs);
-  return { state: { ...state, decidedMs, open: [], seenMs: nowMs, isRemoved: true }, reports };
-}
-
 /**
  * Adds a tick that is due now, also while the schedule is paused. Returns its moment, too. Errors: `invalid-argument`.
  */
@@ -164,19 +152,18 @@ export function openTickNow(
 export function define(
   present: ScheduleState | undefined,
   { cron, timeZone }: Expression,
-  about: { readonly nowMs: number } & Pick<ScheduleState, 'decidedMs' | 'by' | 'definedBy'>,
+  about: { readonly nowMs: number } & Pick<ScheduleState, 'by' | 'definedBy'>,
 ): ScheduleState {
   const { nowMs, by, definedBy } = about;
-  if (present?.cron === cron && present.timeZone === timeZone && !present.isRemoved) {
+  if (present?.cron === cron && present.timeZone === timeZone && present.nextMs !== undefined) {
     return present.definedBy === definedBy ? present : { ...present, definedBy };
   }
   const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
   // `decidedMs` includes the time of the definition, so that other processes notice if this clock was ahead.
-  const decidedMs = Math.max(about.decidedMs, present?.decidedMs ?? 0, isDue ? 0 : nowMs);
+  const decidedMs = Math.max(present?.decidedMs ?? 0, isDue ? 0 : nowMs);
   const nextMs = isDue ? present.nextMs : nextMoment({ cron, timeZone }, decidedMs);
-  const forgottenMs = about.decidedMs || undefined;
   const defined = { cron, timeZone, nextMs, decidedMs, by, definedBy, seenMs: nowMs };
-  return { version: 0, open: [], forgottenMs, ...present, ...defined, isRemoved: undefined };
+  return { version: 0, open: [], ...present, ...defined };
 }
 
 /** While a schedule is paused, a tick starts only if it was requested after the pause began. */
@@ -257,7 +244,7 @@ export function finish(
           paused ? 'paused' : 'the previous tick still ran',
         );
   const { state, reports } = keepNewestWaiting(decided, rules);
-  // The schedule was removed while the attempt ran.
+  // The schedule was removed and defined again while the attempt ran.
   if (!tick) return { state, reports: [...reports, reportOf(attempt, outcome)] };
   const others = state.open.filter((one) => one !== tick);
   if (outcome.state === 'failed' && tick.failures < retries) {
@@ -335,7 +322,7 @@ export function backfill(
 ): { readonly state: ScheduleState; readonly added: readonly number[] } {
   const { open, forgottenMs = 0, nextMs = Number.POSITIVE_INFINITY } = present;
   if (fromMs <= forgottenMs) {
-    const text = `ticks up to ${new Date(forgottenMs).toISOString()} may have run, but their history was removed: begin after it`;
+    const text = `ticks up to ${new Date(forgottenMs).toISOString()} may have run, but their history was removed (see the option historyMax): begin after it`;
     throw invalidArgument(text);
   }
   const lastMs = Math.min(untilMs, about.nowMs, nextMs - 1);

@@ -1,11 +1,12 @@
 /** Reads and changes the records of schedules on the authority. */
-import { type Bytes, text } from '../base/bytes.ts';
+import { type Bytes, equalBytes, text, utf8 } from '../base/bytes.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import type { KeyValue } from '../model/transaction.ts';
-import { parseRecord, retryUntilAnswered } from '../recipes/authority/authority.ts';
+import { parseRecord } from '../recipes/authority/authority.ts';
 import { reservedKey } from '../recipes/authority/keys.ts';
-import { type ClientContext, readWithRetry, withWaitOptions } from '../recipes/call/context.ts';
+import { applyOnce } from '../recipes/call/apply-once.ts';
+import { type ClientContext, readWithRetry } from '../recipes/call/context.ts';
 import type { WaitOptions } from '../recipes/call/interruption.ts';
 import type { Grant } from '../recipes/grant.ts';
 import { type Transaction, transact } from '../recipes/transact.ts';
@@ -29,10 +30,10 @@ import {
   type TickReport,
 } from './state.ts';
 
-const DELETE_BATCH_SIZE = 2_000;
+/** Engines limit the operations of a transaction. After `historyMax` was lowered, each write deletes this many reports. */
+const TRIMMED_MAX = 20;
 
-/** The newest moment that a removed schedule has decided. The keys of a transaction are relative to the namespace. */
-const DECIDED_KEY = reservedKey('', 'schedules', 'decided');
+/** The keys of a transaction are relative to the namespace. */
 const runningKey = (name: string, atMs: number): Bytes =>
   reservedKey('', 'schedule', name, String(atMs));
 /** Periods and ticks have different keys, so a back-filled tick does not overwrite the report of its period. */
@@ -58,6 +59,12 @@ export interface Change {
   readonly started?: OpenTick | undefined;
 }
 
+interface ChangeOptions extends WaitOptions {
+  readonly grant?: Grant;
+  /** Required for a step that adds reports. */
+  readonly historyMax?: number;
+}
+
 /**
  * Changes the state and adds the reports in one transaction. `step` may run again after a conflict. Returns its
  * result with the stored state. With a grant, the error is `grant-lost` if it is no longer held. The loss of its session
@@ -67,43 +74,72 @@ export function changeState(
   context: ClientContext,
   name: string,
   step: (present: ScheduleState | undefined, at: Transaction) => Change | Promise<Change>,
-  { grant, ...options }: WaitOptions & { readonly grant?: Grant } = {},
+  { grant, historyMax, ...options }: ChangeOptions = {},
 ): Promise<Change> {
   const limits = grant ? { ...options, signal: grant.session.signal } : options;
   const work = async (at: Transaction): Promise<Change> => {
     if (grant) at.require(grant);
     const present = await readState(at, name);
     const change = await step(present, at);
-    for (const report of change.reports ?? []) {
-      at.put(reportKey(name, report), JSON.stringify(report));
+    const { reports = [] } = change;
+    for (const report of reports) at.put(reportKey(name, report), JSON.stringify(report));
+    if (!change.state || (change.state === present && reports.length === 0)) return change;
+    let { forgottenMs } = change.state;
+    if (historyMax && reports.length > 0) {
+      const surplus = await findSurplus(context, name, { ...limits, reports, historyMax });
+      forgottenMs = Math.max(forgottenMs ?? 0, await deleteReports(at, surplus)) || undefined;
     }
-    if (!change.state || change.state === present) return change;
-    const state = { ...change.state, version: (present?.version ?? 0) + 1 };
+    // Versions begin at the clock, so that they go on rising when a removed schedule is defined again.
+    const version = (present?.version ?? Math.floor(context.authority.clock.wall())) + 1;
+    const state = { ...change.state, forgottenMs, version };
     at.put(stateKey('', name), JSON.stringify(state));
     return { ...change, state };
   };
   return transact(context, work, limits);
 }
 
-/** Errors: `invalid-argument`. */
-export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
-  if (state && !state.isRemoved) return state;
-  const text = `there is no schedule "${name}" in this namespace: use the namespace of its program (on the command line, --namespace)`;
-  throw invalidArgument(text);
-}
-
-/** Whether a tick is neither open nor in the history, because the authority has lost it in a failover or a restore. */
-export function isTickLost(
+/**
+ * The keys of the oldest reports, which must make room for the new ones. Each new report changes the state, so a
+ * transaction that has read the state commits only if this read was complete.
+ */
+async function findSurplus(
   context: ClientContext,
   name: string,
-  atMs: number,
-  options?: WaitOptions,
-): Promise<boolean> {
-  const check = async (at: Transaction): Promise<boolean> => {
-    const isOpen = (await readState(at, name))?.open.some((tick) => tick.atMs === atMs);
-    return !isOpen && !(await at.get(reportKey(name, { atMs })));
-  };
-  return transact(context, check, options);
+  {
+    reports,
+    historyMax,
+    ...options
+  }: WaitOptions & { readonly reports: readonly TickReport[]; readonly historyMax: number },
+): Promise<Bytes[]> {
+  const { engine, namespace } = context.authority;
+  const range = { ...reportsRange(namespace, name), keysOnly: true };
+  const { kvs } = await readWithRetry(context, () => engine.range(range), options);
+  const added = reports.map((report) => reportKey(name, report));
+  const { length } = utf8(namespace);
+  const older = kvs
+    .map(({ key }) => key.subarray(length))
+    .filter((key) => !added.some((one) => equalBytes(one, key)));
+  const count = Math.max(older.length + added.length - historyMax, 0);
+  return older.slice(0, Math.min(count, TRIMMED_MAX));
+}
+
+/** Returns the newest of these ticks that has started, or 0. Skipped ticks can still be back-filled. */
+async function deleteReports(at: Transaction, keys: readonly Bytes[]): Promise<number> {
+  const stored = await Promise.all(keys.map((key) => at.get(key)));
+  for (const key of keys) at.delete(key);
+  const reports = stored.flatMap((kv) => (kv ? [parseReport(kv)] : []));
+  return reports.findLast(({ state }) => state !== 'skipped')?.atMs ?? 0;
+}
+
+/** Errors: `invalid-argument`. */
+export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
+  if (state) return state;
+  throw noScheduleError(name);
+}
+
+function noScheduleError(name: string): Error {
+  const text = `there is no schedule "${name}" in this namespace: use the namespace of its program (on the command line, --namespace)`;
+  return invalidArgument(text);
 }
 
 /** Adds a tick that is due now, and returns its moment in ms since 1970. */
@@ -210,62 +246,23 @@ export async function deleteRunning(
   return isOwn;
 }
 
-/** The newest moment that a removed schedule has decided. A new schedule begins after it. */
-export async function readDecided(at: Transaction): Promise<number> {
-  const stored = await at.get(DECIDED_KEY);
-  return stored ? Number(text(stored.value)) : 0;
-}
-
-/** Deletes the record of a schedule that was removed before `beforeMs`. */
-export async function deleteRemoved(
+/** Deletes the state and the history. Errors: `invalid-argument`. */
+export async function deleteSchedule(
   context: ClientContext,
   name: string,
-  beforeMs: number,
+  options?: WaitOptions,
 ): Promise<void> {
-  await transact(context, async (at) => {
-    const state = await readState(at, name);
-    if (!state?.isRemoved || state.seenMs >= beforeMs) return;
-    at.put(DECIDED_KEY, String(Math.max(state.decidedMs, await readDecided(at))));
-    at.delete(stateKey('', name));
-  });
-}
-
-/** Removes the reports on ticks before `beforeMs`. First stores their newest moment in the state, as `forgottenMs`. */
-export async function forgetReports(
-  context: ClientContext,
-  name: string,
-  beforeMs: number,
-): Promise<void> {
-  const { engine, namespace } = context.authority;
-  const key = reservedKey(namespace, 'tick', name, '');
-  const end = reservedKey(namespace, 'tick', name, paddedMs(beforeMs));
-  const newest = { sortTarget: 'key', sortOrder: 'descend', limit: 1 } as const;
-  const { kvs } = await readWithRetry(context, () => engine.range({ key, end, ...newest }));
-  const [kv] = kvs;
-  if (!kv) return;
-  const { atMs, untilMs: forgottenMs = atMs } = parseReport(kv);
-  await changeState(context, name, (present) => {
-    if (!present || forgottenMs <= (present.forgottenMs ?? 0)) return {};
-    return { state: { ...present, forgottenMs } };
-  });
-  // Deletes only up to `forgottenMs`, which keeps newer reports that were added meanwhile.
-  const last = reservedKey(namespace, 'tick', name, `${paddedMs(forgottenMs)}~`);
-  await deleteInSteps(context, key, last);
-}
-
-/** Engines limit what one transaction deletes, and a schedule may leave 86,400 reports a day. */
-async function deleteInSteps(context: ClientContext, key: Bytes, end: Bytes): Promise<void> {
-  const { engine } = context.authority;
-  const page = { key, end, keysOnly: true, limit: DELETE_BATCH_SIZE + 1 };
-  for (let hasMore = true; hasMore; ) {
-    const { kvs } = await readWithRetry(context, () => engine.range(page));
-    const next = kvs[DELETE_BATCH_SIZE];
-    const success = [{ type: 'delete', key, end: next?.key ?? end } as const];
-    await withWaitOptions(context, {}, (interruption) =>
-      retryUntilAnswered(context.authority, () => engine.txn({ success }), interruption),
-    );
-    hasMore = next !== undefined;
-  }
+  const { namespace } = context.authority;
+  const key = stateKey(namespace, name);
+  const request = {
+    compare: [{ key, target: 'create', result: '>', value: 0 }],
+    success: [
+      { type: 'delete', key },
+      { type: 'delete', ...reportsRange(namespace, name) },
+    ],
+  } as const;
+  const { applied } = await applyOnce(context, request, options);
+  if (!applied) throw noScheduleError(name);
 }
 
 /** Returns the newest reports first. */
@@ -287,10 +284,10 @@ export function parseReport({ value }: Pick<KeyValue, 'value'>): TickReport {
 
 export async function readSchedules(
   context: ClientContext,
-  { withRemoved = false, ...options }: WaitOptions & { readonly withRemoved?: boolean } = {},
+  options?: WaitOptions,
 ): Promise<StoredSchedule[]> {
   const { engine, namespace } = context.authority;
   const prefix = schedulesPrefix(namespace);
   const { kvs } = await readWithRetry(context, () => engine.range(prefixRange(prefix)), options);
-  return parseSchedules(kvs, namespace, withRemoved);
+  return parseSchedules(kvs, namespace);
 }

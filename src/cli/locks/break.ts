@@ -5,7 +5,7 @@ import type { Client } from '../../client.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Claim } from '../../recipes/line/find-lines.ts';
-import { releaseRequest } from '../../recipes/line/inspect.ts';
+import { releaseRequest, sendRelease } from '../../recipes/line/inspect.ts';
 import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
@@ -64,6 +64,7 @@ async function breakClaim(
   const revision = { minCreateRevision: createRevision, maxCreateRevision: createRevision };
   const { kvs } = await engine.range({ ...prefixRange(prefix), ...revision });
   const why = { reason, by: identity.holder };
-  const { succeeded } = await engine.txn(releaseRequest({ namespace: '' }, prefix, kvs, why));
+  const request = releaseRequest({ namespace: '' }, prefix, kvs, why);
+  const { succeeded } = await sendRelease(request, (one) => engine.txn(one));
   return succeeded && kvs.length > 0;
 }

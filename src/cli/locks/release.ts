@@ -1,5 +1,6 @@
 /** `holdfast release`: releases a lock that `holdfast take` has taken. */
 import { parseArgs } from 'node:util';
+import { parseGrant } from '../../model/grant.ts';
 import { openClient, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
 import type { Command } from '../command.ts';
 
@@ -18,9 +19,8 @@ If the lock was lost or released before, the exit code is 79. To take a lock fro
     const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
     const text = singleArgument(positionals, 'holdfast release GRANT');
     await using hf = await openClient(values);
-    const grant = await hf.resume(text);
-    await grant.release();
-    const { lock, token } = grant;
+    await hf.releaseDetached(text);
+    const { lock, token } = parseGrant(text);
     if (values.json) console.log(JSON.stringify({ lock, token: String(token) }));
     return 0;
   },

@@ -3,6 +3,8 @@
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { isSingle } from '../../model/range.ts';
+import type { TxnRequest } from '../../model/transaction.ts';
+import { type Authority, retryUntilAnswered } from '../authority/authority.ts';
 import { type ApplyRequest, type ApplyResult, applyOnceOnSession } from '../session/apply.ts';
 import { type ClientContext, withSession, withWaitOptions } from './context.ts';
 import type { Interruption, WaitOptions } from './interruption.ts';
@@ -17,8 +19,65 @@ export function applyOnce(
   );
 }
 
-/** Uses the shared session of the client. If that is lost, continues with a new one where this is safe. */
+/** A request that only deletes is applied even if the store is full. */
 export async function applyOnceWithin(
+  context: ClientContext,
+  request: ApplyRequest,
+  interruption: Interruption,
+): Promise<ApplyResult> {
+  try {
+    return await applyOnSharedSession(context, request, interruption);
+  } catch (error) {
+    const isDelete = request.success.every(({ type }) => type === 'delete');
+    if (!isDelete || !HoldfastError.is(error, 'no-space')) throw error;
+    const deleting = deleteWithoutSession(context.authority, request, interruption);
+    if (error.outcome === 'rejected') return await deleting;
+    // A comparison may fail because the first request was applied.
+    const result = await deleting.catch(() => undefined);
+    if (result?.applied) return result;
+    throw error;
+  }
+}
+
+/**
+ * A full store has no room for a session or an attempt key. So this deletes only keys that are unchanged since a
+ * revision, and a late copy cannot delete newer ones.
+ */
+async function deleteWithoutSession(
+  authority: Authority,
+  { compare = [], success, failure = [], readInEra }: ApplyRequest,
+  interruption: Interruption,
+): Promise<ApplyResult> {
+  const send = (txn: TxnRequest) => authority.engine.txn(txn, { readInEra });
+  for (;;) {
+    const read = await retryUntilAnswered(
+      authority,
+      () => send({ compare, failure }),
+      interruption,
+    );
+    if (!read.succeeded) return { applied: false, results: read.results, header: read.header };
+    const isOlder = { target: 'mod', result: '<', value: read.header.revision + 1 } as const;
+    const unchanged = success
+      .filter((one) => one.type === 'delete')
+      .map(({ key, end }) => ({ key, ...(end && { end }), ...isOlder }));
+    let timesSent = 0;
+    const remove = () => {
+      timesSent++;
+      return send({ compare: [...compare, ...unchanged], success });
+    };
+    const { succeeded, header } = await retryUntilAnswered(authority, remove, interruption).catch(
+      (error) => Promise.reject(withOutcome(error, 'unknown')),
+    );
+    if (succeeded) return { applied: true, revision: header.revision, header };
+    if (timesSent > 1) {
+      const text = 'the answer to a delete was lost, and a full store cannot record its outcome';
+      throw new HoldfastError('unavailable', text, { outcome: 'unknown' });
+    }
+  }
+}
+
+/** If the session is lost, continues with a new one where this is safe. */
+async function applyOnSharedSession(
   context: ClientContext,
   request: ApplyRequest,
   interruption: Interruption,

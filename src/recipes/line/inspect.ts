@@ -129,13 +129,34 @@ function noteName({ key, createRevision }: KeyValue): string {
   return `${createRevision}/${crc32c(key).toString(16)}`;
 }
 
+interface ReleaseRequest {
+  readonly compare: readonly Compare[];
+  readonly success: readonly Operation[];
+}
+
+/** Leaves out the note for the holder if the store has no room for it. */
+export async function sendRelease<T>(
+  request: ReleaseRequest,
+  send: (request: ReleaseRequest) => Promise<T>,
+): Promise<T> {
+  try {
+    return await send(request);
+  } catch (error) {
+    if (!HoldfastError.is(error, 'no-space')) throw error;
+    return await send({
+      ...request,
+      success: request.success.filter(({ type }) => type === 'delete'),
+    });
+  }
+}
+
 /** The transaction that deletes all keys of one claim, and tells its holder why. */
 export function releaseRequest(
   { namespace }: Pick<Authority, 'namespace'>,
   prefix: Bytes,
   keys: readonly KeyValue[],
   why: { readonly reason: string; readonly by: string },
-): { readonly compare: readonly Compare[]; readonly success: readonly Operation[] } {
+): ReleaseRequest {
   const notes = keys
     .filter((kv) => kv.lease !== 0n && !isDelayKey(prefix, kv))
     .map((kv): Operation => {
@@ -182,7 +203,9 @@ async function releaseFirst(
   const why = { reason: options.reason, by: options.by ?? identity.holder };
   try {
     const request = releaseRequest(authority, prefix, same, why);
-    const { applied } = await applyOnceWithin(context, request, interruption);
+    const { applied } = await sendRelease(request, (one) =>
+      applyOnceWithin(context, one, interruption),
+    );
     return applied;
   } catch (error) {
     if (HoldfastError.is(error, 'lease-not-found')) return false;
