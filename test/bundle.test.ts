@@ -6,6 +6,7 @@ import { mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { expect, test } from 'vitest';
+import { locate } from '../scripts/packages.mjs';
 import { freshDirectory } from './servers/daemon.ts';
 
 const PROGRAM = `
@@ -33,7 +34,8 @@ function bundled(directory: string, format: (typeof FORMATS)[number], contents: 
     logLevel: 'error',
     stdin: { contents, resolveDir: directory, loader: 'ts' },
   });
-  return () => spawnSync(process.execPath, [outfile], { cwd: directory, encoding: 'utf8' });
+  return (runtime = process.execPath, ...args: string[]) =>
+    spawnSync(runtime, [...args, outfile], { cwd: directory, encoding: 'utf8' });
 }
 
 test.each(FORMATS)('a bundle of format %s takes a lock in a directory', (format) => {
@@ -50,3 +52,19 @@ test.each(FORMATS)('a command in a bundle of format %s needs the package beside 
   symlinkSync(join(import.meta.dirname, '..'), join(directory, 'node_modules/holdfast'));
   expect(run()).toMatchObject({ status: 0, stderr: '' });
 });
+
+test.skipIf(!locate('deno'))(
+  'Deno and Node.js use one directory in turn',
+  () => {
+    const run = bundled(freshDirectory('bundle'), 'esm', PROGRAM);
+    const runDeno = () => run(locate('deno')!, 'run', '--quiet', '--allow-all');
+    let last = 0n;
+    for (const { stdout, stderr } of [run(), runDeno(), runDeno(), run()]) {
+      expect(stderr).toBe('');
+      const token = BigInt(stdout.replace('held', ''));
+      expect(token).toBeGreaterThan(last);
+      last = token;
+    }
+  },
+  120_000,
+);

@@ -71,7 +71,7 @@ export function isOriginal(directory: string): boolean {
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
   withFile(join(directory, ERA_FILE), 'r+', (fd) => {
-    writeSync(fd, inodeLine(directory), LINES * LINE_LENGTH);
+    writeAt(fd, inodeLine(directory), LINES * LINE_LENGTH);
     fdatasyncSync(fd);
   });
 }
@@ -148,7 +148,7 @@ export function raiseEraFile(
     if (!create(directory, term, line, at)) raiseEraFile(directory, term, reached, { sync });
   } else if (line !== formatLine(known)) {
     withFile(join(directory, ERA_FILE), 'r+', (fd) => {
-      writeSync(fd, line, at);
+      writeAt(fd, line, at);
       if (sync) fdatasyncSync(fd);
     });
   }
@@ -179,7 +179,7 @@ function create(directory: string, term: number, line: string, at: number): bool
   const draft = join(directory, `draft-${ERA_FILE}-${term}`);
   withFile(draft, 'w', (fd) => {
     setPermissions(fd, directory);
-    writeSync(fd, text, 0);
+    writeAt(fd, text, 0);
     fdatasyncSync(fd);
   });
   try {
@@ -192,4 +192,10 @@ function create(directory: string, term: number, line: string, at: number): bool
   }
   syncDirectorySync(directory);
   return true;
+}
+
+/** Writes bytes, because Deno ignores the position if it is given a string. */
+function writeAt(fd: number, text: string, position: number): void {
+  const bytes = Buffer.from(text);
+  writeSync(fd, bytes, 0, bytes.length, position);
 }
