@@ -20,7 +20,7 @@ const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
 };
 
 /**
- * Opens the engine of a URL: `file:./path` or a plain path, `memory:`, `etcd://a:2379,b:2379`,
+ * Opens the engine of a URL: `file:./path` or `./path`, `memory:`, `etcd://a:2379,b:2379`,
  * `postgres://…`.
  */
 export async function openEngine(

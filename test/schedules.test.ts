@@ -91,7 +91,7 @@ test('the example of docs/schedules.md runs a tick, and `holdfast cron` shows an
 
 /** Starts `holdfast cron` with schedules. It works in the directory, and runs until it is stopped. */
 async function startCron(...args: string[]): Promise<ChildProcess> {
-  const program = spawn(process.execPath, [MAIN, 'cron', '--url', 'locks', ...args], {
+  const program = spawn(process.execPath, [MAIN, 'cron', '--url', './locks', ...args], {
     cwd: directory,
     stdio: ['ignore', 'ignore', 'pipe'],
   });
@@ -160,7 +160,7 @@ test('a second `holdfast cron` announces no tick while the first one runs for lo
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const line = ['* * * * * *', '--name', 'j', '--', 'sleep', '600'];
   const start = () =>
-    spawn(process.execPath, [MAIN, 'cron', '--url', 'locks', ...line], { cwd: directory });
+    spawn(process.execPath, [MAIN, 'cron', '--url', './locks', ...line], { cwd: directory });
   programs.push(start());
   await expect.poll(() => cron('ls').catch(String), { timeout: 30_000 }).toMatch(/^j +running/);
   await pause(1_100);

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { pathOf } from './directory-url.ts';
 
 test.each([
-  ['locks', resolve('locks')],
+  ['../locks', resolve('../locks')],
   ['file:./locks', resolve('locks')],
   ['./localhost', resolve('localhost')],
   ['file:/var/locks', '/var/locks'],
@@ -19,6 +19,9 @@ test.each([
   ['file://host/locks', 'names no directory'],
   ['file:///var/locks?a', 'write %3F for ?'],
   [':memory:', 'write memory:'],
+  ['db.internal', 'or ./db.internal for a directory'],
+  ['DATABASE_URL', 'has no scheme'],
+  ['db.internal/shop', 'has no scheme'],
   ['localhost', 'write etcd://localhost'],
   ['10.0.0.1', 'write etcd://10.0.0.1'],
 ])('"%s" is refused with advice', (url, advice) => {

@@ -1,35 +1,12 @@
-/** The directory that a URL names: `file:./path`, `file:/path`, `file:///path`, or a plain path. */
-import { resolve } from 'node:path';
+/** The directory that a URL names: `file:./path`, `file:/path`, `file:///path`, `./path`, `../path` or an absolute path. */
+import { isAbsolute, resolve } from 'node:path';
 import { toPath } from '../base/node/directories.ts';
 import { invalidArgument } from '../model/errors.ts';
 
-const SERVER_ADDRESS = /^([^/\\]+:\d+|localhost|\d+(\.\d+){3})$/;
-/** A variable without a value, a connection string of PostgreSQL, or a scheme without its colon. */
-const MISTAKEN_SETTING = /^(undefined$|null$|\$|\w+=|\w+\/\/)/;
-
 export function pathOf(url: string): string {
-  if (SERVER_ADDRESS.test(url)) {
-    throw invalidArgument(
-      `${url} looks like the address of a server; write etcd://${url}, or ./${url} for a directory`,
-    );
-  }
-  // Treated as a path, such a URL would give each machine its own store. The message omits the URL, because
-  // it may contain a password.
-  if (!/^file:/i.test(url) && /^["'\s]|:\/\//.test(url)) {
-    throw invalidArgument(
-      'the URL of the authority begins with a quote, a space or other text before its scheme: remove it',
-    );
-  }
-  if (MISTAKEN_SETTING.test(url)) {
-    throw invalidArgument(
-      'the URL of the authority has no scheme, or is a variable that was not replaced: write postgres://…, etcd://…, or ./path for a directory',
-    );
-  }
-  if (url === ':memory:') {
-    throw invalidArgument('for a store in memory, write memory:');
-  }
-  if (url.startsWith('~')) {
-    throw invalidArgument(`only a shell replaces the ~ in ${url}; write the whole path`);
+  // Treated as a path, a host name or a mistaken setting would give each machine its own locks.
+  if (!/^(file:|\.\.?([/\\]|$))/i.test(url) && !isAbsolute(url)) {
+    throw invalidArgument(adviceFor(url));
   }
   let path = '';
   let why = 'write file:./path';
@@ -42,4 +19,14 @@ export function pathOf(url: string): string {
     throw invalidArgument(`${url} names no directory: ${why}`);
   }
   return resolve(path);
+}
+
+function adviceFor(url: string): string {
+  if (url === ':memory:') return 'for a store in memory, write memory:';
+  if (url.startsWith('~')) return `only a shell replaces the ~ in ${url}; write the whole path`;
+  if (/^[\w.-]+(:\d+)?$/.test(url)) {
+    return `${url} has no scheme: write etcd://${url} or postgres://${url} for a server, or ./${url} for a directory`;
+  }
+  // Omits the text, because it may contain a password.
+  return 'the URL has no scheme, or a quote or other text before its scheme: write file:./path or ./path for a directory, or postgres://… or etcd://…';
 }
