@@ -278,12 +278,12 @@ describe('a client', () => {
     ).toBe(true);
   });
 
-  /** Two holders, two waiters for each, and 5 s. */
-  async function waitLong(options: ClientOptions): Promise<void> {
+  /** Two holders, two waiters for each, and 15 s. */
+  async function waitLong(options: ClientOptions, Class = Client): Promise<void> {
     const clock = new ManualClock();
-    const hf = new Client(
+    const hf = new Class(
       await openMemoryEngine({ clock }),
-      { clock, holder: 'h', ...options },
+      { clock, holder: 'h', ttl: '5m', ...options },
       { ownsEngine: true },
     );
     await hf.lock('a').acquire();
@@ -294,17 +294,21 @@ describe('a client', () => {
       (await hf.lock('a').inspect()).waiters.length === 2 &&
       (await hf.engine.range(prefixRange(utf8('e/')))).count === 3;
     await eventually(isWaiting, 'the waiters');
-    for (let second = 0; second < 5; second++) {
+    for (let second = 0; second < 15; second++) {
       clock.advance(1_000);
       await hf.engine.range(ALL);
     }
     await hf.close();
   }
 
-  it('warns once of a long wait if it has no log, and not of candidates', async () => {
+  it('warns once for all clients without a log of a long wait, and not of candidates', async () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
     onTestFinished(() => warn.mockRestore());
-    await waitLong({});
+    // An earlier test may have caused the one warning of this process.
+    vi.resetModules();
+    const fresh = await import('../client.ts');
+    await waitLong({}, fresh.Client);
+    await waitLong({}, fresh.Client);
     const text = expect.stringMatching(/^waiting for "a", behind h since/);
     expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
   });
@@ -323,9 +327,10 @@ describe('a client', () => {
     expect(clock.pending).toBe(timers);
   });
 
-  it('logs which candidate is before the own one', async () => {
+  it('logs each wait once, and which candidate is before the own one', async () => {
     const lines: string[] = [];
     await waitLong({ log: (_level, message) => lines.push(message) });
+    expect(lines.filter((line) => line.startsWith('waiting for'))).toHaveLength(4);
     expect(lines).toContainEqual(expect.stringMatching(/^waiting for "e", behind h since/));
   });
 

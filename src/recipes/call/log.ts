@@ -15,13 +15,15 @@ export type LevelLogger = Readonly<
 /** Shorter waits are not logged. A wait this long is reported even if the client has no log; see `warnOnce`. */
 export const LONG_WAIT_MS = 2_000;
 
+/** Shared by all clients, because a program may open one for each task. */
+let hasWarned = false;
+
 /**
  * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
  * authority would otherwise look like a program that hangs. It also warns about each error of a schedule or a leader,
  * since no call returns these errors, and when another store has replaced the authority.
  */
 function warnOnce(): Log {
-  let hasWarned = false;
   let replacedMessage: string | undefined;
   return (level, message, { waitedMs, isStandby, schedule, election, error }) => {
     if (HoldfastError.is(error, 'era-regressed')) {

@@ -3,9 +3,6 @@ import { LONG_WAIT_MS } from '../call/log.ts';
 import type { Session } from '../session/session.ts';
 import { type ClaimRecord, describeClaim } from './claim.ts';
 
-/** When a wait is logged for the second time, and how often after that. */
-const SECOND_REPORT_MS = 10_000;
-const REPORT_EVERY_MS = 60_000;
 /**
  * A hint for a wait behind a claim of the same process. Two of its tasks may wait for each other for ever, or one task
  * for itself. The claim may also belong to a lost session, most often because of a lock-delay.
@@ -21,13 +18,12 @@ interface Wait {
   readonly isStandby?: boolean;
 }
 
-/** Logs until the returned function is called. */
+/** Logs a long wait once. Call the returned function when the wait ends. */
 export function logWait(session: Session, { name, predecessor, isStandby }: Wait): () => void {
   const { identity, log } = session;
   const { clock } = session.authority;
   const sinceMs = clock.now();
   let isOver = false;
-  let cancel = (): void => {};
   const report = async (): Promise<void> => {
     const claim = await predecessor();
     if (isOver) return;
@@ -39,13 +35,7 @@ export function logWait(session: Session, { name, predecessor, isStandby }: Wait
     const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };
     log('info', `waiting for "${name}"${behind}${isStandby ? '' : own}`, fields);
   };
-  const next = (atMs: number): void => {
-    cancel = clock.wakeAt(atMs, () => {
-      next(atMs < sinceMs + SECOND_REPORT_MS ? sinceMs + SECOND_REPORT_MS : atMs + REPORT_EVERY_MS);
-      report().catch(() => {});
-    });
-  };
-  next(sinceMs + LONG_WAIT_MS);
+  const cancel = clock.wakeAt(sinceMs + LONG_WAIT_MS, () => void report().catch(() => {}));
   return () => {
     isOver = true;
     cancel();
