@@ -105,8 +105,8 @@ describe('AWS Signature Version 4', () => {
     expect(Object.fromEntries(sent[0]!.headers)).toMatchObject({
       'x-amz-security-token': 'session-1',
       authorization:
-        'AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request,' +
-        'SignedHeaders=host;if-none-match;x-amz-content-sha256;x-amz-date;x-amz-security-token,' +
+        'AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request, ' +
+        'SignedHeaders=host;if-none-match;x-amz-content-sha256;x-amz-date;x-amz-security-token, ' +
         'Signature=8cf6ccf1905d16f59e26e429fe07c43bc720e78425cb64e0db83a9c9de4d6067',
     });
   });

@@ -2,7 +2,7 @@
  * A minimal client for S3-like stores, which uses `fetch`, and AWS Signature Version 4 for stores that need it.
  * Any other function that signs requests can be used instead.
  */
-import { createHash, createHmac } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -12,7 +12,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 export interface ObjectStoreOptions {
   /** The address of the bucket: `https://s3.eu-central-1.amazonaws.com/bucket`. */
   readonly url: string;
-  /** Signs a request. `sign` of `aws4fetch` can be used. */
+  /** Signs a request. See `awsSigner`. */
   readonly sign?: ((request: Request) => Request | Promise<Request>) | undefined;
   readonly fetch?: ((request: Request) => Promise<Response>) | undefined;
   /** The timeout of a request, plus 10 s per MB. Failed writes are retried for twice this time. @default 30,000 */
@@ -208,53 +208,23 @@ export function awsSigner(credentials: AwsCredentials): (request: Request) => Pr
   }
   const clock = credentials.clock ?? systemClock;
   return async (request) => {
-    const body = request.body ? Buffer.from(await request.clone().arrayBuffer()) : undefined;
-    const timestamp = new Date(clock.wall()).toISOString().replace(/[-:]|\.\d{3}/g, '');
-    const url = new URL(request.url);
+    const { AwsV4Signer } = await import('aws4fetch');
+    const body = new Uint8Array(await request.clone().arrayBuffer());
     const headers = new Headers(request.headers);
-    headers.set('x-amz-date', timestamp);
-    headers.set('x-amz-content-sha256', sha256(body ?? ''));
-    if (sessionToken) headers.set('x-amz-security-token', sessionToken);
-    // `host` is signed but not set here, because `fetch` adds it.
-    const signed = new Map([['host', url.host]]);
-    for (const [name, value] of headers) {
-      if (name !== 'content-type') signed.set(name, value.trim());
-    }
-    const names = [...signed.keys()].sort();
-    const canonical = [
-      request.method,
-      fullyEncoded(url.pathname),
-      [...url.searchParams]
-        .map((pair) => pair.map((text) => fullyEncoded(encodeURIComponent(text))).join('='))
-        .sort()
-        .join('&'),
-      ...names.map((name) => `${name}:${signed.get(name)}`),
-      '',
-      names.join(';'),
-      headers.get('x-amz-content-sha256'),
-    ].join('\n');
-    const scope = `${timestamp.slice(0, 8)}/${region}/s3/aws4_request`;
-    let key: Buffer | string = `AWS4${secretAccessKey}`;
-    for (const part of scope.split('/')) key = hmac(key, part);
-    const text = ['AWS4-HMAC-SHA256', timestamp, scope, sha256(canonical)].join('\n');
-    headers.set(
-      'authorization',
-      `AWS4-HMAC-SHA256 Credential=${accessKeyId}/${scope},SignedHeaders=${names.join(';')},` +
-        `Signature=${hmac(key, text).toString('hex')}`,
-    );
-    return new Request(request, { headers, ...(body ? { body } : {}) });
+    // Without this header, the signature would not cover the body.
+    headers.set('x-amz-content-sha256', createHash('sha256').update(body).digest('hex'));
+    const signer = new AwsV4Signer({
+      accessKeyId,
+      secretAccessKey,
+      region,
+      ...(sessionToken && { sessionToken }),
+      service: 's3',
+      method: request.method,
+      url: request.url,
+      headers,
+      allHeaders: true,
+      datetime: new Date(clock.wall()).toISOString().replace(/[-:]|\.\d{3}/g, ''),
+    });
+    return new Request(request, { headers: (await signer.sign()).headers });
   };
-}
-
-/** AWS also encodes these characters in the signed text, although a URL may contain them as they are. */
-function fullyEncoded(text: string): string {
-  return text.replace(/[!'()*]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`);
-}
-
-function sha256(data: string | Buffer): string {
-  return createHash('sha256').update(data).digest('hex');
-}
-
-function hmac(key: Buffer | string, text: string): Buffer {
-  return createHmac('sha256', key).update(text).digest();
 }
