@@ -79,10 +79,11 @@ if (isWorker) {
       const token = String(leadership.token);
       const before = await list.read();
       leadership.ensureHeld();
+      // Made before the pause, like a request that is already on its way. Only the mark in the store can refuse it.
+      const grant = String(leadership);
       if (pauses) pause({ token });
       const verdict = await outcomeOf(() =>
-        // As text. The guard refuses a lost leadership object by itself, without asking the store.
-        list.write(String(leadership), `${before}[an order through ${name}]`),
+        list.write(grant, `${before}[an order through ${name}]`),
       );
       await leadership.release();
       return { token, verdict };

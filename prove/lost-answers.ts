@@ -1,7 +1,8 @@
 /**
  * Breaks the connection at each request of a sequence in turn, after the commit and before the
- * answer. Every recipe must give the same result as without the fault: tokens that rise, the same values, and no
- * additional commit. Two changes may share a commit that were apart without the fault, so tokens may be lower.
+ * answer. Every recipe must give the same result as without the fault: tokens that rise, the same values, and the
+ * same changes of keys. Commits are not counted: after a lost answer a claim needs up to two more, to cancel the copies of
+ * its request and to confirm that it holds.
  *
  * The control retries like a naive client.
  */
@@ -87,7 +88,13 @@ async function outcome(
   const connection = new Connection(loss);
   const clients = ['a', 'b'].map((holder, i) => {
     const line = wrap(behindConnection(engine, connection), clock as never);
-    return new Client(line, { clock, random: seededRandom(i + 7), ttl: 600_000, holder });
+    return new Client(line, {
+      clock,
+      random: seededRandom(i + 7),
+      ttl: 600_000,
+      holder,
+      log: () => {},
+    });
   });
   let done = false;
   const seen: Record<string, string> = {};
@@ -105,14 +112,34 @@ async function outcome(
   }
   if (done) await work;
   else seen.failed = 'the sequence did not finish';
-  const { kvs, header } = await engine.range({ ...fromKey(utf8('\0')), keysOnly: true });
-  seen.commits = String(header.revision);
+  const { kvs } = await engine.range({ ...fromKey(utf8('\0')), keysOnly: true });
+  Object.assign(seen, await countChanges(engine));
   seen.keys = kvs
     .map(({ key }) => text(key))
     .filter((key) => !key.includes('/attempt/') && !key.endsWith('/authority'))
     .join(' ');
   await engine.close();
   return { seen, requests: connection.requests };
+}
+
+/** Counts how often keys were created, changed and deleted in the whole history. */
+async function countChanges(engine: Engine): Promise<Outcome> {
+  const { header } = await engine.txn({ success: [{ type: 'put', key: utf8('end') }] });
+  const counts = { created: 0, changed: 0, deleted: 0 };
+  for await (const { events } of engine.watch({ ...fromKey(utf8('\0')), startRevision: 1 })) {
+    for (const { type, kv } of events) {
+      const key = text(kv.key);
+      if (key.includes('/attempt/')) continue;
+      const isConfirmation = kv.version === 2 && /^(lock|x|y|rw)\b/.test(key);
+      if (type === 'delete') counts.deleted++;
+      else if (kv.version === 1) counts.created++;
+      else if (!isConfirmation) counts.changed++;
+    }
+    if (events.at(-1)?.kv.modRevision === header.revision) break;
+  }
+  return Object.fromEntries(
+    Object.entries(counts).map(([how, count]) => [`keys ${how}`, String(count)]),
+  );
 }
 
 async function sequence(
@@ -181,7 +208,6 @@ function differences(wanted: Outcome, seen: Outcome): string[] {
   const names = new Set([...Object.keys(wanted), ...Object.keys(seen)]);
   return [...names]
     .filter((name) => wanted[name] !== seen[name])
-    .filter((name) => name !== 'commits' || Number(seen[name]) > Number(wanted[name]))
     .map((name) => `${name}: ${seen[name]} instead of ${wanted[name]}`);
 }
 

@@ -23,21 +23,39 @@ const PACKAGES: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 };
 
 export const experiment: Experiment = {
-  about: 'a crash at every step: the mark is never behind the data: --guard NAME (default file)',
+  about: 'a crash at every step: the mark is never behind the data: --guard NAME (default all)',
   async run(context: Context): Promise<Report> {
-    const guard = (context.options.guard ?? 'file') as GuardName;
-    if (!GUARDS.includes(guard)) throw new Error(`--guard is one of ${GUARDS.join(', ')}`);
-    const lacking = install({ ...PACKAGES[guard] });
+    const guards = GUARDS.filter((name) => (context.options.guard ?? name) === name);
+    if (guards.length === 0) throw new Error(`--guard is one of ${GUARDS.join(', ')}`);
+    const lacking = guards.flatMap((guard) => install({ ...PACKAGES[guard] }));
     if (lacking.length > 0) throw new Error(`not installed: ${lacking.join(', ')}`);
-    const guarded = verdict(context, await crashes(context, guard, true));
-    context.log('control, the mark raised after the effect:');
-    const control = verdict(context, await crashes(context, guard, false));
-    const broke = control['mark behind the data'] > 0 && control['stale token passed'] > 0;
-    const held = guarded['mark behind the data'] === 0 && guarded['stale token passed'] === 0;
+    const guarded: Aftermath[][] = [];
+    const controls: Aftermath[][] = [];
+    for (const guard of guards) {
+      guarded.push(logged(context, guard, await crashes(context, guard, true)));
+      controls.push(
+        logged(
+          context,
+          'control, the mark raised after the effect',
+          await crashes(context, guard, false),
+        ),
+      );
+    }
+    const broke = controls
+      .map(verdict)
+      .every((one) => one['mark behind the data'] > 0 && one['stale token passed'] > 0);
+    const held = guarded
+      .map(verdict)
+      .every(
+        (one) =>
+          one['mark behind the data'] === 0 &&
+          one['stale token passed'] === 0 &&
+          one['effects seen after a crash'] > 0,
+      );
     return {
-      ok: held && broke && guarded['effects seen after a crash'] > 0,
-      results: { guard, ...guarded },
-      control: { broke, ...control },
+      ok: held && broke,
+      results: { guards: guards.join(', '), ...verdict(guarded.flat()) },
+      control: { broke, ...verdict(controls.flat()) },
     };
   },
 };
@@ -47,12 +65,17 @@ type Verdict = Record<
   number
 >;
 
-function verdict(context: Context, aftermath: readonly Aftermath[]): Verdict {
+function logged(context: Context, title: string, aftermath: readonly Aftermath[]): Aftermath[] {
+  context.log(`${title}:`);
   for (const { step, data, mark, stalePassed } of aftermath) {
     context.log(
       `  ${step.padEnd(18)} data ${data}, mark ${mark}, older token ${stalePassed ? 'PASSED' : 'refused'}`,
     );
   }
+  return [...aftermath];
+}
+
+function verdict(aftermath: readonly Aftermath[]): Verdict {
   const count = (which: (each: Aftermath) => boolean): number => aftermath.filter(which).length;
   return {
     crashes: aftermath.length,
@@ -73,7 +96,7 @@ async function crashes(
   const local = guarded ? LOCAL[guard]! : naive;
   const aftermath: Aftermath[] = [];
   for (const step of local.steps) {
-    const directory = join(scratch, `${name}-${step}`);
+    const directory = join(scratch, `${guard}-${name}-${step}`);
     mkdirSync(directory);
     aftermath.push(await crashAt(name, local, directory, step));
   }

@@ -22,6 +22,14 @@ describe('an example succeeds with the guard and fails without', () => {
     expect(control).toEqual({ 'updates lost': 1, 'late writes refused': 0 });
   }, 120_000);
 
+  test('a former leader writes once more: no confirmed order is lost', async () => {
+    expect(await outcome('single-leader-writes')).toEqual({
+      ok: true,
+      results: { 'confirmed orders lost': 0, 'late writes refused': 1 },
+      control: { 'confirmed orders lost': 1, 'late writes refused': 0 },
+    });
+  }, 120_000);
+
   test('two gates and lost answers: each ticket lets one person in', async () => {
     const { ok, results, control } = await outcome('ticket-gates');
     expect({ ok, results }).toEqual({
