@@ -78,9 +78,9 @@ test('a late copy of a delete on a full store leaves a newer claim', async () =>
   const { hf } = await fill();
   const sent: TxnRequest[] = [];
   const recording = new EngineWrapper(hf.engine);
-  recording.txn = (request) => {
+  recording.txn = async (request) => {
     sent.push(request);
-    return hf.engine.txn(request);
+    return await hf.engine.txn(request);
   };
   await using late = await connect(recording);
   await late.once('name').release('ada');

@@ -109,7 +109,7 @@ async function withDetached<T>(
 ): Promise<T> {
   const detached = parseDetached(text);
   const { namespace } = context.authority;
-  const { lock, name, authorityName } = detached;
+  const { lock, name } = detached;
   if (lock !== namespace + name) {
     const message = `the lock "${lock}" is not "${name}" in the namespace "${namespace}" of this client`;
     throw new HoldfastError('wrong-lock', message);

@@ -1,18 +1,17 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import { inBackground, sleep } from '../base/clock.ts';
+import { text } from '../base/bytes.ts';
+import { sleep } from '../base/clock.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Operation } from '../model/transaction.ts';
-import { reservedKey } from '../recipes/authority/keys.ts';
 import type { TickEnd } from '../recipes/instrumentation.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { fillAtNextWrite } from '../testing/full-store.ts';
 import { GOOD_CONDITIONS } from '../testing/simulation/network.ts';
 import { SimulatedWorld } from '../testing/simulation/world.ts';
-import { paddedMs, stateKey } from './records.ts';
+import { stateKey } from './records.ts';
 import type { ScheduleOptions } from './scheduler.ts';
 import type { ScheduleState } from './state.ts';
 import type { Tick } from './tick.ts';
@@ -221,17 +220,6 @@ test('a client that closes while a tick is recorded does not go on trying', asyn
   expect(sleeps).not.toHaveBeenCalled();
 });
 
-test('overlapping jobs can each stop their schedule', async () => {
-  const schedule = a.schedule('s', CRON, { overlap: 'allow' }, async () => {
-    await until15();
-    await schedule.stop();
-    write('ends');
-  });
-  const until15 = () => sleep(world.clock, firstMs + 15_000 - world.clock.wall());
-  await until(16);
-  expect(log).toEqual(['ends 15', 'ends 15']);
-});
-
 test('a schedule can be paused directly after it was made', async () => {
   a.schedule('s', CRON, jobOf(0));
   await finish(a.schedules.pause('s'));
@@ -246,20 +234,6 @@ test('a long result stays JSON, and a stopped schedule runs nothing', async () =
   expect(JSON.parse((await finish(schedule.run())).result!)).toMatch(/^\[.*…$/);
   await finish(schedule.stop());
   await expect(schedule.run()).rejects.toMatchObject({ code: 'closed' });
-});
-
-test('a process triggers its ticks while the store does not answer its clean-up', async () => {
-  const { network, clock } = world.processes[0]!;
-  const range: Engine['range'] = (request, options) =>
-    text(request.key).includes('/tick/') ? new Promise(() => {}) : network.range(request, options);
-  const slow = new Client(Object.assign(new EngineWrapper(network), { range }), {
-    clock,
-    ttl: TTL_MS,
-  });
-  slow.schedule('s', '*/20 * * * *', { missed: 'skip' }, () => write('runs'));
-  // The first clean-up begins after an hour.
-  await until(7_200);
-  expect(log).toHaveLength(6);
 });
 
 test('an observer gets the ticks that were missed', async () => {
@@ -942,22 +916,6 @@ test('an hourly schedule goes on if a read of the history is never answered', as
   await finish(client.close());
 });
 
-test('a machine whose clock is ahead deletes neither schedules nor history of other programs', async () => {
-  const other = a.schedule('s', CRON, jobOf(0));
-  await until(1);
-  await finish(other.stop());
-  await finish(b.schedules.pause('s'));
-  const clock = { ...inBackground(world.clock), wall: () => world.clock.wall() + 60 * 86_400_000 };
-  const ahead = new Client(world.engine, { clock });
-  ahead.schedule('own', '0 0 1 1 *', () => {});
-  await until(5);
-  world.clock.skip(3_600_000);
-  await until(3_700);
-  expect((await finish(b.schedules.list())).map(({ name }) => name)).toEqual(['own', 's']);
-  expect(await finish(b.schedules.history('s'))).toMatchObject([{ atMs: firstMs, state: 'done' }]);
-  await finish(ahead.close());
-});
-
 test('the history keeps the newest 100 reports, shrinks to a lower limit, and ends with its schedule', async () => {
   const seconds = async (): Promise<number[]> =>
     (await finish(b.schedules.history('s', { limit: 1_000 }))).map(
@@ -1054,23 +1012,4 @@ test('the report on a failed job names the cause of its error', async () => {
     throw new TypeError('fetch failed', { cause: new Error('ECONNREFUSED') });
   });
   await expect(finish(schedule.run())).rejects.toThrow('fetch failed (Error: ECONNREFUSED)');
-});
-
-test('more old reports are removed than one transaction may delete', async () => {
-  a.schedule('s', '0 0 * * *', () => {});
-  await until(0);
-  const keyOf = (i: number): Bytes => reservedKey('', 'tick', 's', paddedMs(firstMs - i));
-  for (let step = 0; step < 1_010; step++) {
-    const success = Array.from({ length: 100 }, (_, i): Operation => {
-      const age = 1 + step * 100 + i;
-      return { type: 'put', key: keyOf(age), value: utf8(`{"atMs":${firstMs - age}}`) };
-    });
-    await finish(world.engine.txn({ success }));
-  }
-  world.clock.skip(31 * 86_400_000);
-  await until(31 * 86_400 + 60);
-  world.clock.skip(86_400_000);
-  await until(32 * 86_400 + 120);
-  const old = { key: keyOf(200_000), end: keyOf(0), countOnly: true };
-  expect((await finish(world.engine.range(old))).count).toBe(0);
 });

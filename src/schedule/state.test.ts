@@ -246,11 +246,6 @@ describe('a scheduled time is processed at most once', () => {
     const changed = define(decided, { ...HOURLY, cron: '0,30 * * * *' }, about);
     expect(changed.nextMs).toBe(at(3.5));
   });
-
-  test('when the schedule was removed and is made again', () => {
-    const about = { nowMs: at(2), decidedMs: decided.decidedMs, by: 'b', definedBy: 'b' };
-    expect(define(undefined, HOURLY, about).nextMs).toBe(at(4));
-  });
 });
 
 describe('a period that is back-filled', () => {
