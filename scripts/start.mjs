@@ -12,4 +12,5 @@ if (error !== undefined)
   console.error(`starting without the web console, whose build failed: ${error}`);
 const args = process.argv.slice(2);
 if (args.length === 0) console.error('for a demonstration, run: npm start -- demo');
-process.exitCode = await runSource('src/cli/main.ts', args.length > 0 ? args : ['serve']);
+const isNamed = /^\w/.test(args[0] ?? '');
+process.exitCode = await runSource('src/cli/main.ts', isNamed ? args : ['serve', ...args]);

@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { MAIN } from './servers/holdfast.ts';
+import { SOURCE_FLAGS } from '../scripts/source.mjs';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
@@ -17,7 +17,9 @@ const blocks = (language: string): string[] =>
 const [agent = '', start = ''] = blocks('sh');
 const EDIT = 'sleep 1 # the edit takes a moment';
 const RETRY = 'sleep 1 # goes on with other work';
-const HOOK = `'${process.execPath}' '${MAIN}' agent-hook`;
+const HOOK = [process.execPath, ...SOURCE_FLAGS, resolve('examples/agent-hook/agent-hook.mjs')]
+  .map((word) => `'${word}'`)
+  .join(' ');
 
 let directory = '';
 beforeEach(() => {
@@ -53,5 +55,7 @@ test('the configuration calls the hook before each edit, and at the end', () => 
   };
   expect(Object.keys(hooks)).toEqual(['PreToolUse', 'SubagentStop', 'SessionEnd']);
   const commands = Object.values(hooks).flatMap((groups) => groups.flatMap((group) => group.hooks));
-  expect(new Set(commands.map(({ command }) => command))).toEqual(new Set(['holdfast agent-hook']));
+  expect(new Set(commands.map(({ command }) => command))).toEqual(
+    new Set(['node /srv/shop/agent-hook.mjs']),
+  );
 });

@@ -1,12 +1,13 @@
 /** Runs the examples in the help of each command. Most run in this process, because many processes would take long. */
 import { execFile } from 'node:child_process';
-import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Command } from '../src/cli/command.ts';
+import { loadProgram } from '../src/cli/program.ts';
 import { type Client, connect } from '../src/client.ts';
 import { eventually } from '../src/testing/waiting.ts';
 import { MAIN, type Serving, serving } from './servers/holdfast.ts';
@@ -15,7 +16,7 @@ import { MAIN, type Serving, serving } from './servers/holdfast.ts';
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
 /** They run until they are stopped, or need what only their own tests have. */
-const TESTED_ELSEWHERE = ['serve', 'demo', 'guard', 'witness', 'watch', 'agent-hook'];
+const TESTED_ELSEWHERE = ['serve', 'demo', 'guard', 'witness', 'watch'];
 /** They start processes. */
 const IN_A_SHELL = ['run', 'lead'];
 
@@ -49,20 +50,13 @@ let home = '';
 let server: Serving;
 let program: Client;
 const cwd = process.cwd();
-/** Those in `main.ts` that users see. */
-const commands: Record<string, () => Promise<{ readonly command: Command }>> = {};
+let cli: Command;
 const usages = new Map<string, string>();
 
 beforeAll(async () => {
-  const list = readFileSync('src/cli/main.ts', 'utf8');
-  for (const [, name = '', file = ''] of list.matchAll(
-    /^ {2}'?([\w-]+)'?: .*import\('(.*?)'\)/gm,
-  )) {
-    const { command } = (await import(join(cwd, 'src/cli', file))) as { readonly command: Command };
-    if (!command.about) continue;
-    commands[name] = async () => ({ command });
-    usages.set(name, command.usage);
-  }
+  cli = await loadProgram();
+  // The examples of `break` release a lock that those of `token` take, so the order of the help matters.
+  for (const command of cli.commands) usages.set(command.name(), helpOf(command));
   home = mkdtempSync(join(tmpdir(), 'holdfast-help-'));
   const holdfast = `exec '${process.execPath}' '${MAIN}' "$@"`;
   const scripts = { holdfast, 'job.sh': '', 'serve-gateway.sh': '', npm: '', make: '' };
@@ -88,6 +82,10 @@ afterAll(async () => {
   server?.child.kill('SIGKILL');
   rmSync(home, { recursive: true, force: true });
 });
+
+function helpOf(command: Command['commands'][number]): string {
+  return [command.helpInformation(), ...command.commands.map(helpOf)].join('\n');
+}
 
 /** The lines that begin with `holdfast`, without what explains them. */
 function examplesIn(usage: string): string[] {
@@ -120,7 +118,7 @@ async function runHere(line: string): Promise<number> {
     return true;
   });
   try {
-    return await (await commands[name]!()).command.run(words, commands);
+    return await cli.run([name, ...words]);
   } finally {
     if (variable) variables.set(variable, String(write.mock.calls[0]?.[0]).trimEnd());
     vi.restoreAllMocks();
@@ -134,26 +132,15 @@ async function runInShell(line: string): Promise<number> {
 }
 
 test('the help of each command begins with an example', () => {
-  const without = [...usages].filter(([name, usage]) => {
-    const [title = '', empty, first = ''] = usage.split('\n');
-    return !title.startsWith(`holdfast ${name}: `) || empty !== '' || !examplesIn(first).length;
-  });
+  const without = [...usages].filter(
+    ([, usage]) => !examplesIn(usage.split('\n\n')[2] ?? '').length,
+  );
   expect(without.map(([name]) => name)).toEqual([]);
 });
 
 test('each command that prints data can print JSON', () => {
   // These run until they are stopped, or their output is that of another program or a text for a shell.
-  const others = [
-    'run',
-    'lead',
-    'agent-hook',
-    'serve',
-    'demo',
-    'guard',
-    'witness',
-    'completion',
-    'help',
-  ];
+  const others = ['run', 'lead', 'serve', 'demo', 'guard', 'witness', 'completion'];
   const without = [...usages].filter(([, usage]) => !usage.includes('--json'));
   expect(without.map(([name]) => name).sort()).toEqual(others.sort());
 });

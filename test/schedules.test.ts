@@ -86,7 +86,7 @@ test('the example of docs/schedules.md runs a tick, and `holdfast cron` shows an
   expect(await cron('rm', 'billing')).toMatch(/^billing is removed/);
   await expect(cron('run', 'other')).rejects.toThrow(/there is no schedule "other"/);
   await expect(cron('history', 'other')).rejects.toThrow(/"other" has no ticks/);
-  await expect(cron('ls', 'billing')).rejects.toThrow(/or backfill with the name/);
+  await expect(cron('ls', 'billing')).rejects.toThrow(/too many arguments/);
 });
 
 /** Starts `holdfast cron` with schedules. It works in the directory, and runs until it is stopped. */

@@ -10,19 +10,19 @@ import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
 import { command as witness } from './guards/witness.ts';
+import { loadProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
 import { command as backup } from './store/backup.ts';
 import { command as restore } from './store/restore.ts';
 import { command as verify } from './store/verify.ts';
-import { suggest } from './suggestion.ts';
 
 test.each([
   ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],
   ['--server', sealKeys, ['--server', 'etcd://127.0.0.1:1']],
-  ['--device', guard, ['http', '--device', '/dev/null']],
-  ['--route', guard, ['device', '--route', 'PUT /x x']],
+  ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
+  ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
 ])('%s of another verb is refused', async (option, command, args) => {
-  await expect(command.run(args)).rejects.toThrow(`Unknown option '${option}'`);
+  await expect(command.run(args)).rejects.toThrow(`unknown option '${option}'`);
 });
 
 test.each([
@@ -48,18 +48,19 @@ test.each([[sealKeys], [guard]])('an unknown verb is refused', async (command) =
 });
 
 test.each([
-  ['name one directory', witness, 'a b'],
+  ['too many arguments', witness, 'a b'],
   ['say what to sign', witness, 'a'],
   ['--share has no effect without --seal-keys', witness, 'a --share b'],
-  ['deal FILE --save DIR', witness, 'deal a'],
-  ['deal FILE --save DIR', witness, 'deal a b --save c'],
-  ['name the shell: bash, zsh, fish', completion, 'toString'],
-  ['name the shell: bash, zsh, fish', completion, 'bash zsh'],
-  ['with the name of a schedule', cron, 'ls billing'],
-  ['with the name of a schedule', cron, 'pause'],
-  ['with the name of a schedule', cron, 'pause a b'],
-  ['the name and two dates', cron, 'backfill billing 2027-01-01'],
-  ['--limit takes a whole number from 1', cron, 'history billing --limit 0'],
+  ["required option '--save <dir>'", witness, 'deal a'],
+  ['too many arguments', witness, 'deal a b --save c'],
+  ['unknown command', completion, 'toString'],
+  ['too many arguments', completion, 'bash zsh'],
+  ['too many arguments', cron, 'ls billing'],
+  ["missing required argument 'name'", cron, 'pause'],
+  ['write --url after "pause"', cron, '--url ./other pause a'],
+  ['too many arguments', cron, 'pause a b'],
+  ["missing required argument 'until'", cron, 'backfill billing 2027-01-01'],
+  ['takes a whole number from 1', cron, 'history billing --limit 0'],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, line) => {
   expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
 });
@@ -74,15 +75,14 @@ test('an address has a port up to 65535, and may have a host', () => {
 });
 
 test.each([
-  ['rnu', 'run'],
-  ['urn', 'run'],
-  ['ru', 'run'],
-  ['runn', 'run'],
-  ['ran', 'run'],
-  ['releas', 'release'],
-  ['rxx', undefined],
-  ['', undefined],
-])('for the word "%s" the suggestion is %s', (given, meant) => {
-  const hint = meant ? ` (did you mean "${meant}"?)` : '';
-  expect(suggest(given, ['relays', 'release', 'run'])).toBe(hint);
+  ['rnu', 'Did you mean run?'],
+  ['run a --wiat 5s -- true', '(Did you mean --wait?): see holdfast run --help'],
+  ['user grnat', 'Did you mean grant?'],
+  ['run a ls --try', 'too many arguments'],
+  ['run a b -- true', 'too many arguments'],
+  ['run a', 'name the command after "--"'],
+  ['cron nonsense -- true --help', 'nonsense'],
+])('holdfast %s is refused with "%s"', async (line, text) => {
+  const args = line.split(' ');
+  expect(await runCommand(await loadProgram(args[0]), args)).toEqual(failed(EXIT.usage, text));
 });

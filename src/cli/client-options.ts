@@ -4,19 +4,16 @@ import { join, resolve } from 'node:path';
 import { toPath } from '../base/node/directories.ts';
 import { type Client, type ClientOptions, connect } from '../client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { isDirectory } from './command.ts';
 import { printInBackground } from './run/shared-output.ts';
-
-export const URL_OPTION = { url: { type: 'string' } } as const;
-export const URL_USAGE = `  --url URL         where the locks are: a directory, etcd://HOST, postgres://…
-                    (HOLDFAST_URL, or a directory for this user on this machine)`;
-
-export const CLIENT_OPTIONS = { url: { type: 'string' }, ttl: { type: 'string' } } as const;
-export const CLIENT_USAGE: string = `  --ttl DURATION    how long the lock stays taken if this machine fails (30s)
-${URL_USAGE}`;
+import { isDirectory } from './stores.ts';
 
 /** Longer than the library's default, because commands can keep the machine so busy that renewals are late. */
 const TTL = '30s';
+export const TTL_OPTION = [
+  '--ttl <duration>',
+  'how long the lock stays taken if this machine fails',
+  TTL,
+] as const;
 /** For the same reason, the command is killed well before another process can get the lock. */
 const DRIFT = 0.1;
 
@@ -85,22 +82,4 @@ function userDirectory(): string {
     const text = 'this user has no home directory for the locks: set --url or HOLDFAST_URL';
     throw new HoldfastError('invalid-argument', text, { cause });
   }
-}
-
-/** Splits arguments such as `LOCK --wait 5s -- PROGRAM …` at the first `--`. */
-export function splitCommand(
-  args: readonly string[],
-  usage: string,
-): readonly [own: string[], command: readonly string[]] {
-  const at = args.indexOf('--');
-  const command = at < 0 ? [] : args.slice(at + 1);
-  if (command.length > 0) return [args.slice(0, at), command];
-  throw invalidArgument(`name the command after "--": ${usage}`);
-}
-
-/** Errors: `invalid-argument`. */
-export function singleArgument(positionals: readonly string[], usage: string): string {
-  const [name] = positionals;
-  if (name && positionals.length === 1) return name;
-  throw invalidArgument(`expected one name: ${usage}`);
 }

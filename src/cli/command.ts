@@ -1,100 +1,128 @@
-/** The interface of the commands, and helpers that several of them use. */
-
-import type { Engine } from '../engine/contract.ts';
+/**
+ * Adapts commander: a command resolves to its exit code, wrong arguments throw `invalid-argument`, and the types of the
+ * values follow from their declarations. The first line of a description is the summary in the list of commands.
+ */
+import { Command as Commander, CommanderError, Help, type ParseOptionsResult } from 'commander';
 import { invalidArgument } from '../model/errors.ts';
-import { openEngine } from '../open-engine.ts';
-import { suggest } from './suggestion.ts';
 
-/** All commands by name. Each has its own file, which is loaded only when it is needed. */
-export type Commands = Readonly<Record<string, () => Promise<{ readonly command: Command }>>>;
+type CamelCase<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<CamelCase<B>>}` : S;
+/** `timeLimit` for `--time-limit <duration>`, `lock` for `<lock>`. */
+type NameOf<S> = S extends `${infer Flag} ${string}`
+  ? NameOf<Flag>
+  : S extends `--${infer N}` | `${'<' | '['}${infer N}...${string}`
+    ? CamelCase<N>
+    : S extends `${'<' | '['}${infer N}${'>' | ']'}`
+      ? N
+      : never;
+type With<S, T> = { readonly values: Readonly<Record<NameOf<S>, T>> };
+type OptionType<S> = S extends `${string}>` ? string : boolean;
+type ArgumentType<S> = S extends `${string}...${string}`
+  ? string[]
+  : S extends `<${string}`
+    ? string
+    : string | undefined;
+type Parser<T> = (text: string, previous: never) => T;
 
-/** The file of each command exports this as `command`. */
-export interface Command {
-  /** One line for `holdfast --help`. Commands that only other commands start have none. */
-  readonly about: string | undefined;
-  readonly usage: string;
-  /** Resolves to the exit code. `commands` is for `help` and `completion`, which list other commands. */
-  run(args: readonly string[], commands?: Commands): Promise<number>;
+interface DeclareOption<C> {
+  <S extends string>(flags: S, about?: string): C & With<S, OptionType<S> | undefined>;
+  <S extends string>(flags: S, about: string, otherwise: string): C & With<S, string>;
+  <S extends string, T>(flags: S, about: string, parse: Parser<T>): C & With<S, T | undefined>;
+  <S extends string, T>(flags: S, about: string, parse: Parser<T>, otherwise: T): C & With<S, T>;
 }
 
-/** Each verb parses its own options, so that options of other verbs are refused and not ignored. */
-type Verb = (args: readonly string[]) => Promise<number>;
+/** The action that the last `parse` has started. Commander drops the result of an action. */
+let started: Promise<number>;
 
-/** The server or store that a command for operators uses. */
-export function serverUrl(given: string | undefined): string {
-  return given ?? process.env.HOLDFAST_URL ?? 'etcd://127.0.0.1:2379';
-}
+export class Command extends Commander {
+  /** Only a type: the arguments and options that are declared so far. */
+  declare readonly values: { readonly program: readonly string[] };
+  declare argument: <S extends string>(name: S, about?: string) => this & With<S, ArgumentType<S>>;
+  declare requiredOption: <S extends string>(flags: S, about?: string) => this & With<S, string>;
+  declare option: DeclareOption<this>;
+  #program: readonly string[] | undefined;
 
-/** How long commands for operators wait for the answer of a server. */
-export const SERVER_MS_MAX = 120_000;
-
-/** Runs the verb that the arguments begin with. `otherwise` is the verb if they begin with an option. */
-export async function runVerb(
-  verbs: Readonly<Record<string, Verb>>,
-  args: readonly string[],
-  otherwise?: string,
-): Promise<number> {
-  const isNamed = args.length > 0 && !args[0]!.startsWith('-');
-  const name = isNamed ? args[0] : otherwise;
-  if (name !== undefined && Object.hasOwn(verbs, name)) {
-    return await verbs[name]!(isNamed ? args.slice(1) : args);
+  constructor(name?: string) {
+    super(name);
+    this.exitOverride((error) => {
+      if (error.exitCode === 0) throw error;
+      const text = error.code === 'commander.help' ? 'name a command' : error.message;
+      throw this.usageError(text.replace(/^error: |\.$/g, '').replace('\n', ' '));
+    });
+    this.configureOutput({ outputError: () => {} });
+    this.configureHelp({
+      boxWrap: wrapProse,
+      subcommandTerm: (command) => command.name(),
+      subcommandDescription: (command) => command.description().split('\n')[0]!,
+    });
+    this.enablePositionalOptions().hook('preSubcommand', (_, verb) => {
+      // The subcommand would ignore the option.
+      const early = this.options.find(
+        (one) => this.getOptionValueSource(one.attributeName()) === 'cli',
+      );
+      if (early) throw this.usageError(`write ${early.long} after "${verb.name()}"`);
+    });
   }
-  const known = Object.keys(verbs);
-  const hint = suggest(name ?? '', known);
-  const text = `write one of these after the command: ${known.join(', ')}${hint}`;
-  throw invalidArgument(text);
-}
 
-/** Prints a text for people, or with `--json` an object for programs. */
-export function printResult(isJson: boolean | undefined, text: string, json: object): void {
-  console.log(isJson ? JSON.stringify(json) : text);
-}
+  /** Adds a subcommand, and returns it. */
+  verb(name: string, about: string, options?: { hidden: boolean }): Command {
+    const verb = new Command(name).description(about);
+    this.addCommand(verb, options);
+    return verb;
+  }
 
-/** Parses the value of an option. `option` is its name with the dashes. */
-export function wholeNumber(
-  option: string,
-  text: string,
-  least = 0,
-  most: number = Number.MAX_SAFE_INTEGER,
-): number {
-  const value = Number(text);
-  if (/^\d+$/.test(text) && value >= least && value <= most) return value;
-  const hasLimit = most < Number.MAX_SAFE_INTEGER || value > most;
-  const range = hasLimit ? ` from ${least} to ${most}` : least > 0 ? ` from ${least}` : '';
-  throw invalidArgument(
-    `${option} takes a whole number${range}, not ${JSON.stringify(text.slice(0, 40))}`,
-  );
-}
+  /** The words after `--` are another program with its arguments. The action gets them as `program`. */
+  takesProgram(usage: string): this {
+    this.#program = [];
+    return this.usage(`[options] ${usage}`);
+  }
 
-/** Parses `--era-at-least`. @default 0 */
-export function eraOption({ 'era-at-least': era = '0' }: { 'era-at-least'?: string }): number {
-  return wholeNumber('--era-at-least', era);
-}
+  override parseOptions(args: string[]): ParseOptionsResult {
+    const isVerb = this.commands.some((verb) => verb.name() === args[0]);
+    if (!this.#program || isVerb) return super.parseOptions(args);
+    const end = args.includes('--') ? args.indexOf('--') : args.length;
+    this.#program = args.slice(end + 1);
+    return super.parseOptions(args.slice(0, end));
+  }
 
-/** Refuses options that have no effect without another one. `needs` maps each option to the option that it requires. */
-export function checkOptionDependencies(
-  values: object,
-  needs: Readonly<Record<string, string>>,
-): void {
-  const given = new Map(Object.entries(values).filter(([, value]) => (value ?? false) !== false));
-  for (const [name, other] of Object.entries(needs)) {
-    if (!given.has(name) || given.has(other)) continue;
-    const text = `--${name} has no effect without --${other}: set both`;
-    throw invalidArgument(text);
+  /** Sets the action, which gets the arguments and options by name and resolves to the exit code. */
+  handle(action: (values: this['values']) => Promise<number>): this {
+    return this.action(() => {
+      const named = this.registeredArguments.map((argument, i) => {
+        const [name, value] = [argument.name(), this.processedArgs[i]];
+        if (value !== '' || !argument.required) return [name, value];
+        throw invalidArgument(`the ${name} is empty; is a variable of your script missing?`);
+      });
+      started = action({ ...this.opts(), ...Object.fromEntries(named), program: this.#program });
+    });
+  }
+
+  /** Resolves to the exit code. */
+  async run(args: readonly string[]): Promise<number> {
+    try {
+      this.parse(args, { from: 'user' });
+    } catch (error) {
+      // The help or the version has been printed.
+      if (error instanceof CommanderError) return 0;
+      throw error;
+    }
+    return await started;
+  }
+
+  usageError(text: string): Error {
+    return invalidArgument(`${text}: see ${pathOf(this)} --help`);
   }
 }
 
-/** `file:` or a plain path. */
-export function isDirectory(url: string): boolean {
-  return !/^[a-z][a-z0-9+.-]+:/i.test(url) || /^file:/i.test(url);
+/** Indented paragraphs are examples, which keep their lines. */
+function wrapProse(text: string, width: number): string {
+  const wrap = (paragraph: string): string =>
+    paragraph.startsWith(' ')
+      ? paragraph
+      : new Help().boxWrap(paragraph.replaceAll('\n', ' '), width);
+  return text.split('\n\n').map(wrap).join('\n\n');
 }
 
-/** Does not create a missing directory, because its path may be mistyped. */
-export function openExisting(url: string): Promise<Engine> {
-  return isDirectory(url) ? openEngine(url, { create: false }) : openPatiently(url);
-}
-
-/** Uses a long timeout for a busy server, because an operator would only try again. */
-export function openPatiently(url: string): Promise<Engine> {
-  return openEngine(url, /^(etcd|postgres)/i.test(url) ? { callTimeoutMs: SERVER_MS_MAX } : {});
+function pathOf(command: Commander | null): string {
+  if (!command || command.name() === 'holdfast') return 'holdfast';
+  return `${pathOf(command.parent)} ${command.name()}`;
 }

@@ -1,13 +1,12 @@
-/** `holdfast completion`: lets a shell complete commands, their options, and the names of live locks. */
-import { invalidArgument } from '../model/errors.ts';
+import type { Command as Commander } from 'commander';
 import { openToRead } from './client-options.ts';
-import type { Command, Commands } from './command.ts';
+import { Command } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';
 
 /** The limit is short, because a person waits for the completion. */
 const MS_MAX = 2_000;
-/** The commands whose first argument is the name of a lock. */
-const LOCK_COMMANDS = ['run', 'lead', 'take', 'cooldown', 'ls', 'who', 'break', 'token'];
+/** The names of the arguments that are completed with live locks. */
+const LOCK_ARGUMENTS = ['lock', 'election', 'prefix'];
 
 /** Each calls `holdfast completion words` with the words of the line, up to the one at the cursor. */
 const SCRIPTS: Readonly<Record<string, string>> = {
@@ -30,62 +29,46 @@ end
 complete -c holdfast -a '(__holdfast_words)'`,
 };
 
-export const command: Command = {
-  about: 'complete commands and live locks in bash, zsh or fish',
-  usage: `holdfast completion: complete commands, options and the names of live locks with the Tab key
+export const command = new Command(
+  'completion',
+).description(`complete commands and live locks in bash, zsh or fish
 
   holdfast completion bash >> ~/.bashrc
   holdfast completion zsh >> ~/.zshrc
   holdfast completion fish > ~/.config/fish/completions/holdfast.fish
 
-Then open a new shell.`,
-  async run([shell = '', ...args], commands = {}) {
-    if (shell === 'words') {
-      const words = args.slice(args.indexOf('--') + 1);
-      for (const found of await complete(words, commands)) console.log(found);
-      return 0;
-    }
-    const script = Object.hasOwn(SCRIPTS, shell) ? SCRIPTS[shell] : undefined;
-    if (script && args.length === 0) {
-      console.log(script);
-      return 0;
-    }
-    const text = `name the shell: ${Object.keys(SCRIPTS).join(', ')}`;
-    throw invalidArgument(text);
-  },
-};
+Then open a new shell.`);
 
-/** Returns the completions of the last word, or none if the shell should complete file names. */
-async function complete(words: readonly string[], commands: Commands): Promise<string[]> {
-  const last = words.at(-1) ?? '';
-  const candidates = await candidatesFor(words, commands);
-  return candidates.filter((candidate) => candidate.startsWith(last)).sort();
+for (const [shell, script] of Object.entries(SCRIPTS)) {
+  command.verb(shell, `print the script for ${shell}`).handle(async () => {
+    console.log(script);
+    return 0;
+  });
 }
 
-async function candidatesFor(
-  [name = '', ...words]: readonly string[],
-  commands: Commands,
-): Promise<readonly string[]> {
-  if (words.length === 0 || (name === 'help' && words.length === 1)) return await listed(commands);
-  const last = words.length - 1;
-  if (!Object.hasOwn(commands, name) || words.slice(0, last).includes('--')) return [];
-  const { usage } = (await commands[name]!()).command;
-  const takesValue = (option = ''): boolean => new RegExp(`${option} [A-Z]`).test(usage);
-  const isValue = (i: number): boolean =>
-    /^--\w/.test(words[i - 1] ?? '') && takesValue(words[i - 1]);
-  if (words[last]!.startsWith('-')) return [...new Set(usage.match(/--[a-z-]+/g))];
-  if (words.findIndex((word, i) => !word.startsWith('-') && !isValue(i)) !== last) return [];
-  if (LOCK_COMMANDS.includes(name)) return await liveLocks(urlIn(words), words[last]!);
-  const verbs = usage.matchAll(new RegExp(`holdfast ${name} \\[?([a-z][a-z-]*)(?=[\\] \\n])`, 'g'));
-  return [...new Set([...verbs].map(([, verb = '']) => verb))];
-}
+command
+  .verb('words', 'print the completions of the last word', { hidden: true })
+  .takesProgram('-- <words...>')
+  .handle(async ({ program: words }) => {
+    const last = words.at(-1) ?? '';
+    const found = await candidates(command.parent!, words.slice(0, -1), last);
+    for (const word of found.sort()) if (word.startsWith(last)) console.log(word);
+    return 0;
+  });
 
-async function listed(commands: Commands): Promise<string[]> {
-  const found: string[] = [];
-  for (const [name, load] of Object.entries(commands)) {
-    if ((await load()).command.about) found.push(name);
-  }
-  return found;
+/** Returns none if the shell should complete file names. `before` are the words between the command and the last one. */
+async function candidates(at: Commander, before: string[], last: string): Promise<string[]> {
+  const verb = before[0] === 'help' ? at : at.commands.find((one) => one.name() === before[0]);
+  if (verb) return await candidates(verb, before.slice(1), last);
+  const takesValue = (word?: string): boolean =>
+    at.options.some(({ long, required }) => required && long === word);
+  if (before.includes('--') || takesValue(before.at(-1))) return [];
+  const help = at.createHelp();
+  if (last.startsWith('-')) return help.visibleOptions(at).flatMap(({ long }) => long ?? []);
+  if (before.some((word, i) => !word.startsWith('-') && !takesValue(before[i - 1]))) return [];
+  const first = at.registeredArguments[0]?.name() ?? '';
+  if (LOCK_ARGUMENTS.includes(first)) return await liveLocks(urlIn(before), last);
+  return help.visibleCommands(at).map((one) => one.name());
 }
 
 /** Returns no names if the authority does not answer soon. */

@@ -9,7 +9,6 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { parseArgs } from 'node:util';
 import { sleep } from '../base/clock.ts';
 import { systemClock as clock, systemRandom as random } from '../base/node/system.ts';
 import { type Client, connect } from '../client.ts';
@@ -17,22 +16,9 @@ import { FencedDirectory } from '../guard/file/index.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { openEngine } from '../open-engine.ts';
 import { serve } from '../server/serve.ts';
-import type { Command } from './command.ts';
+import { Command } from './command.ts';
 import { listenOn } from './serve/serve.ts';
 import { waitForStopSignal } from './signals.ts';
-
-const USAGE = `holdfast demo: watch in the console how a guard refuses a worker that was paused
-
-  holdfast demo                        on 127.0.0.1:2379, until Ctrl-C; stores nothing
-  holdfast demo --listen HOST:PORT     on another address`;
-
-const OPTIONS = {
-  listen: { type: 'string' },
-  // For the worker processes, which run this command, too.
-  worker: { type: 'string' },
-  server: { type: 'string', default: '' },
-  printer: { type: 'string', default: '' },
-} as const;
 
 const WORKERS = ['ann', 'bob', 'cid'];
 const TTL = '3s';
@@ -40,15 +26,20 @@ const TTL = '3s';
 const PAUSE_MS = 6_000;
 const PAUSE_INTERVAL_MS = 6_000;
 
-export const command: Command = {
-  about: 'watch in the console how a guard refuses a worker that was paused',
-  usage: USAGE,
-  async run(args) {
-    const { values } = parseArgs({ args: [...args], options: OPTIONS, strict: true });
-    if (values.worker) return await runWorker(values.worker, values);
-    return await runDemo(values.listen);
-  },
-};
+export const command = new Command('demo')
+  .description(`watch in the console how a guard refuses a worker that was paused
+
+  holdfast demo                        on 127.0.0.1:2379, until Ctrl-C; stores nothing
+  holdfast demo --listen HOST:PORT     on another address`)
+  .option('--listen <host:port>', 'the address of the server')
+  .handle(({ listen }) => runDemo(listen));
+
+command
+  .verb('worker', 'one of the workers', { hidden: true })
+  .argument('<name>')
+  .argument('<server>')
+  .argument('<printer>')
+  .handle((values) => runWorker(values.name, values));
 
 async function runDemo(listen: string | undefined): Promise<number> {
   const engine = await openEngine('memory:');
@@ -72,7 +63,7 @@ async function runDemo(listen: string | undefined): Promise<number> {
 }
 
 function startWorker(name: string, server: string, printer: string): ChildProcess {
-  const own = ['demo', '--worker', name, '--server', server, '--printer', printer];
+  const own = ['demo', 'worker', name, server, printer];
   const args = [...process.execArgv, process.argv[1]!, ...own];
   return spawn(process.execPath, args, { stdio: ['pipe', 'inherit', 'inherit'] });
 }

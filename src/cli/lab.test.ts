@@ -28,13 +28,13 @@ test('advice is printed for programs, too', async () => {
 });
 
 test.each([
-  [['run', 'printr'], 'did you mean "printer"?'],
-  [['run'], 'name one system: headsets'],
-  [['advise', '--members', '65'], '--members takes a whole number from 2 to 64, not "65"'],
-  [['advise', '--faults', 'crash,fire'], '--faults takes crash, pause'],
-  [['advise', '--faults', 'fire', '--faults', 'crash'], 'not "fire"'],
+  [['run', 'printr'], 'name one system: headsets'],
+  [['run'], "missing required argument 'system'"],
+  [['advise', '--members', '65'], 'takes a whole number from 2 to 64'],
+  [['advise', '--faults', 'crash,fire'], 'takes crash, pause'],
+  [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],
   [['advise', '--delay', '0s'], '--delay must be above 0'],
-  [['advise', '--medium', 'smoke'], '--medium takes links, radio, antenna, not "smoke"'],
+  [['advise', '--medium', 'smoke'], 'takes links, radio, antenna'],
 ])('holdfast lab %j is refused', async (args, message) => {
   await expect(async () => command.run(args)).rejects.toThrow(message);
 });

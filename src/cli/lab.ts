@@ -1,5 +1,4 @@
 /** `holdfast lab`: runs algorithms of coordination in simulated systems, and recommends one for a system. */
-import { parseArgs } from 'node:util';
 import {
   type Advice,
   advise,
@@ -19,60 +18,68 @@ import {
 } from '../../lab/settings/index.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { parseDuration } from '../recipes/call/duration.ts';
-import { type Command, runVerb, wholeNumber } from './command.ts';
+import { Command } from './command.ts';
 import { table } from './locks/list-locks.ts';
-import { suggest } from './suggestion.ts';
+import { JSON_OPTION, oneOf, wholeNumber } from './options.ts';
 
-export const command: Command = {
-  about: 'compare ways of coordinating in simulated systems, and find one for yours',
-  usage: `holdfast lab: run algorithms for locks and elections in simulated systems
+export const command = new Command(
+  'lab',
+).description(`compare ways of coordinating in simulated systems, and find one for yours
 
   holdfast lab run streetlights       what theory predicts for a system, and what a run measures
   holdfast lab report                 the same for all systems
   holdfast lab advise --members 7 --faults crash,pause
                                       run all algorithms in a system like yours, the best one first
 
-For run and report:
-  --svg              a chart
-For advise:
-  --members N        how many coordinate, from 2 to ${MEMBERS_MAX} (5)
-  --delay DURATION   how long a message takes (10ms)
-  --medium NAME      links, radio (all hear each message) or antenna (reaches one member at a time) (links)
-  --load NAME        light, or saturated if some members always wait (light)
-  --faults LIST      of ${TROUBLES.join(', ')}; or none (crash,pause,partition)
-  --liars N          how many members may lie (0)
-  --unchecked        the resource cannot compare tokens
+Systems: ${SETTINGS.map(({ name }) => name).join(', ')}`);
 
-  --json             for programs
-
-Systems: ${SETTINGS.map(({ name }) => name).join(', ')}`,
-  run: (args) => runVerb({ run, report, advise: recommend }, args),
-};
-
-const OUTPUT = { json: { type: 'boolean' }, svg: { type: 'boolean' } } as const;
-
-async function run(args: readonly string[]): Promise<number> {
-  const { values, positionals } = parseArgs({
-    args: [...args],
-    options: OUTPUT,
-    allowPositionals: true,
+command
+  .verb('run', 'compare theory and measurement for one system')
+  .argument('<system>')
+  .option('--svg', 'print a chart')
+  .option(...JSON_OPTION)
+  .handle(async (values) => {
+    const setting = SETTINGS.find(({ name }) => name === values.system);
+    if (setting) return show([setting], values);
+    throw invalidArgument(`name one system: ${SETTINGS.map(({ name }) => name).join(', ')}`);
   });
-  const [name = '', ...more] = positionals;
-  const setting = SETTINGS.find((one) => one.name === name);
-  if (!setting || more.length > 0) {
-    const names = SETTINGS.map((one) => one.name);
-    throw invalidArgument(`name one system: ${names.join(', ')}${suggest(name, names)}`);
-  }
-  return show([setting], values);
-}
 
-async function report(args: readonly string[]): Promise<number> {
-  return show(SETTINGS, parseArgs({ args: [...args], options: OUTPUT }).values);
+command
+  .verb('report', 'compare them for all systems')
+  .option('--svg', 'print a chart')
+  .option(...JSON_OPTION)
+  .handle(async (values) => show(SETTINGS, values));
+
+const advisor = command
+  .verb('advise', 'run all algorithms in a system like yours')
+  .option('--members <n>', 'how many coordinate', wholeNumber(2, MEMBERS_MAX), 5)
+  .option('--delay <duration>', 'how long a message takes', '10ms')
+  .option(
+    '--medium <name>',
+    'links, radio (all hear each message) or antenna (reaches one member at a time)',
+    oneOf(MEDIA),
+    'links',
+  )
+  .option('--load <name>', 'light, or saturated if some members always wait', oneOf(LOADS), 'light')
+  .option(
+    '--faults <list>',
+    `of ${TROUBLES.join(', ')}; or none (default: crash,pause,partition)`,
+    parseFaults,
+  )
+  .option('--liars <n>', 'how many members may lie', wholeNumber(0, MEMBERS_MAX), 0)
+  .option('--unchecked', 'the resource cannot compare tokens')
+  .option(...JSON_OPTION);
+advisor.handle(recommend);
+
+type Faults = (typeof TROUBLES)[number][];
+
+function parseFaults(text: string, previous: Faults = []): Faults {
+  return text === 'none' ? previous : [...previous, ...text.split(',').map(oneOf(TROUBLES))];
 }
 
 function show(
   settings: readonly Setting[],
-  { json, svg }: { readonly json?: boolean; readonly svg?: boolean },
+  { json, svg }: Record<'json' | 'svg', boolean | undefined>,
 ): number {
   const results = settings.map((setting) => ({ setting, figures: compareSetting(setting) }));
   if (svg) console.log(drawCharts(results));
@@ -99,33 +106,18 @@ function wrap(text: string): string {
   return text.replace(/(.{1,100})(?: |$)/g, '$1\n').trimEnd();
 }
 
-async function recommend(args: readonly string[]): Promise<number> {
-  const { values } = parseArgs({
-    args: [...args],
-    options: {
-      members: { type: 'string', default: '5' },
-      delay: { type: 'string', default: '10ms' },
-      medium: { type: 'string', default: 'links' },
-      load: { type: 'string', default: 'light' },
-      faults: { type: 'string', multiple: true, default: ['crash,pause,partition'] },
-      liars: { type: 'string', default: '0' },
-      unchecked: { type: 'boolean', default: false },
-      json: OUTPUT.json,
-    },
-  });
-  const given = values.faults.join();
-  const faults = given === 'none' ? [] : given.split(',');
+async function recommend(values: typeof advisor.values): Promise<number> {
+  const {
+    members,
+    medium,
+    load,
+    liars,
+    faults: troubles = ['crash', 'pause', 'partition'],
+  } = values;
   const delayMs = parseDuration(values.delay, '--delay');
   if (delayMs === 0) throw invalidArgument('--delay must be above 0');
-  const advice = advise({
-    members: wholeNumber('--members', values.members, 2, MEMBERS_MAX),
-    delayMs,
-    medium: oneOf('--medium', values.medium, MEDIA),
-    load: oneOf('--load', values.load, LOADS),
-    troubles: faults.map((fault) => oneOf('--faults', fault, TROUBLES)),
-    liars: wholeNumber('--liars', values.liars, 0, MEMBERS_MAX),
-    checksTokens: !values.unchecked,
-  });
+  const checksTokens = !values.unchecked;
+  const advice = advise({ members, delayMs, medium, load, troubles, liars, checksTokens });
   console.log(values.json ? JSON.stringify(advice) : explain(advice));
   return 0;
 }
@@ -142,10 +134,4 @@ function explainOption({ name, reason, theory, measured, holdfast }: Option, i: 
     return `${quantity === 'delayMs' ? 'wait' : quantity} ${formatFigure(measured[quantity], unit)}${expected}`;
   });
   return `${i + 1}. ${name}: ${reason}\n   ${costs.join(', ')}\n   Holdfast: ${holdfast}`;
-}
-
-function oneOf<T extends string>(option: string, value: string, allowed: readonly T[]): T {
-  const found = allowed.find((one) => one === value);
-  if (found !== undefined) return found;
-  throw invalidArgument(`${option} takes ${allowed.join(', ')}, not ${JSON.stringify(value)}`);
 }

@@ -311,8 +311,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     const at = (name: string): string => join(other.directory, name);
     writeFileSync(at('both.pem'), authority.ca + ca);
     writeFileSync(at('both.crl'), authority.revoke(undefined) + other.revoke(lost.cert));
-    const files = { cert: at('c1.pem'), key: at('c1.key'), 'client-ca': at('both.pem') };
-    const tls = tlsFrom({ ...files, 'client-crl': at('both.crl') });
+    const files = { cert: at('c1.pem'), key: at('c1.key'), clientCa: at('both.pem') };
+    const tls = tlsFrom({ ...files, clientCrl: at('both.crl') });
     rmSync(other.directory, { recursive: true });
     await using fixture = await ServerFixture.open({ tls });
     const asks = (client: typeof own): Promise<boolean> =>
@@ -334,12 +334,12 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     const period = [`${year}0101000000Z`, `${year}0101000140Z`] as const;
     writeFileSync(crl, authority.revoke(undefined, period));
     const at = (name: string): string => join(authority.directory, name);
-    const files = { cert: at('ca.pem'), key: at('ca.key'), 'client-ca': at('ca.pem') };
+    const files = { cert: at('ca.pem'), key: at('ca.key'), clientCa: at('ca.pem') };
     const clock = new ManualClock({ wallMs: Date.UTC(year) });
     const warnings: string[] = [];
     const stop = followCertificates(
-      { ...files, 'client-crl': crl },
-      tlsFrom({ ...files, 'client-crl': crl }),
+      { ...files, clientCrl: crl },
+      tlsFrom({ ...files, clientCrl: crl }),
       clock,
       { onChange: () => {}, onError: () => {}, onExpiry: (warning) => warnings.push(warning) },
     );

@@ -52,7 +52,7 @@ async function manageUsers(place: string, rights: readonly string[] = []): Promi
   expect(await run('user grant ann common')).toEqual(done);
   expect((await run('user ls')).out).toBe('ann common orders\n');
   expect((await run('user add bob')).code).toBe(EXIT.usage);
-  expect((await run('user grnat ann orders')).said).toContain('did you mean "grant"?');
+  expect((await run('user grnat ann orders')).said).toContain('Did you mean grant?');
   await run('user add root', 'secret-2');
   await run('role add root');
   await run('user grant root root');
@@ -97,7 +97,7 @@ test('the rights of a role are granted and revoked, for a key and for a prefix',
   expect(await run(role, 'show', 'orders')).toEqual(printed('read a\nwrite b/ b0\n'));
   expect(await run(role, 'revoke', 'orders', 'b/', '--prefix')).toEqual(printed());
   expect(await run(role, 'show', 'orders')).toEqual(printed('read a\n'));
-  expect(await run(role)).toEqual(printed('orders\n'));
+  expect(await run(role, 'ls')).toEqual(printed('orders\n'));
   expect(await run(role, 'rm', 'orders')).toEqual(printed());
   expect(await run(role, 'ls', '--json')).toEqual(printed('[]\n'));
 });
@@ -138,9 +138,9 @@ test('a second tenant is added, and a tenant shows only its own users', async ()
 });
 
 test.each([
-  ['write holdfast user grant USER ROLE', user, ['grant', 'ann']],
-  ['write holdfast user rm USER', user, ['rm', 'ann', 'bob']],
-  ['write holdfast role add ROLE', role, ['add', '']],
+  ["missing required argument 'role'", user, ['grant', 'ann']],
+  ['too many arguments', user, ['rm', 'ann', 'bob']],
+  ['the role is empty', role, ['add', '']],
   ['one of read, write, readwrite, not "all"', role, ['grant', 'orders', 'all', 'a']],
   ['has no slash', tenant, ['add', 'a/b']],
 ])('wrong arguments get the message "%s"', async (text, command, args) => {

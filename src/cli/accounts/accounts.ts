@@ -3,20 +3,15 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { parseArgs } from 'node:util';
 import { type EtcdConfig, parseEtcdUrl } from '../../engine/etcd/config.ts';
 import { EtcdEngine } from '../../engine/etcd/engine.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
-import { URL_OPTION } from '../client-options.ts';
-import { runVerb, SERVER_MS_MAX, serverUrl } from '../command.ts';
+import { Command } from '../command.ts';
+import { JSON_OPTION } from '../options.ts';
+import { SERVER_MS_MAX, serverUrl } from '../stores.ts';
 
 const DEFAULT_URL = 'etcd://127.0.0.1:2379';
-
-export const ACCOUNT_USAGE: string = `  --json            for programs
-  --url URL         the server                              (HOLDFAST_URL, or ${DEFAULT_URL})
-
-While access control is on, only the user root may do this: --url etcd://root@host:2379, with its password in HOLDFAST_PASSWORD`;
 
 type Call = EtcdEngine['unary'];
 
@@ -24,42 +19,38 @@ export const READ = { effect: 'read' } as const;
 export const WRITE = { effect: 'write' } as const;
 
 export interface Verb {
-  /** The names of its arguments. */
-  readonly takes: readonly string[];
+  /** For the help. */
+  readonly about: string;
+  /** Its arguments, such as `<user> <role>`. */
+  readonly takes?: string;
   readonly needsTenants?: boolean;
   /** Resolves to an array of objects to print. Other results are not shown. */
   run(call: Call, args: readonly string[], isPrefix: boolean): Promise<unknown>;
 }
 
-const OPTIONS = {
-  ...URL_OPTION,
-  json: { type: 'boolean' },
-  prefix: { type: 'boolean', default: false },
-} as const;
-
-/** Each object is printed as a line of its values, or with `--json` all as an array. */
-export async function runAccounts(
-  name: string,
-  verbs: Readonly<Record<string, Verb>>,
-  args: readonly string[],
-): Promise<number> {
-  const byName = Object.entries(verbs).map(([verb, action]) => [
-    verb,
-    (rest: readonly string[]) => runOne(`holdfast ${name} ${verb}`, action, rest),
-  ]);
-  return await runVerb(Object.fromEntries(byName), args, 'ls');
+export function accountCommand(name: string, verbs: Readonly<Record<string, Verb>>): Command {
+  const command = new Command(name).addHelpText(
+    'afterAll',
+    '\nWhile access control is on, only the user root may do this: --url etcd://root@host:2379, with its password in HOLDFAST_PASSWORD',
+  );
+  for (const [word, verb] of Object.entries(verbs)) {
+    const one = command
+      .verb(word, verb.about)
+      .option(...JSON_OPTION)
+      .option('--url <url>', `the server (default: HOLDFAST_URL, or ${DEFAULT_URL})`);
+    if (verb.takes) one.arguments(verb.takes);
+    if (verb.takes?.includes('<key>')) one.option('--prefix', 'all keys that begin with the key');
+    one.handle((values) => runVerb(verb, one.args, values));
+  }
+  return command;
 }
 
-async function runOne(name: string, verb: Verb, args: readonly string[]): Promise<number> {
-  const { values, positionals } = parseArgs({
-    args: [...args],
-    options: OPTIONS,
-    allowPositionals: true,
-  });
-  if (positionals.length !== verb.takes.length || positionals.includes('')) {
-    const message = `write ${[name, ...verb.takes].join(' ')}`;
-    throw invalidArgument(message);
-  }
+/** Each object is printed as a line of its values, or with `--json` all as an array. */
+async function runVerb(
+  verb: Verb,
+  args: readonly string[],
+  values: { url: string | undefined; json: boolean | undefined; prefix?: boolean },
+): Promise<number> {
   const url = serverUrl(values.url);
   if (!/^etcd/.test(url)) {
     const message = `only a server has users: name one with --url, such as ${DEFAULT_URL}`;
@@ -72,7 +63,7 @@ async function runOne(name: string, verb: Verb, args: readonly string[]): Promis
   if (verb.needsTenants && !engine.sealer) {
     throw new HoldfastError('unsupported', 'etcd has no tenants: name a Holdfast server');
   }
-  const result = await verb.run(engine.unary, positionals, values.prefix);
+  const result = await verb.run(engine.unary, args, values.prefix ?? false);
   const lines = Array.isArray(result) ? result : [];
   if (values.json) console.log(JSON.stringify(lines));
   else for (const line of lines) console.log(Object.values(line).flat().join(' '));

@@ -3,22 +3,22 @@ import { text, utf8 } from '../../base/bytes.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
-import type { Command } from '../command.ts';
-import { ACCOUNT_USAGE, READ, runAccounts, type Verb, WRITE } from './accounts.ts';
+import { accountCommand, READ, type Verb, WRITE } from './accounts.ts';
 
 /** In the order of their numbers in the protocol. */
 const RIGHTS = ['read', 'write', 'readwrite'];
 
 const VERBS: Readonly<Record<string, Verb>> = {
   ls: {
-    takes: [],
+    about: 'list the roles',
     async run(call) {
       const { roles } = await call(AuthService.RoleList, {}, READ);
       return roles.map((name) => ({ name }));
     },
   },
   show: {
-    takes: ['ROLE'],
+    about: 'show the keys of a role',
+    takes: '<role>',
     async run(call, [role = '']) {
       const { perm } = await call(AuthService.RoleGet, { role }, READ);
       return perm.map(({ permType, key, rangeEnd }) => ({
@@ -29,15 +29,18 @@ const VERBS: Readonly<Record<string, Verb>> = {
     },
   },
   add: {
-    takes: ['ROLE'],
+    about: 'add a role',
+    takes: '<role>',
     run: (call, [name = '']) => call(AuthService.RoleAdd, { name }, WRITE),
   },
   rm: {
-    takes: ['ROLE'],
+    about: 'remove a role',
+    takes: '<role>',
     run: (call, [role = '']) => call(AuthService.RoleDelete, { role }, WRITE),
   },
   grant: {
-    takes: ['ROLE', RIGHTS.join('|'), 'KEY'],
+    about: 'give a role the right "read", "write" or "readwrite" on a key',
+    takes: '<role> <right> <key>',
     async run(call, [name = '', right = '', key = ''], isPrefix) {
       const permType = RIGHTS.indexOf(right);
       if (permType < 0) {
@@ -49,7 +52,8 @@ const VERBS: Readonly<Record<string, Verb>> = {
     },
   },
   revoke: {
-    takes: ['ROLE', 'KEY'],
+    about: 'take the right on a key from a role',
+    takes: '<role> <key>',
     async run(call, [role = '', key = ''], isPrefix) {
       await call(AuthService.RoleRevokePermission, { role, ...keysOf(key, isPrefix) }, WRITE);
     },
@@ -65,18 +69,11 @@ function keysOf(
   return { key, rangeEnd: end };
 }
 
-export const command: Command = {
-  about: 'manage the roles of users',
-  usage: `holdfast role: manage roles, and the keys that they may read and write
+export const command = accountCommand('role', VERBS).description(`manage the roles of users
 
   holdfast role add orders
   holdfast role grant orders readwrite orders/ --prefix    all locks whose names begin with "orders/"
   holdfast role show orders
   holdfast role revoke orders orders/ --prefix
   holdfast role ls
-  holdfast role rm orders
-
-  --prefix          all keys that begin with KEY
-${ACCOUNT_USAGE}`,
-  run: (args) => runAccounts('role', VERBS, args),
-};
+  holdfast role rm orders`);

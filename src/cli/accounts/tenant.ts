@@ -1,16 +1,7 @@
 /** `holdfast tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
 import { invalidArgument } from '../../model/errors.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
-import type { Command } from '../command.ts';
-import {
-  ACCOUNT_USAGE,
-  READ,
-  readPassword,
-  readUsers,
-  runAccounts,
-  type Verb,
-  WRITE,
-} from './accounts.ts';
+import { accountCommand, READ, readPassword, readUsers, type Verb, WRITE } from './accounts.ts';
 
 /** A role that may use all keys. For a user of a tenant, these are only the keys of that tenant. */
 const ROLE = 'tenant-admin';
@@ -18,7 +9,7 @@ const EVERYTHING = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
 
 const VERBS: Readonly<Record<string, Verb>> = {
   ls: {
-    takes: [],
+    about: 'list the tenants',
     needsTenants: true,
     async run(call) {
       const { users } = await call(AuthService.UserList, {}, READ);
@@ -27,12 +18,14 @@ const VERBS: Readonly<Record<string, Verb>> = {
     },
   },
   show: {
-    takes: ['TENANT'],
+    about: 'show the users of a tenant with their roles',
+    takes: '<tenant>',
     needsTenants: true,
     run: (call, [name]) => readUsers(call, `${name}/`),
   },
   add: {
-    takes: ['TENANT'],
+    about: 'add a tenant, with the password of its user "admin" on standard input',
+    takes: '<tenant>',
     needsTenants: true,
     async run(call, [tenant = '']) {
       if (tenant.includes('/')) {
@@ -50,16 +43,10 @@ const VERBS: Readonly<Record<string, Verb>> = {
   },
 };
 
-export const command: Command = {
-  about: 'manage the tenants of a server',
-  usage: `holdfast tenant: manage tenants, whose users see only the keys of their tenant
+export const command = accountCommand('tenant', VERBS).description(`manage the tenants of a server
 
   holdfast tenant add acme < password-file   with a user "acme/admin", who may do everything in it
   holdfast tenant ls
   holdfast tenant show acme                  its users with their roles
 
-Further users have names such as "acme/ann": see \`holdfast user\`. docs/server.md shows how to copy and delete a tenant.
-
-${ACCOUNT_USAGE}`,
-  run: (args) => runAccounts('tenant', VERBS, args),
-};
+Further users have names such as "acme/ann": see \`holdfast user\`. docs/server.md shows how to copy and delete a tenant.`);

@@ -1,62 +1,67 @@
 /** `holdfast user`: the users of a server. */
 import { AuthService } from '../../wire/messages/methods.ts';
-import type { Command } from '../command.ts';
 import {
-  ACCOUNT_USAGE,
+  accountCommand,
   READ,
   readPassword,
   readUser,
   readUsers,
-  runAccounts,
   type Verb,
   WRITE,
 } from './accounts.ts';
 
 const VERBS: Readonly<Record<string, Verb>> = {
-  ls: { takes: [], run: (call) => readUsers(call) },
-  show: { takes: ['USER'], run: async (call, [name = '']) => [await readUser(call, name)] },
+  ls: { about: 'list all users with their roles', run: (call) => readUsers(call) },
+  show: {
+    about: 'show the roles of a user',
+    takes: '<user>',
+    run: async (call, [name = '']) => [await readUser(call, name)],
+  },
   add: {
-    takes: ['USER'],
+    about: 'add a user, with the password on standard input',
+    takes: '<user>',
     async run(call, [name = '']) {
       await call(AuthService.UserAdd, { name, password: await readPassword(name) }, WRITE);
     },
   },
   password: {
-    takes: ['USER'],
+    about: 'change the password of a user',
+    takes: '<user>',
     async run(call, [name = '']) {
       const password = await readPassword(name);
       await call(AuthService.UserChangePassword, { name, password }, WRITE);
     },
   },
   rm: {
-    takes: ['USER'],
+    about: 'remove a user',
+    takes: '<user>',
     run: (call, [name = '']) => call(AuthService.UserDelete, { name }, WRITE),
   },
   grant: {
-    takes: ['USER', 'ROLE'],
+    about: 'give a user a role',
+    takes: '<user> <role>',
     run: (call, [user = '', role = '']) => call(AuthService.UserGrantRole, { user, role }, WRITE),
   },
   revoke: {
-    takes: ['USER', 'ROLE'],
+    about: 'take a role from a user',
+    takes: '<user> <role>',
     run: (call, [name = '', role = '']) => call(AuthService.UserRevokeRole, { name, role }, WRITE),
   },
   auth: {
-    takes: [],
+    about: 'show whether users must log in',
     run: async (call) => [{ auth: (await call(AuthService.AuthStatus, {}, READ)).enabled }],
   },
   'auth-enable': {
-    takes: [],
+    about: 'require logins; needs a user root with the role root',
     run: (call) => call(AuthService.AuthEnable, {}, WRITE),
   },
   'auth-disable': {
-    takes: [],
+    about: 'no longer require logins',
     run: (call) => call(AuthService.AuthDisable, {}, WRITE),
   },
 };
 
-export const command: Command = {
-  about: 'manage the users of a server',
-  usage: `holdfast user: manage the users of a server
+export const command = accountCommand('user', VERBS).description(`manage the users of a server
 
   holdfast user ls                          all users with their roles
   holdfast user add ann < password-file     without a file, asks for the password
@@ -68,8 +73,4 @@ export const command: Command = {
 
   holdfast user auth                        whether users must log in
   holdfast user auth-enable                 needs a user root with the role root
-  holdfast user auth-disable
-
-${ACCOUNT_USAGE}`,
-  run: (args) => runAccounts('user', VERBS, args),
-};
+  holdfast user auth-disable`);

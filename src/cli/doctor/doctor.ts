@@ -1,15 +1,16 @@
 /** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
 import { existsSync } from 'node:fs';
-import { parseArgs } from 'node:util';
 import { systemClock } from '../../base/node/system.ts';
 import type { Client } from '../../client.ts';
 import { pathOf } from '../../engine/directory-url.ts';
 import { VERSION } from '../../engine/embedded-options.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { openToRead, URL_OPTION, URL_USAGE, urlOf } from '../client-options.ts';
-import { type Command, isDirectory } from '../command.ts';
+import { openToRead, urlOf } from '../client-options.ts';
+import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
+import { repeated, URL_OPTION } from '../options.ts';
+import { isDirectory } from '../stores.ts';
 import { checkClock, readServerClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
@@ -25,29 +26,24 @@ const DIRECTORY_ADVICE = 'no lock can be acquired there until this is solved';
 const SERVER_ADVICE =
   'is the server running, and the address in --url or HOLDFAST_URL right? May this user acquire locks?';
 
-const OPTIONS = {
-  ...URL_OPTION,
-  guard: { type: 'string', multiple: true, default: [] as string[] },
-  json: { type: 'boolean' },
-} as const;
-
-export const command: Command = {
-  about: 'find out why locks or guards do not work, and what to do',
-  usage: `holdfast doctor: check the locks of this machine, and say what to do
+export const command = new Command('doctor')
+  .description(`find out why locks or guards do not work, and what to do
 
   holdfast doctor
   holdfast doctor --url etcd://10.0.0.1:2379
   holdfast doctor --guard ./orders                      also whether this guard accepts new locks
 
-  --guard DIR       a directory that a guard protects, or with its marks; can be repeated
-  --json            print an array: [{"check":"disk","state":"ok","text":"…"}]
-${URL_USAGE}
-
 Checks versions, clock, disk, file system, connection poolers, latency and guards. A state is "ok", "warning" or "fault". With a
-fault, the exit code is ${EXIT.unavailable}.`,
-  async run(args) {
-    const { values } = parseArgs({ args: [...args], options: OPTIONS });
-    const findings = await examine(urlOf(values), values.guard);
+fault, the exit code is ${EXIT.unavailable}.`)
+  .option(
+    '--guard <dir>',
+    'a directory that a guard protects, or with its marks; can be repeated',
+    repeated,
+  )
+  .option('--json', 'print an array: [{"check":"disk","state":"ok","text":"…"}]')
+  .option(...URL_OPTION)
+  .handle(async (values) => {
+    const findings = await examine(urlOf(values), values.guard ?? []);
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
     if (values.json) console.log(JSON.stringify(findings));
     else console.log(table(rows));
@@ -55,8 +51,7 @@ fault, the exit code is ${EXIT.unavailable}.`,
       if (advice && !values.json) console.log(`\n${check}: ${advice}`);
     }
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
-  },
-};
+  });
 
 async function examine(url: string, guards: readonly string[]): Promise<Finding[]> {
   const findings = [ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`)];

@@ -9,7 +9,6 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { isAbsolute, join } from 'node:path';
-import { parseArgs } from 'node:util';
 import { makeDirectory } from '../../base/node/directories.ts';
 import { checkPlaceholders, lockOf } from '../../guard/grants/guard-options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -25,19 +24,17 @@ export function git(...args: readonly string[]): string | undefined {
 }
 
 /** Guards the named branches of the repository, for all its worktrees. */
-export async function guardBranches(args: readonly string[]): Promise<number> {
-  const options = { lock: { type: 'string' } } as const;
-  const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
+export async function guardBranches(
+  branches: readonly string[],
+  values: { readonly lock?: string },
+): Promise<number> {
   checkPlaceholders(values);
-  if (positionals.length === 0) {
-    throw invalidArgument('name the branches: holdfast guard git main');
-  }
-  for (const branch of positionals) {
+  for (const branch of branches) {
     if (git('check-ref-format', `refs/heads/${branch}`) !== undefined) continue;
     throw invalidArgument(`${branch} cannot be the name of a branch`);
   }
   installHook(findHooks());
-  for (const branch of positionals) {
+  for (const branch of branches) {
     const { lock } = lockOf(values, branch);
     git('config', `holdfast.${branch}.lock`, lock);
     console.log(

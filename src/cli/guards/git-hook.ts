@@ -12,7 +12,6 @@ import { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import { FileMarks } from '../../guard/marks/mark-store.ts';
 import { MarkTable } from '../../guard/marks/mark-table.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { Command } from '../command.ts';
 import { git } from './git-guard.ts';
 
 /** What git writes for a missing branch, and if the old value does not matter. */
@@ -24,19 +23,15 @@ interface Update {
   readonly after: string;
 }
 
-export const command: Command = {
-  about: undefined,
-  usage: 'holdfast git-hook: run by the hook that `holdfast guard git` has made',
-  async run() {
-    const directory = git('rev-parse', '--git-common-dir')!;
-    const updates = findGuarded(directory, parseUpdates(await text(process.stdin)));
-    const grant = process.env.HOLDFAST_GRANT;
-    if (grant || updates.some(({ isChange }) => isChange)) {
-      await admitAll(directory, updates, grant);
-    }
-    return 0;
-  },
-};
+export async function runGitHook(): Promise<number> {
+  const directory = git('rev-parse', '--git-common-dir')!;
+  const updates = findGuarded(directory, parseUpdates(await text(process.stdin)));
+  const grant = process.env.HOLDFAST_GRANT;
+  if (grant || updates.some(({ isChange }) => isChange)) {
+    await admitAll(directory, updates, grant);
+  }
+  return 0;
+}
 
 interface GuardedUpdate {
   readonly branch: string;

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import type { Server } from 'node:net';
 import { unescape as decode } from 'node:querystring';
-import { parseArgs } from 'node:util';
+import { InvalidArgumentError } from 'commander';
 import { toPath } from '../../base/node/directories.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { SealRule } from '../../guard/grants/guard-options.ts';
@@ -14,112 +14,96 @@ import { FileMarks } from '../../guard/marks/mark-store.ts';
 import { StreamGuard } from '../../guard/stream.ts';
 import { type GuardHooks, holdfastMetrics } from '../../metrics.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { type Command, checkOptionDependencies, runVerb } from '../command.ts';
+import { Command } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
+import { checkOptionDependencies, oneOf, repeated } from '../options.ts';
 import { openDevice } from './device.ts';
+import { guardBranches } from './git-guard.ts';
 import { globPattern } from './glob.ts';
 import { sealKeysFrom } from './seal-keys.ts';
 
-const USAGE = `holdfast guard: refuse stale tokens in front of a service, a device or a branch
+export const command = new Command(
+  'guard',
+).description(`refuse stale tokens in front of a service, a device or a branch
 
   holdfast guard http --upstream http://127.0.0.1:4873 --listen 127.0.0.1:8080
-      a reverse proxy; requests that may change something need a current Holdfast-Token
-      --resource NAME            the resource of requests without a route       (http; refused if there are routes)
-      --route 'PUT,POST /x/* NAME [single-use]'   can be repeated; the first match decides
-      --forward-token            forward the token to the service
-      --behind-proxy             keep X-Forwarded-For and similar headers, because another proxy in front sets them
-      --work SECONDS             how long the service may work on one request, also if the network fails meanwhile (300)
-      --grace SECONDS            after SIGTERM: wait for clients, then close their connections (10)
-
   holdfast guard device --device /dev/ttyS0 --listen 127.0.0.1:9000
-      only the connection with the newest token can use the device
-      --device PATH | tcp:HOST:PORT | unix:PATH
-      --resource NAME            (device)
-      --delimiter N              the byte that ends a frame, 10 for lines
-      --on-newer drain|abort     send or drop the remaining bytes of an older connection (drain)
-      --drain SECONDS            the longest time for sending them; choose more for a slow device (5)
+  holdfast guard git main release`);
 
-  holdfast guard git main release
-       branches of the git repository in this directory change only under their lock; has no other options
-       --lock NAME                                       (the name of the branch)
+function proxyVerb(name: string, about: string) {
+  return command
+    .verb(name, about)
+    .option('--listen <host:port>', 'the address for clients')
+    .option('--marks <dir>', 'stores the highest token of each resource', './holdfast-marks')
+    .option('--metrics <host:port>', 'serve /metrics with the admitted and refused operations')
+    .option(
+      '--seal-keys <url|file>',
+      'admit only tokens that are sealed with the keys of this server or file, or that the witnesses of this policy file have signed',
+    )
+    .option('--tenant <name>', 'the tenant whose sealed tokens are accepted')
+    .option('--skew <seconds>', "the largest difference to the server's clock", seconds, 0);
+}
 
-  --seal-keys URL | FILE         admit only tokens that are sealed with the keys of this server, or in this file,
-                                 or that the witnesses of this policy file have signed
-      --tenant NAME              the tenant whose tokens are accepted       (none)
-      --skew SECONDS             the largest difference to the server's clock (0)
-  --metrics HOST:PORT            serve /metrics with the numbers of admitted and refused operations
-  --marks DIR                    stores the highest token of each resource  (./holdfast-marks)`;
+const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast-Token')
+  .requiredOption('--upstream <url>', 'the service to guard (required)')
+  .option('--resource <name>', 'of requests without a route (default: "http", or none with routes)')
+  .option(
+    '--route <route>',
+    "such as 'PUT,POST /x/* NAME [single-use]'; can be repeated, and the first match decides",
+    repeated,
+  )
+  .option('--forward-token', 'forward the token to the service')
+  .option('--behind-proxy', 'keep X-Forwarded-For and similar headers of another proxy in front')
+  .option(
+    '--work <seconds>',
+    'how long the service may work on one request, also if the network fails meanwhile',
+    seconds,
+    300,
+  )
+  .option('--grace <seconds>', 'how long to wait for clients after SIGTERM', seconds, 10);
+http.handle((values) => guardUntilSignal(values, httpGuard));
 
-const OPTIONS = {
-  listen: { type: 'string' },
-  resource: { type: 'string' },
-  'seal-keys': { type: 'string' },
-  tenant: { type: 'string' },
-  skew: { type: 'string', default: '0' },
-  metrics: { type: 'string' },
-  marks: { type: 'string', default: './holdfast-marks' },
-} as const;
+const device = proxyVerb('device', 'only the connection with the newest token can use the device')
+  .requiredOption('--device <place>', 'a path, tcp:HOST:PORT or unix:PATH (required)')
+  .option('--resource <name>', 'the name of its lock', 'device')
+  .option('--delimiter <byte>', 'the byte that ends a frame, 10 for lines', byte)
+  .option(
+    '--on-newer <drain|abort>',
+    'send or drop the remaining bytes of an older connection',
+    oneOf(['drain', 'abort']),
+    'drain',
+  )
+  .option(
+    '--drain <seconds>',
+    'the longest time for sending them; more for a slow device',
+    seconds,
+    5,
+  );
+device.handle((values) => guardUntilSignal(values, deviceGuard));
 
-const HTTP_OPTIONS = {
-  ...OPTIONS,
-  upstream: { type: 'string' },
-  route: { type: 'string', multiple: true },
-  'forward-token': { type: 'boolean' },
-  'behind-proxy': { type: 'boolean' },
-  work: { type: 'string', default: '300' },
-  grace: { type: 'string', default: '10' },
-} as const;
-
-const DEVICE_OPTIONS = {
-  ...OPTIONS,
-  device: { type: 'string' },
-  delimiter: { type: 'string' },
-  'on-newer': { type: 'string' },
-  drain: { type: 'string', default: '5' },
-} as const;
+command
+  .verb('git', 'branches of the repository in this directory change only under their lock')
+  .argument('<branches...>')
+  .option('--lock <name>', 'the lock (default: the name of the branch)')
+  .handle(({ branches, lock }) => guardBranches(branches, lock === undefined ? {} : { lock }));
 
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 
 type Sealed = { readonly seal?: SealRule };
 type Common = Sealed & GuardHooks;
-type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'];
-type HttpValues = ReturnType<typeof parseArgs<{ options: typeof HTTP_OPTIONS }>>['values'];
-type DeviceValues = ReturnType<typeof parseArgs<{ options: typeof DEVICE_OPTIONS }>>['values'];
-
-export const command: Command = {
-  about: 'refuse stale tokens in front of a service, a device or a branch',
-  usage: USAGE,
-  run: (args) => runVerb({ http, device, git }, args),
-};
-
-async function http(args: readonly string[]): Promise<number> {
-  const { values } = parseArgs({ args: [...args], options: HTTP_OPTIONS });
-  await guardUntilSignal(values, (marks, common) => httpGuard(values, marks, common));
-  return 0;
-}
-
-async function device(args: readonly string[]): Promise<number> {
-  const { values } = parseArgs({ args: [...args], options: DEVICE_OPTIONS });
-  await guardUntilSignal(values, (marks, common) => deviceGuard(values, marks, common));
-  return 0;
-}
-
-async function git(args: readonly string[]): Promise<number> {
-  const { guardBranches } = await import('./git-guard.ts');
-  return await guardBranches(args);
-}
+type Values = ReturnType<typeof proxyVerb>['values'];
 
 /** Errors: `unavailable` if it cannot listen, and the error with which `Running.lost` resolves. */
-async function guardUntilSignal(
-  values: Values,
-  start: (marks: FileMarks, common: Common) => Running | Promise<Running>,
-): Promise<void> {
+async function guardUntilSignal<V extends Values>(
+  values: V,
+  start: (values: V, marks: FileMarks, common: Common) => Running | Promise<Running>,
+): Promise<number> {
   const metrics = holdfastMetrics();
   const common = { ...(await sealRule(values)), ...metrics.guard };
   const isNew = !existsSync(toPath(values.marks));
   const marks = FileMarks.open(values.marks);
   console.log(`marks in ${marks.directory}${isNew ? ', which is new: it has no marks yet' : ''}`);
-  const { server, lost, close } = await start(marks, common);
+  const { server, lost, close } = await start(values, marks, common);
   const page = values.metrics === undefined ? undefined : metricsServer(metrics);
   let failure: unknown;
   try {
@@ -141,6 +125,7 @@ async function guardUntilSignal(
   page?.closeAllConnections();
   await marks.close();
   if (failure) throw failure;
+  return 0;
 }
 
 interface Running {
@@ -153,35 +138,38 @@ interface Running {
 
 /** With `--seal-keys`, all tokens must be sealed. If unsealed ones passed, the seals would protect nothing. */
 async function sealRule(values: Values): Promise<Sealed> {
-  checkOptionDependencies(values, { tenant: 'seal-keys' });
-  const { 'seal-keys': place, tenant } = values;
-  const skewMs = milliseconds('skew', values.skew);
+  checkOptionDependencies(values, { tenant: 'sealKeys' });
+  const { sealKeys: place, tenant } = values;
+  const skewMs = values.skew * 1_000;
   if (place === undefined) return {};
   const keys = await sealKeysFrom(place);
   return { seal: { keys, required: true, skewMs, ...(tenant === undefined ? {} : { tenant }) } };
 }
 
-function milliseconds(name: string, value: string): number {
-  const ms = Number(value) * 1_000;
-  if (ms >= 0 && value.trim() !== '') return ms;
-  const text = `--${name} takes a number of seconds, not ${value}`;
-  throw invalidArgument(text);
+function seconds(text: string): number {
+  if (Number(text) >= 0 && text.trim() !== '') return Number(text);
+  throw new InvalidArgumentError('It takes a number of seconds.');
 }
 
-function httpGuard(values: HttpValues, marks: FileMarks, common: Common): Running {
+function byte(text: string): number {
+  if (/^(\d+|0x[\da-f]+)$/i.test(text) && Number(text) < 256) return Number(text);
+  throw new InvalidArgumentError('It takes a byte from 0 to 255.');
+}
+
+function httpGuard(values: typeof http.values, marks: FileMarks, common: Common): Running {
   const { upstream } = values;
-  if (upstream === undefined || !URL.canParse(upstream)) {
+  if (!URL.canParse(upstream)) {
     throw invalidArgument('--upstream takes the URL of the service to guard');
   }
-  const graceMs = milliseconds('grace', values.grace);
+  const graceMs = values.grace * 1_000;
   const guard = new HttpGuard(marks, common);
   const server = createGuardProxy(guard, {
     upstream,
     ...(values.resource === undefined ? {} : { resource: values.resource }),
     routes: (values.route ?? []).map(parseRoute),
-    forwardToken: values['forward-token'] === true,
-    behindProxy: values['behind-proxy'] === true,
-    workMsMax: milliseconds('work', values.work),
+    forwardToken: values.forwardToken === true,
+    behindProxy: values.behindProxy === true,
+    workMsMax: values.work * 1_000,
   });
   const close = async (): Promise<void> => {
     const closed = new Promise((resolve) => server.close(resolve));
@@ -222,26 +210,12 @@ function parseRoute(text: string): HttpRoute {
 }
 
 async function deviceGuard(
-  values: DeviceValues,
+  values: typeof device.values,
   marks: FileMarks,
   common: Common,
 ): Promise<Running> {
-  if (values.device === undefined) {
-    throw invalidArgument('--device takes a path, tcp:HOST:PORT or unix:PATH');
-  }
-  const onNewer = values['on-newer'] ?? 'drain';
-  if (onNewer !== 'drain' && onNewer !== 'abort') {
-    throw invalidArgument(`--on-newer is drain or abort, not ${onNewer}`);
-  }
-  const delimiter = values.delimiter === undefined ? undefined : Number(values.delimiter);
-  if (
-    delimiter !== undefined &&
-    !(/^(\d+|0x[\da-f]+)$/i.test(values.delimiter!) && delimiter < 256)
-  ) {
-    throw invalidArgument(`--delimiter is a byte from 0 to 255, not ${values.delimiter}`);
-  }
-  const drainMs = milliseconds('drain', values.drain);
-  const { resource = 'device' } = values;
+  const drainMs = values.drain * 1_000;
+  const { resource, onNewer, delimiter } = values;
   // Checked before the device is opened, because an open device keeps the process running.
   if (resource === '') throw invalidArgument('--resource takes a name');
   const { stream: device, close } = await openDevice(values.device, {

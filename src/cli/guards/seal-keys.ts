@@ -1,5 +1,4 @@
 /** `holdfast seal-keys`: shows, saves and rotates the keys that seal tokens. */
-import { parseArgs } from 'node:util';
 import { utf8 } from '../../base/bytes.ts';
 import { publicEd25519 } from '../../base/node/ed25519.ts';
 import { type FetchedSealKeys, fetchSealKeys } from '../../guard/seals/fetched-seal-keys.ts';
@@ -7,49 +6,37 @@ import { type SealKeySet, sealKeySet } from '../../guard/seals/seal.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type PublicSealKey, readSealKeys, writeSealKeys } from '../../model/seal-keys.ts';
 import { witnessGroup } from '../../witness/group.ts';
-import { type Command, openPatiently, printResult, runVerb, serverUrl } from '../command.ts';
+import { Command } from '../command.ts';
+import { printResult } from '../options.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
+import { openPatiently, serverUrl } from '../stores.ts';
 
-const USAGE = `holdfast seal-keys: manage the keys with which a server seals tokens
+export const command = new Command('seal-keys')
+  .description(`show, save or rotate the keys of sealed tokens
 
   holdfast seal-keys --from http://127.0.0.1:2379 --save seal-keys.json     for guards without a connection
-  holdfast seal-keys rotate
+  holdfast seal-keys rotate`)
+  .option('--from <url>', 'the address of the server', 'http://127.0.0.1:2379')
+  .option('--save <file>', 'save the public keys for guards that have no connection')
+  .option('--insecure', 'allow plain HTTP to another machine');
+command.handle(show);
 
-  holdfast seal-keys [show] [--from URL] [--save FILE]
-      shows the public keys, or saves them for guards that have no connection
-      --from URL       the address of the server      (http://127.0.0.1:2379)
-      --insecure       allow plain HTTP to another machine
+const rotation = command
+  .verb('rotate', 'sign with the next key from now on, which guards already know')
+  .option(
+    '--server <url>',
+    'etcd://root@host:2379, with the password in HOLDFAST_PASSWORD (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
+  )
+  .option('--json', 'print {"keyId":"…","published":[…]}')
+  .option(
+    '--discard',
+    'for stolen keys: replaces all keys; guards refuse tokens of the old ones after five minutes at the latest',
+  );
+rotation.handle(rotate);
 
-  holdfast seal-keys rotate [--server URL] [--discard]
-      signs with the next key from now on, which guards already know
-      --server URL     etcd://root@host:2379, with the password in HOLDFAST_PASSWORD
-                                              (HOLDFAST_URL, or etcd://127.0.0.1:2379)
-      --json           print {"keyId":"…","published":[…]}
-      --discard        for stolen keys: replaces all keys; guards refuse tokens of the old ones
-                       after five minutes at the latest`;
-
-const SHOW_OPTIONS = {
-  from: { type: 'string', default: 'http://127.0.0.1:2379' },
-  save: { type: 'string' },
-  insecure: { type: 'boolean', default: false },
-} as const;
-
-const ROTATE_OPTIONS = {
-  server: { type: 'string' },
-  json: { type: 'boolean' },
-  discard: { type: 'boolean', default: false },
-} as const;
-
-export const command: Command = {
-  about: 'show, save or rotate the keys of sealed tokens',
-  usage: USAGE,
-  run: (args) => runVerb({ show, rotate }, args, 'show'),
-};
-
-async function rotate(args: readonly string[]): Promise<number> {
-  const { values } = parseArgs({ args: [...args], options: ROTATE_OPTIONS });
-  const { discard, json } = values;
+async function rotate(values: typeof rotation.values): Promise<number> {
+  const { discard = false, json } = values;
   const server = serverUrl(values.server);
   await using engine = await openPatiently(server);
   if (!engine.sealer) {
@@ -61,8 +48,7 @@ async function rotate(args: readonly string[]): Promise<number> {
   return 0;
 }
 
-async function show(args: readonly string[]): Promise<number> {
-  const { from, save, insecure } = parseArgs({ args: [...args], options: SHOW_OPTIONS }).values;
+async function show({ from, save, insecure = false }: typeof command.values): Promise<number> {
   const document = writeSealKeys(publicKeys(await fetchSealKeys(from, { insecure })));
   if (save === undefined) {
     console.log(document);

@@ -1,31 +1,24 @@
 /** `holdfast get`: prints the value of a key. */
-import { parseArgs } from 'node:util';
 import { text } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { type KeyRange, keyAfter } from '../../model/range.ts';
 import type { KeyValue } from '../../model/transaction.ts';
 import { openToRead } from '../client-options.ts';
-import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { KEY_OPTIONS, KEY_USAGE, rangeOf, toJson } from './key-options.ts';
+import { keyCommand, rangeOf, toJson } from './key-options.ts';
 
 const PAGE = 1_000;
 
-export const command: Command = {
-  about: 'print the value of a key',
-  usage: `holdfast get: print the value of a key
+export const command = keyCommand('get')
+  .description(`print the value of a key
 
   holdfast get config/theme
   holdfast get config/ --prefix
 
-${KEY_USAGE}
-
-With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.free} if there is no such key.`,
-  async run(args) {
-    const parsed = parseArgs({ args: [...args], options: KEY_OPTIONS, allowPositionals: true });
-    const { json, prefix } = parsed.values;
-    const range = rangeOf(parsed.positionals, prefix);
-    await using hf = await openToRead(parsed.values);
+With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.free} if there is no such key.`)
+  .handle(async ({ key, prefix, json, ...values }) => {
+    const range = rangeOf(key, prefix);
+    await using hf = await openToRead(values);
     let count = 0;
     for await (const kv of read(hf.engine, range)) {
       count++;
@@ -35,10 +28,9 @@ With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.
       else process.stdout.write(process.stdout.isTTY ? `${text(kv.value)}\n` : kv.value);
     }
     if (count > 0) return 0;
-    console.error(`holdfast: there is no key ${JSON.stringify(parsed.positionals[0])}`);
+    console.error(`holdfast: there is no key ${JSON.stringify(key)}`);
     return EXIT.free;
-  },
-};
+  });
 
 /** Reads in pages, so that a large range needs little memory. All pages are of one revision. */
 async function* read(engine: Engine, { key, end }: KeyRange): AsyncGenerator<KeyValue> {

@@ -1,28 +1,19 @@
 /** Options and helpers for the commands that read and write keys. */
 import { type Bytes, toHex, utf8 } from '../../base/bytes.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../model/range.ts';
 import type { KeyValue } from '../../model/transaction.ts';
-import { URL_USAGE } from '../client-options.ts';
+import { Command } from '../command.ts';
+import { URL_OPTION } from '../options.ts';
 
-export const KEY_OPTIONS = {
-  url: { type: 'string' },
-  prefix: { type: 'boolean', default: false },
-  json: { type: 'boolean', default: false },
-} as const;
-export const KEY_USAGE: string = `  --prefix               all keys that begin with KEY
-  --json                 for programs: one JSON object per line
-${URL_USAGE}`;
+export function keyCommand(name: string) {
+  return new Command(name)
+    .argument('<key>')
+    .option('--prefix', 'all keys that begin with the key')
+    .option('--json', 'for programs: one JSON object per line')
+    .option(...URL_OPTION);
+}
 
-/** Errors: `invalid-argument`. */
-export function rangeOf([key, ...more]: readonly string[], isPrefix: boolean): KeyRange {
-  if (key === undefined || more.length > 0) {
-    throw invalidArgument('expected one key; quote it if it has spaces');
-  }
-  if (key === '') {
-    const text = 'the key is empty; is a variable of your script missing?';
-    throw invalidArgument(text);
-  }
+export function rangeOf(key: string, isPrefix = false): KeyRange {
   return isPrefix ? prefixRange(utf8(key)) : { key: utf8(key) };
 }
 

@@ -186,11 +186,11 @@ test('watch --json prints a deletion without a value', async () => {
 });
 
 test.each([
-  ['quote it if it has spaces', put, ['a', 'two', 'words']],
-  ['expected one key', put, []],
-  ['expected one key', del, ['a', 'b']],
+  ['too many arguments', put, ['a', 'two', 'words']],
+  ["missing required argument 'key'", put, []],
+  ['too many arguments', del, ['a', 'b']],
   ['the key is empty', del, ['', '--prefix']],
-  ['--from takes a whole number, not "1x"', watch, ['a', '--from=1x']],
+  ["'1x' is invalid. It takes a whole number", watch, ['a', '--from=1x']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, [...args, '--url', directory])).toEqual(
     failed(EXIT.usage, text),

@@ -1,29 +1,26 @@
 /** `holdfast watch`: prints the changes of keys until it is stopped. */
-import { parseArgs } from 'node:util';
 import { text } from '../../base/bytes.ts';
 import type { Event } from '../../model/watch/watch.ts';
 import { openToRead } from '../client-options.ts';
-import { type Command, wholeNumber } from '../command.ts';
+import { wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';
-import { KEY_OPTIONS, KEY_USAGE, rangeOf, toJson } from './key-options.ts';
+import { keyCommand, rangeOf, toJson } from './key-options.ts';
 
-export const command: Command = {
-  about: 'print the changes of a key',
-  usage: `holdfast watch: print the changes of a key until Ctrl-C
+export const command = keyCommand('watch')
+  .description(`print the changes of a key
 
   holdfast watch config/theme
   holdfast watch orders/ --prefix --json
 
-  --from REVISION        begin with the changes since this revision; fails if it is compacted
-${KEY_USAGE}
-
 Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Tabs and line breaks
-in keys and values are not escaped; use --json for scripts.`,
-  async run(args) {
-    const options = { ...KEY_OPTIONS, from: { type: 'string', default: '0' } } as const;
-    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const startRevision = wholeNumber('--from', values.from);
-    const range = rangeOf(positionals, values.prefix);
+in keys and values are not escaped; use --json for scripts.`)
+  .option(
+    '--from <revision>',
+    'begin with the changes since this revision, unless compacted',
+    wholeNumber(),
+  )
+  .handle(async ({ key, prefix, from: startRevision = 0, ...values }) => {
+    const range = rangeOf(key, prefix);
     await using hf = await openToRead(values);
     await using watch = hf.engine.watch({ ...range, startRevision });
     await watch.created;
@@ -31,8 +28,7 @@ in keys and values are not escaped; use --json for scripts.`,
     void waitForStopSignal().then(() => watch.close());
     for await (const { events } of watch) for (const event of events) console.log(format(event));
     return 0;
-  },
-};
+  });
 
 function jsonLine({ type, kv }: Event): string {
   if (type === 'put') return JSON.stringify({ type, ...toJson(kv) });

@@ -6,30 +6,24 @@ import { parseGrant } from '../../model/grant.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Grant } from '../../recipes/grant.ts';
 import type { AcquireOptions } from '../../recipes/line/lock-claim.ts';
-import { wholeNumber } from '../command.ts';
+import { Command } from '../command.ts';
+import { URL_OPTION, wholeNumber } from '../options.ts';
 import { enclosingGrants } from '../run/environment.ts';
 import { readLocksNamed } from './list-locks.ts';
 
-export const LOCK_OPTIONS = {
-  try: { type: 'boolean' },
-  wait: { type: 'string' },
-  shared: { type: 'boolean' },
-  exclusive: { type: 'boolean' },
-  permits: { type: 'string' },
-} as const;
-
-export const LOCK_USAGE = `  --try             give up at once if the lock is taken
-  --wait DURATION   give up if it is not free in this time, such as 30s or 5m (no limit)
-  --shared          beside other shared holders; holders that must be alone need --exclusive
-  --permits N       up to N holders at once; use the same N everywhere`;
-
-interface LockValues {
-  readonly try?: boolean | undefined;
-  readonly wait?: string | undefined;
-  readonly shared?: boolean | undefined;
-  readonly exclusive?: boolean | undefined;
-  readonly permits?: string | undefined;
+/** Declares the lock, its kind, and how long to wait for it. */
+export function lockCommand(name: string) {
+  return new Command(name)
+    .argument('<lock>')
+    .option('--try', 'give up at once if the lock is taken')
+    .option('--wait <duration>', 'give up if it is not free in this time, such as 30s or 5m')
+    .option('--shared', 'beside other shared holders')
+    .option('--exclusive', 'alone, where other holders use --shared')
+    .option('--permits <n>', 'up to n holders at once; use the same n everywhere', wholeNumber(1))
+    .option(...URL_OPTION);
 }
+
+type LockValues = Partial<ReturnType<typeof lockCommand>['values']>;
 
 /** If the lock is taken and `--try` was given, prints the holder and returns `undefined`. */
 export async function acquire(
@@ -82,7 +76,7 @@ function chooseKind(
     throw invalidArgument(text);
   }
   if (permits !== undefined) {
-    const semaphore = hf.semaphore(name, wholeNumber('--permits', permits, 1));
+    const semaphore = hf.semaphore(name, permits);
     return (options) => semaphore.acquire(options);
   }
   if (!shared && !exclusive) return (options) => hf.lock(name).acquire(options);

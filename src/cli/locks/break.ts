@@ -1,40 +1,30 @@
 /** `holdfast break`: takes a lock from its holders. */
-import { parseArgs } from 'node:util';
 import { utf8 } from '../../base/bytes.ts';
 import type { Client } from '../../client.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Claim } from '../../recipes/line/find-lines.ts';
 import { releaseRequest, sendRelease } from '../../recipes/line/inspect.ts';
-import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { openToRead } from '../client-options.ts';
+import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
+import { URL_OPTION } from '../options.ts';
 import { claimJson, readLocksNamed, tokenOf } from './list-locks.ts';
 
-export const command: Command = {
-  about: 'take a lock or a leadership from its holder',
-  usage: `holdfast break: take a lock or a leadership from its holder
+export const command = new Command('break')
+  .description(`take a lock or a leadership from its holder
 
   holdfast break nightly --reason 'the job hangs'
   holdfast break build --token 33 --reason 'host lost'  only this one of several holders
 
-  --reason TEXT     the former holder gets it with its error                        (required)
-  --token N         only if the holder has this token; see holdfast who
-  --json            print the former holders
-${URL_USAGE}
-
 The former holder may work for a moment longer. Only a guard at the resource stops it for certain. If the lock is free, the exit
-code is ${EXIT.free}.`,
-  async run(args) {
-    const options = {
-      ...URL_OPTION,
-      reason: { type: 'string' },
-      token: { type: 'string' },
-      json: { type: 'boolean' },
-    } as const;
-    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = singleArgument(positionals, 'holdfast break LOCK --reason TEXT');
-    const { reason, token } = values;
+code is ${EXIT.free}.`)
+  .argument('<lock>')
+  .requiredOption('--reason <text>', 'the former holder gets it with its error (required)')
+  .option('--token <n>', 'only if the holder has this token; see holdfast who')
+  .option('--json', 'print the former holders')
+  .option(...URL_OPTION)
+  .handle(async ({ lock: name, reason, token, ...values }) => {
     if (!reason) throw invalidArgument('give the reason with --reason TEXT');
     await using hf = await openToRead(values);
     const broken: Claim[] = [];
@@ -49,8 +39,7 @@ code is ${EXIT.free}.`,
     const holder = token === undefined ? 'no holder' : `no holder with the token ${token}`;
     console.error(`holdfast: "${name}" has ${holder}`);
     return EXIT.free;
-  },
-};
+  });
 
 /** Returns false if the claim has ended meanwhile. */
 async function breakClaim(

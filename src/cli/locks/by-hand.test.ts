@@ -168,10 +168,10 @@ test('a command is refused only if it would wait for the lock that it runs under
   const ann = await server.connectAs('ann');
   const grant = await ann.readWriteLock('a').acquire('read');
   vi.stubEnv('HOLDFAST_GRANT', String(grant));
-  for (const values of [{ exclusive: true }, { permits: '1' }]) {
+  for (const values of [{ exclusive: true }, { permits: 1 }]) {
     await expect(refuseOwnLock(ann, 'a', values)).rejects.toMatchObject({ code: 'deadlock' });
   }
-  for (const values of [{ shared: true }, { try: true }, { permits: '2' }]) {
+  for (const values of [{ shared: true }, { try: true }, { permits: 2 }]) {
     await expect(refuseOwnLock(ann, 'a', values)).resolves.toBeUndefined();
   }
   await ann.lock('b').acquire();
@@ -182,16 +182,16 @@ test('a command is refused only if it would wait for the lock that it runs under
 });
 
 test.each([
-  ['--permits takes a whole number from 1', take, ['a', '--permits=0x10']],
+  ["'0x10' is invalid. It takes a whole number from 1", take, ['a', '--permits=0x10']],
   ['use only one of', take, ['a', '--shared', '--exclusive']],
   ['use only one of', take, ['a', '--shared', '--permits=2']],
   ['use only one of', take, ['a', '--try', '--wait=1s']],
-  ['expected one name', take, ['a', 'b']],
-  ['expected one name', who, ['']],
-  ['at most one prefix', ls, ['a', 'b']],
-  ['give the reason', breakLock, ['a']],
-  ['a name and a time', cooldown, ['a', '1h', 'b']],
-  ['a name and a time', cooldown, ['', '1h']],
+  ['too many arguments', take, ['a', 'b']],
+  ['the lock is empty', who, ['']],
+  ['too many arguments', ls, ['a', 'b']],
+  ["required option '--reason <text>' not specified", breakLock, ['a']],
+  ['too many arguments', cooldown, ['a', '1h', 'b']],
+  ['the lock is empty', cooldown, ['', '1h']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await server.run(command, ...args)).toEqual(failed(EXIT.usage, text));
 });

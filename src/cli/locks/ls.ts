@@ -1,27 +1,18 @@
-/** `holdfast ls`: lists the locks that are held. */
-import { parseArgs } from 'node:util';
-import { invalidArgument } from '../../model/errors.ts';
 import { claimantName } from '../../recipes/line/find-lines.ts';
-import { openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { openToRead } from '../client-options.ts';
+import { Command } from '../command.ts';
+import { URL_OPTION } from '../options.ts';
 import { readLocks, table, toJson, tokenOf } from './list-locks.ts';
 
-export const command: Command = {
-  about: 'list the locks that are held',
-  usage: `holdfast ls: list locks, elections, semaphores and groups with their holders
+export const command = new Command('ls')
+  .description(`list the locks that are held
 
   holdfast ls
-  holdfast ls orders/ --json
-
-  --json            print an array: [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]
-${URL_USAGE}`,
-  async run(args) {
-    const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
-    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const [prefix = '', ...more] = positionals;
-    if (more.length > 0) {
-      throw invalidArgument('expected at most one prefix: holdfast ls [PREFIX]');
-    }
+  holdfast ls orders/ --json`)
+  .argument('[prefix]')
+  .option('--json', 'print an array: [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]')
+  .option(...URL_OPTION)
+  .handle(async ({ prefix = '', ...values }) => {
     await using hf = await openToRead(values);
     const lines = await readLocks(hf.engine, prefix);
     if (values.json) console.log(JSON.stringify(lines.map(toJson)));
@@ -36,5 +27,4 @@ ${URL_USAGE}`,
       console.log(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
     }
     return 0;
-  },
-};
+  });

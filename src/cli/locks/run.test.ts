@@ -348,10 +348,10 @@ test('Ctrl-C ends a waiting holdfast take by the signal, so that its script stop
 });
 
 test('a mistyped command or option gets a suggestion', async () => {
-  expect((await holdfast('--url', 'x', 'ls')).said).toContain('holdfast ls --url');
-  expect((await holdfast('relaese', 'x')).said).toContain('did you mean "release"?');
+  expect((await holdfast('--url', 'x', 'ls')).said).toContain('holdfast COMMAND --url');
+  expect((await holdfast('relaese', 'x')).said).toContain('Did you mean release?');
   const { code, said } = await holdfast('run', '--shard', 'a', '--', 'true');
-  expect(said).toContain('did you mean "--shared"?');
+  expect(said).toContain('Did you mean --shared?');
   expect(code).toBe(EXIT.usage);
 });
 

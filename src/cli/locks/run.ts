@@ -1,41 +1,29 @@
 /** `holdfast run`: runs a command while holding a lock. */
-import { parseArgs } from 'node:util';
+
+import { invalidArgument } from '../../model/errors.ts';
 import type { Grant } from '../../recipes/grant.ts';
-import {
-  CLIENT_OPTIONS,
-  CLIENT_USAGE,
-  exportUrlToChildren,
-  openClient,
-  singleArgument,
-  splitCommand,
-} from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { exportUrlToChildren, openClient, TTL_OPTION } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
-import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
+import { acquire, lockCommand } from './acquire.ts';
 import { CommandRunner } from './command-runner.ts';
 
-const SHORT_USAGE = 'holdfast run LOCK -- COMMAND';
-
-export const command: Command = {
-  about: 'run a command while holding a lock',
-  usage: `holdfast run: run a command while holding a lock
+export const command = lockCommand('run')
+  .description(`run a command while holding a lock
 
   holdfast run nightly -- ./job.sh
   holdfast run --try migrate -- npm run migrate         do nothing if it is running already
   holdfast run --permits 2 build -- make                at most two at once
 
-${LOCK_USAGE}
-${CLIENT_USAGE}
-
 The command finds the lock in HOLDFAST_LOCK, its token in HOLDFAST_TOKEN, the text for guards in HOLDFAST_GRANT, and in
 HOLDFAST_DEADLINE the time, in seconds since 1970, until which it may work if the lock is not renewed. If the lock is lost,
 the command gets SIGTERM, and SIGKILL before another process can get the lock. Processes that it leaves in the background are
-killed when it ends. The exit code is that of the command; docs/command-line.md lists the others.`,
-  async run(args) {
-    const [own, program] = splitCommand(args, SHORT_USAGE);
-    const options = { ...CLIENT_OPTIONS, ...LOCK_OPTIONS };
-    const { values, positionals } = parseArgs({ args: own, options, allowPositionals: true });
-    const name = singleArgument(positionals, SHORT_USAGE);
+killed when it ends. The exit code is that of the command; docs/command-line.md lists the others.`)
+  .takesProgram('<lock> -- <command...>')
+  .option(...TTL_OPTION)
+  .handle(async ({ lock: name, program, ...values }) => {
+    if (program.length === 0) {
+      throw invalidArgument('name the command after "--": holdfast run LOCK -- COMMAND');
+    }
     using runner = new CommandRunner(program);
     try {
       await using hf = await openClient(values, { engine: { signal: runner.stopping } });
@@ -53,8 +41,7 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
       if (runner.exitCode === undefined) throw error;
     }
     return runner.exitCode!;
-  },
-};
+  });
 
 /** The command is ended before the deadline, so the grant may still be held. */
 function reportLoss({ name, held, signal }: Grant): void {

@@ -1,41 +1,24 @@
 /** `holdfast take`: acquires a lock that outlives this process. */
 import { hostname, userInfo } from 'node:os';
-import { parseArgs } from 'node:util';
-import { CLIENT_OPTIONS, openClient, singleArgument, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { openClient } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { exitBySignal, waitForStopSignal } from '../signals.ts';
-import { acquire, LOCK_OPTIONS, LOCK_USAGE } from './acquire.ts';
+import { acquire, lockCommand } from './acquire.ts';
 
-const TTL = '10m';
-
-export const command: Command = {
-  about: 'take a lock by hand, until it is released or its time is over',
-  usage: `holdfast take: take a lock by hand, until it is released or its time is over
+export const command = lockCommand('take')
+  .description(`take a lock by hand, until it is released or its time is over
 
   grant=$(holdfast take deploy)
   holdfast renew "$grant"                               before 10 minutes are over
   holdfast release "$grant"
 
-  --ttl DURATION    for how long, unless it is renewed                              (${TTL})
-  --holder TEXT     the holder that other users see                     (this user and host)
-${LOCK_USAGE}
-  --json            has no effect, because the output is always JSON
-${URL_USAGE}
-
 Prints a text. With it, other processes act on the same lock: the commands above, and client.resume(text) in a
-program. Guards accept it as the grant.`,
-  async run(args) {
-    const options = {
-      ...CLIENT_OPTIONS,
-      ...LOCK_OPTIONS,
-      holder: { type: 'string' },
-      json: { type: 'boolean' },
-    } as const;
-    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = singleArgument(positionals, 'holdfast take LOCK');
-    const { ttl = TTL, holder = userName(), ...rest } = values;
-    await using hf = await openClient(rest, { holder });
+program. Guards accept it as the grant.`)
+  .option('--ttl <duration>', 'for how long, unless it is renewed', '10m')
+  .option('--holder <text>', 'the holder that other users see (default: this user and host)')
+  .option('--json', 'has no effect, because the output is always JSON')
+  .handle(async ({ lock: name, ttl, holder = userName(), ...values }) => {
+    await using hf = await openClient(values, { holder });
     // A signal aborts the wait. If the process just exited, the claim would stay in the line until its lease ends.
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());
@@ -51,8 +34,7 @@ program. Guards accept it as the grant.`,
       if (!stopping.signal.aborted) throw error;
       return exitBySignal(await ending);
     }
-  },
-};
+  });
 
 /** Resolves to false if the line could not be written. */
 function print(line: string): Promise<boolean> {

@@ -1,35 +1,30 @@
 /** `holdfast token`: prints the fencing token of a lock, for scripts that show it to a guard. */
-import { parseArgs } from 'node:util';
 import { parseGrant, validateGrant } from '../../model/grant.ts';
 import { formatToken, parseToken, type Token, tokenEra } from '../../model/token.ts';
-import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { openToRead } from '../client-options.ts';
+import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
+import { URL_OPTION } from '../options.ts';
 import { readLocksNamed, tokenOf } from './list-locks.ts';
 
-export const command: Command = {
-  about: 'print the fencing token of a lock',
-  usage: `holdfast token: print the fencing token of a lock
+export const command = new Command('token')
+  .description(`print the fencing token of a lock
 
   holdfast token nightly                                of its holder
   holdfast token "$grant"                               $grant is what holdfast take has printed
 
-  --json            print an array: [{"token":"33","era":0}]
-${URL_USAGE}
-
 Each holder has a line, with one token. The exit code is ${EXIT.free} if the lock is free. A guard compares tokens and refuses the older
-one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`,
-  async run(args) {
-    const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
-    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = singleArgument(positionals, 'holdfast token LOCK');
+one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`)
+  .argument('<lock>')
+  .option('--json', 'print an array: [{"token":"33","era":0}]')
+  .option(...URL_OPTION)
+  .handle(async ({ lock: name, ...values }) => {
     const tokens = name.startsWith('{') ? [tokenIn(name)] : await tokensOf(name, values.url);
     if (values.json) console.log(JSON.stringify(tokens.map(toJson)));
     else if (tokens.length === 0) console.error(`holdfast: "${name}" is free`);
     else console.log(tokens.map(formatToken).join('\n'));
     return tokens.length === 0 ? EXIT.free : 0;
-  },
-};
+  });
 
 function tokenIn(grant: string): Token {
   return parseToken(validateGrant(parseGrant(grant)).token);

@@ -1,25 +1,21 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
-import { parseArgs } from 'node:util';
 import { type Claim, claimantName, type Kind } from '../../recipes/line/find-lines.ts';
-import { openToRead, singleArgument, URL_OPTION, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
+import { openToRead } from '../client-options.ts';
+import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
+import { URL_OPTION } from '../options.ts';
 import { readLocksNamed, table, toJson, tokenOf } from './list-locks.ts';
 
-export const command: Command = {
-  about: 'show the holder of a lock, and those that wait for it',
-  usage: `holdfast who: show the holder of a lock, and those that wait for it
+export const command = new Command('who')
+  .description(`show the holder of a lock, and those that wait for it
 
   holdfast who backup
 
-  --json            print an array of the locks of this name, with "holders" and "waiters"
-${URL_USAGE}
-
-The exit code is ${EXIT.free} if the lock is free.`,
-  async run(args) {
-    const options = { ...URL_OPTION, json: { type: 'boolean' } } as const;
-    const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
-    const name = singleArgument(positionals, 'holdfast who LOCK');
+The exit code is ${EXIT.free} if the lock is free.`)
+  .argument('<lock>')
+  .option('--json', 'print an array of the locks of this name, with "holders" and "waiters"')
+  .option(...URL_OPTION)
+  .handle(async ({ lock: name, ...values }) => {
     await using hf = await openToRead(values);
     const lines = await readLocksNamed(hf.engine, name);
     if (values.json) console.log(JSON.stringify(lines.map(toJson)));
@@ -33,8 +29,7 @@ The exit code is ${EXIT.free} if the lock is free.`,
       console.log(table([['', 'TOKEN', 'SINCE', 'HOLDER', value], ...rows]));
     }
     return lines.length === 0 ? EXIT.free : 0;
-  },
-};
+  });
 
 function row(state: string, kind: Kind, claim: Claim): string[] {
   const { heldSinceMs, sinceMs = heldSinceMs } = claim.record;

@@ -10,7 +10,6 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import type { Command } from '../command.ts';
 import { hasOtherProcessesInSession, signalSession } from './process-groups.ts';
 
 /** The messages of the process that renews the lock. */
@@ -58,11 +57,9 @@ const FORWARD_DELAY_MS = 50;
  */
 const DUPLICATE_SIGNAL_MS = 500;
 
-export const command: Command = {
-  about: undefined,
-  usage: 'holdfast supervise: `holdfast run` starts this process',
-  run: () => new Supervisor().run(),
-};
+export function supervise(): Promise<number> {
+  return new Supervisor().run();
+}
 
 class Supervisor {
   #child: ChildProcess | undefined;
@@ -77,7 +74,7 @@ class Supervisor {
   #cancelTimers = (): void => {};
 
   run(): Promise<number> {
-    if (!process.connected) throw invalidArgument(command.usage);
+    if (!process.connected) throw invalidArgument('only `holdfast run` starts this process');
     // The supervisor assumes that each signal it gets has also reached the command. The title hides it from
     // `pkill -f holdfast` and `killall node`, which would signal the supervisor but not the command.
     process.title = 'lock-supervisor';

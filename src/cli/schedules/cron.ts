@@ -1,132 +1,126 @@
 /** `holdfast cron`: runs commands on schedules, and shows and controls the schedules of running programs. */
-import { parseArgs } from 'node:util';
 import type { Client } from '../../client.ts';
-import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { describeAttempts, type ScheduleStatus } from '../../schedule/records.ts';
 import type { TickReport } from '../../schedule/state.ts';
-import { openToRead, URL_OPTION, URL_USAGE } from '../client-options.ts';
-import { type Command, wholeNumber } from '../command.ts';
+import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
-import { runSchedules } from './run-schedules.ts';
+import { JSON_OPTION, URL_OPTION, wholeNumber } from '../options.ts';
+import { cronCommand, NAMESPACE_OPTION, runSchedules } from './run-schedules.ts';
 
-const OPTIONS = {
-  ...URL_OPTION,
-  namespace: { type: 'string' },
-  limit: { type: 'string', default: '20' },
-  json: { type: 'boolean' },
-} as const;
+export const command = cronCommand
+  .description(`run commands on schedules, once for all machines; show, run and pause schedules
 
-/** Each returns what to print, and the same for `--json`. */
-type Action = (
-  hf: Client,
-  name: string,
-  about: { readonly limit: number; readonly dates: readonly string[] },
-) => Promise<{ readonly text: string; readonly json: unknown }>;
+  holdfast cron '0 3 * * *' -- ./job.sh        until it is stopped; of all processes with this line and URL, one runs each tick
+  holdfast cron --file schedules.json
 
-const ACTIONS: Readonly<Record<string, Action>> = {
-  async ls({ schedules }) {
+  holdfast cron ls
+  holdfast cron history billing
+  holdfast cron run billing
+  holdfast cron backfill billing 2027-01-01 2027-01-31T12:00Z
+  holdfast cron pause billing
+  holdfast cron resume billing
+  holdfast cron rm billing`)
+  .handle(runSchedules);
+
+verb('ls', 'list all schedules, and the processes that run them').handle(
+  printing(async (schedules) => {
     const [list, processes] = await Promise.all([schedules.list(), schedules.processes()]);
     const holders = processes.map(({ holder = '?' }) => holder);
     const alive = `processes with schedules: ${holders.join(', ') || 'none in this namespace (--namespace)'}`;
     const text = list.length > 0 ? `${table(list.map(scheduleRow))}\n\n${alive}` : alive;
     return { text, json: { schedules: list, processes: holders } };
-  },
-  async history({ schedules }, name, { limit }) {
-    const reports = await schedules.history(name, { limit });
-    return { text: table(reports.map(reportRow)), json: reports };
-  },
-  async run({ schedules }, name) {
-    process.once('SIGINT', () => {
-      console.error(`holdfast: the tick of ${name} still runs, or waits; see holdfast cron ls`);
-      process.kill(process.pid, 'SIGINT');
-    });
-    const report = await schedules.run(name);
-    return { text: table([reportRow(report)]), json: report };
-  },
-  async backfill({ schedules }, name, { dates: [from = '', until = ''] }) {
-    const added = await schedules.backfill(name, parseDate(from), endOfDate(until));
-    const lines = added.map((at) => `${name}/${at.toISOString()} is due`);
-    return { text: lines.join('\n') || 'no tick of this period is left to run', json: added };
-  },
-  async pause({ schedules }, name) {
-    await schedules.pause(name);
-    return { text: `${name} is paused`, json: { name, paused: true } };
-  },
-  async resume({ schedules }, name) {
-    await schedules.resume(name);
-    return { text: `${name} goes on`, json: { name, paused: false } };
-  },
-  async rm({ schedules }, name) {
-    await schedules.remove(name);
-    const text = `${name} is removed; a program that still has it makes it again within a minute`;
-    return { text, json: { name, removed: true } };
-  },
-};
+  }),
+);
 
-export const command: Command = {
-  about: 'run commands on schedules, once for all machines; show, run and pause schedules',
-  usage: `holdfast cron: run commands on schedules, and control the schedules of programs
+verb('history', 'show what became of the last ticks')
+  .argument('<name>')
+  .option('--limit <n>', 'how many ticks', wholeNumber(1), 20)
+  .handle(
+    printing(async (schedules, { name, limit }) => {
+      const reports = await schedules.history(name, { limit });
+      return { text: table(reports.map(reportRow)), json: reports };
+    }),
+  );
 
-  holdfast cron '0 3 * * *' -- ./job.sh        until it is stopped; of all processes with this line and URL, one runs each tick
-  holdfast cron --file schedules.json
+verb('run', 'run a schedule now, once, and wait for its end; Ctrl-C ends only the wait')
+  .argument('<name>')
+  .handle(
+    printing(async (schedules, { name }) => {
+      process.once('SIGINT', () => {
+        console.error(`holdfast: the tick of ${name} still runs, or waits; see holdfast cron ls`);
+        process.kill(process.pid, 'SIGINT');
+      });
+      const report = await schedules.run(name);
+      return { text: table([reportRow(report)]), json: report };
+    }),
+  );
 
-  holdfast cron ls                 all schedules, and the processes that run them
-  holdfast cron history billing    what became of the last ticks
-  holdfast cron run billing        run it now, once, and wait for its end; Ctrl-C ends only the wait
-  holdfast cron backfill billing 2027-01-01 2027-01-31T12:00Z
-                                   run the ticks of this time that were skipped, or had no schedule yet; days are in UTC
-  holdfast cron pause billing      skip its ticks until \`resume\`
-  holdfast cron resume billing
-  holdfast cron rm billing         remove a schedule that no program has any more
+verb(
+  'backfill',
+  'run the ticks of a period that were skipped, or had no schedule yet; days are in UTC',
+)
+  .argument('<name>')
+  .argument('<from>')
+  .argument('<until>')
+  .handle(
+    printing(async (schedules, { name, from, until }) => {
+      const added = await schedules.backfill(name, parseDate(from), endOfDate(until));
+      const lines = added.map((at) => `${name}/${at.toISOString()} is due`);
+      return { text: lines.join('\n') || 'no tick of this period is left to run', json: added };
+    }),
+  );
 
-For commands:
-  --name TEXT            the name of the schedule (the time zone, the expression and the command)
-  --time-zone ZONE       such as Europe/Berlin (UTC)
-  --missed RULE          if no machine could run ticks: skip, once or all (once)
-  --overlap RULE         if the previous tick still runs: skip, one-more, cancel or allow (skip)
-  --retries N            after an exit code other than 0 (0)
-  --time-limit DURATION  then the command is ended
-  --metrics HOST:PORT    serve /metrics with the state and the results of the schedules
-  --ttl DURATION         how long a tick waits for another machine if this one fails (30s)
+verb('pause', 'skip the ticks of a schedule')
+  .argument('<name>')
+  .handle(
+    printing(async (schedules, { name }) => {
+      await schedules.pause(name);
+      return { text: `${name} is paused`, json: { name, paused: true } };
+    }),
+  );
 
-  --namespace TEXT  the namespace of the programs (none)
-  --limit N         how many ticks \`history\` shows (20)
-  --json            for programs
-${URL_USAGE}`,
-  async run(args) {
-    const at = args.indexOf('--');
-    if (at >= 0) return await runSchedules(args.slice(0, at), args.slice(at + 1));
-    if (args.some((one) => /^--file(=|$)/.test(one))) return await runSchedules(args, []);
-    const { values, positionals } = parseArgs({
-      args: [...args],
-      options: OPTIONS,
-      allowPositionals: true,
-    });
-    const [verb = '', name = '', ...dates] = positionals;
-    const action = Object.hasOwn(ACTIONS, verb) ? ACTIONS[verb] : undefined;
-    const countOfDates = verb === 'backfill' ? 2 : 0;
-    if (!action || (verb === 'ls') !== (name === '') || dates.length !== countOfDates) {
-      const verbs = 'ls, or history, run, pause, resume or rm with the name of a schedule';
-      throw usageError(
-        `expected an expression and "--" with a command, ${verbs}, or backfill with the name and two dates`,
-      );
-    }
-    const limit = wholeNumber('--limit', values.limit, 1);
+verb('resume', 'end the pause of a schedule')
+  .argument('<name>')
+  .handle(
+    printing(async (schedules, { name }) => {
+      await schedules.resume(name);
+      return { text: `${name} goes on`, json: { name, paused: false } };
+    }),
+  );
+
+verb('rm', 'remove a schedule that no program has any more')
+  .argument('<name>')
+  .handle(
+    printing(async (schedules, { name }) => {
+      await schedules.remove(name);
+      const text = `${name} is removed; a program that still has it makes it again within a minute`;
+      return { text, json: { name, removed: true } };
+    }),
+  );
+
+function verb(name: string, about: string) {
+  return command
+    .verb(name, about)
+    .option(...NAMESPACE_OPTION)
+    .option(...JSON_OPTION)
+    .option(...URL_OPTION);
+}
+
+/** The action returns what to print, and the same for `--json`. */
+function printing<V extends ReturnType<typeof verb>['values'] & { name?: string }>(
+  action: (schedules: Client['schedules'], values: V) => Promise<{ text: string; json: unknown }>,
+): (values: V) => Promise<number> {
+  return async (values) => {
     await using hf = await openToRead(values, { namespace: values.namespace });
-    const { text, json } = await action(hf, name, { limit, dates });
+    const { text, json } = await action(hf.schedules, values);
+    const nothing = `"${values.name}" has no ticks that have ended, or is no schedule`;
     if (values.json) console.log(JSON.stringify(json));
     else if (text) console.log(text);
-    else
-      console.error(
-        `holdfast: "${name}" has no ticks that have ended, or is no schedule: see holdfast cron ls`,
-      );
+    else console.error(`holdfast: ${nothing}: see holdfast cron ls`);
     return text ? 0 : EXIT.free;
-  },
-};
-
-function usageError(message: string): HoldfastError {
-  return invalidArgument(`${message}: see holdfast cron --help`);
+  };
 }
 
 /** Without `Z` or an offset, the result would depend on the zone of the machine. A day begins in UTC. */
@@ -136,7 +130,7 @@ function parseDate(text: string): Date {
   // `Date` takes 31 February for a day in March.
   const day = text.slice(0, 10);
   if (isClear && date.toJSON() && new Date(day).toJSON().startsWith(day)) return date;
-  throw usageError(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
+  throw invalidArgument(`expected a date such as 2027-01-31 or 2027-01-31T12:00Z, not ${text}`);
 }
 
 /** A date without a time includes its whole day. */

@@ -1,6 +1,5 @@
 /** Runs commands on cron schedules. If several machines run the same schedule, only one of them runs each tick. */
 import { readFileSync } from 'node:fs';
-import { parseArgs } from 'node:util';
 import { systemClock } from '../../base/node/system.ts';
 import { holdfastMetrics } from '../../metrics.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -8,30 +7,38 @@ import { firstTickAfter } from '../../schedule/expression.ts';
 import { parseSettings, type ScheduleOptions } from '../../schedule/scheduler.ts';
 import type { Job } from '../../schedule/tick.ts';
 import {
-  CLIENT_OPTIONS,
   exportUrlToChildren,
   openClient,
+  TTL_OPTION,
   WAIT_FOREVER,
   warnIfLocal,
 } from '../client-options.ts';
-import { wholeNumber } from '../command.ts';
+import { Command } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
+import { flagOf, URL_OPTION, wholeNumber } from '../options.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
 import { waitForStopSignal } from '../signals.ts';
 
-const OPTIONS = {
-  ...CLIENT_OPTIONS,
-  namespace: { type: 'string' },
-  file: { type: 'string' },
-  name: { type: 'string' },
-  'time-zone': { type: 'string' },
-  missed: { type: 'string' },
-  overlap: { type: 'string' },
-  retries: { type: 'string' },
-  'time-limit': { type: 'string' },
-  metrics: { type: 'string' },
-} as const;
+export const NAMESPACE_OPTION = ['--namespace <text>', 'the namespace of the programs'] as const;
+
+/** `holdfast cron` without its subcommands. */
+export const cronCommand = new Command('cron')
+  .argument('[expression...]')
+  .takesProgram('<expression> -- <command...>')
+  .option('--file <file>', 'a JSON file of schedules, in place of the expression and the command')
+  .option('--name <text>', 'of the schedule (default: the time zone, expression and command)')
+  .option('--time-zone <zone>', 'such as Europe/Berlin (default: UTC)')
+  .option('--missed <rule>', 'if no machine could run ticks: skip, once (default) or all')
+  .option('--overlap <rule>', 'if a tick still runs: skip (default), one-more, cancel or allow')
+  .option('--retries <n>', 'after an exit code other than 0 (default: 0)', wholeNumber())
+  .option('--time-limit <duration>', 'then the command is ended')
+  .option('--metrics <host:port>', 'serve /metrics with the state and the results of the schedules')
+  .option(...TTL_OPTION)
+  .option(...NAMESPACE_OPTION)
+  .option(...URL_OPTION);
+
+type Values = typeof cronCommand.values;
 
 /**
  * How long a shutdown waits for running ticks. Their commands are killed after 7 s, and the results must then be
@@ -40,7 +47,7 @@ const OPTIONS = {
 const STOP_WAIT = '8.5s';
 
 /** The options of a schedule that is given on the command line. */
-const ENTRY_OPTIONS = ['name', 'time-zone', 'missed', 'overlap', 'retries', 'time-limit'] as const;
+const ENTRY_OPTIONS = ['name', 'timeZone', 'missed', 'overlap', 'retries', 'timeLimit'] as const;
 
 /** An entry of the file: the options of `hf.schedule`, the expression and the command. */
 interface Entry extends ScheduleOptions {
@@ -48,26 +55,15 @@ interface Entry extends ScheduleOptions {
   readonly command: readonly string[];
 }
 
-/** Runs until SIGINT or SIGTERM. `args` are those before the `--`. */
-export async function runSchedules(
-  args: readonly string[],
-  command: readonly string[],
-): Promise<number> {
-  const { values, positionals } = parseArgs({
-    args: [...args],
-    options: OPTIONS,
-    allowPositionals: true,
-  });
+/** Runs until SIGINT or SIGTERM. */
+export async function runSchedules(values: Values): Promise<number> {
   const { file, namespace } = values;
   const entryOption = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
   if (file !== undefined && entryOption) {
-    const text = `--${entryOption} does not apply to --file: write the options of each schedule in ${file}`;
+    const text = `${flagOf(entryOption)} does not apply to --file: write the options of each schedule in ${file}`;
     throw invalidArgument(text);
   }
-  const entries =
-    file === undefined
-      ? entryOf(values, positionals, command)
-      : readEntries(file, positionals.length + command.length);
+  const entries = file === undefined ? entryOf(values) : readEntries(file, values);
   const nextMs = Math.min(
     ...Object.entries(entries).map(([name, entry]) => checkedNextTickMs(name, entry)),
   );
@@ -125,38 +121,37 @@ function jobOf(command: readonly string[], stopping: AbortSignal): Job {
   };
 }
 
-type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'];
-
-function entryOf(
-  values: Values,
-  [cron = '', ...more]: readonly string[],
-  command: readonly string[],
-): Readonly<Record<string, Entry>> {
-  if (more.length > 0 || cron === '' || command.length === 0) {
-    const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh`;
+function entryOf(values: Values): Readonly<Record<string, Entry>> {
+  const { program: command, timeZone, timeLimit } = values;
+  const [cron, ...more] = values.expression;
+  if (!cron || more.length > 0 || command.length === 0) {
+    const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh; holdfast cron --help lists the subcommands`;
     throw invalidArgument(text);
   }
-  const timeZone = values['time-zone'];
   const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
   // Trailing slashes are removed, because names of schedules must not end with one.
   const defaultName = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
   const { name = defaultName, retries, missed, overlap } = values;
   const options = {
     timeZone,
-    timeLimit: values['time-limit'],
-    retries: retries === undefined ? undefined : wholeNumber('--retries', retries),
+    timeLimit,
+    retries,
     missed: missed as ScheduleOptions['missed'],
     overlap: overlap as ScheduleOptions['overlap'],
   };
   return { [name]: { cron, command, ...options } };
 }
 
-function readEntries(file: string, argumentCount: number): Readonly<Record<string, Entry>> {
+function readEntries(
+  file: string,
+  { expression, program }: Values,
+): Readonly<Record<string, Entry>> {
   const refuse = (why: string): never => {
     const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
     throw invalidArgument(`${file}: ${why}. Expected, for example, ${example}`);
   };
-  if (argumentCount > 0) refuse('with --file, the expressions and commands are in the file');
+  if (expression.length + program.length > 0)
+    refuse('with --file, the expressions and commands are in the file');
   let entries: Readonly<Record<string, Entry>>;
   try {
     entries = JSON.parse(readFileSync(file, 'utf8'));

@@ -6,10 +6,10 @@ const PAIR = { cert: 'server.pem', key: 'server.key' };
 
 test.each<[CertificateFiles, string]>([
   [{ key: 'server.key' }, '--key has no effect without --cert'],
-  [{ 'client-ca': 'ca.pem' }, '--client-ca has no effect without --cert'],
+  [{ clientCa: 'ca.pem' }, '--client-ca has no effect without --cert'],
   [{ ciphers: 'AES128-SHA' }, '--ciphers has no effect without --cert'],
-  [{ ...PAIR, 'client-crl': 'list.pem' }, '--client-crl has no effect without --client-ca'],
-  [{ ...PAIR, 'certificate-users': true }, '--certificate-users has no effect without --client-ca'],
+  [{ ...PAIR, clientCrl: 'list.pem' }, '--client-crl has no effect without --client-ca'],
+  [{ ...PAIR, certificateUsers: true }, '--certificate-users has no effect without --client-ca'],
   // As from a shell variable that is not set.
   [{ cert: '', key: '' }, 'cannot read'],
 ])('%j is refused', (files, words) => {
@@ -17,10 +17,10 @@ test.each<[CertificateFiles, string]>([
 });
 
 test('an empty file of authorities is refused', () => {
-  const files = { cert: '/dev/null', key: '/dev/null', 'client-ca': '/dev/null' };
+  const files = { cert: '/dev/null', key: '/dev/null', clientCa: '/dev/null' };
   expect(() => tlsFrom(files)).toThrow('contains no certificate');
 });
 
 test('options that are off need no others', () => {
-  expect(tlsFrom({ 'certificate-users': false, cert: undefined })).toBeUndefined();
+  expect(tlsFrom({ certificateUsers: false, cert: undefined })).toBeUndefined();
 });

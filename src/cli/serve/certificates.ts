@@ -2,7 +2,7 @@
 import { createSecureContext, type TlsOptions } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { checkOptionDependencies } from '../command.ts';
+import { checkOptionDependencies } from '../options.ts';
 import { readFile } from '../read-file.ts';
 import { expiryWarnings, validityPeriods } from './certificate-expiry.ts';
 
@@ -10,9 +10,9 @@ import { expiryWarnings, validityPeriods } from './certificate-expiry.ts';
 export interface CertificateFiles {
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
-  readonly 'client-ca'?: string | undefined;
-  readonly 'client-crl'?: string | undefined;
-  readonly 'certificate-users'?: boolean | undefined;
+  readonly clientCa?: string | undefined;
+  readonly clientCrl?: string | undefined;
+  readonly certificateUsers?: boolean | undefined;
   readonly ciphers?: string | undefined;
 }
 
@@ -20,13 +20,13 @@ const POLL_MS = 2_000;
 const PEM_LIST = /-----BEGIN X509 CRL-----.+?-----END X509 CRL-----/gs;
 
 export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
-  const { cert, key, 'client-ca': ca, 'client-crl': crl, ciphers } = files;
+  const { cert, key, clientCa: ca, clientCrl: crl, ciphers } = files;
   checkOptionDependencies(files, {
     cert: 'key',
     key: 'cert',
-    'client-ca': 'cert',
-    'client-crl': 'client-ca',
-    'certificate-users': 'client-ca',
+    clientCa: 'cert',
+    clientCrl: 'clientCa',
+    certificateUsers: 'clientCa',
     ciphers: 'cert',
   });
   if (cert === undefined || key === undefined) return undefined;

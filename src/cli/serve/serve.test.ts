@@ -239,8 +239,8 @@ describe('holdfast serve', () => {
 
   test.each([
     [['--engine', 'etcd://127.0.0.1:1', '--quota-bytes', '5'], '--quota-bytes cannot be set here'],
-    [['--engine', 'memory:', '--request-bytes', '0'], '--request-bytes takes a whole number'],
-    [['--engine', 'memory:', '--retain-revisions', 'all'], '--retain-revisions takes a whole'],
+    [['--engine', 'memory:', '--request-bytes', '0'], "'0' is invalid. It takes a whole number"],
+    [['--engine', 'memory:', '--retain-revisions', 'all'], "'all' is invalid. It takes a whole"],
   ])('refuses %j', async (options, words) => {
     const run = holdfast('serve', '--listen', '0', ...options);
     expect(await run.ended).toBe(64);

@@ -1,5 +1,4 @@
 /** `holdfast serve`: serves the etcd v3 protocol on one port, with any engine. */
-import { parseArgs } from 'node:util';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { Engine } from '../../engine/contract.ts';
@@ -11,96 +10,16 @@ import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts'
 import { openEngine } from '../../open-engine.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
 import { hostAndPort } from '../address.ts';
-import { type Command, isDirectory, wholeNumber } from '../command.ts';
+import { Command } from '../command.ts';
 import { LEVELS, type Logger, logger, type Threshold } from '../log/log.ts';
+import { flagOf, oneOf, wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';
+import { isDirectory } from '../stores.ts';
 import { followCertificates, tlsFrom } from './certificates.ts';
 import { tracerOfProcess } from './tracing.ts';
 import { welcome } from './welcome.ts';
 
-const USAGE = `holdfast serve: etcd v3 gRPC, its JSON gateway, health, metrics and the console on one port
-
-  holdfast serve                                    on 127.0.0.1:2379, data in ./holdfast-data
-  holdfast serve --engine etcd://a:2379,b:2379      as a gateway to a cluster
-  holdfast serve --listen 0.0.0.0:2379 --cert server.pem --key server.key
-
-  --engine URL           DIR, memory:, etcd://…, postgres://…         (./holdfast-data)
-  --listen HOST:PORT     or unix:PATH                                 (127.0.0.1:2379)
-  --advertise URLS       the URLs that member lists show to clients, as http://HOST:PORT
-  --name NAME            the name of this member                      (default)
-  --drain-delay SECONDS  after SIGTERM: report "not ready", but serve (0)
-  --grace SECONDS        then wait for running calls                  (2)
-
-TLS and access
-  --cert FILE --key FILE TLS; read again when the files change
-  --ciphers LIST         ciphers of TLS 1.2 and older, in OpenSSL's names
-  --client-ca FILE       require client certificates that are signed by this CA
-  --client-crl FILE      refuse client certificates that are revoked in this list
-  --certificate-users    use the common name of a client certificate as the user
-  --password-length N    the shortest password for new users          (1)
-  --insecure             allow a public address without TLS and access control
-
-Limits
-  --max-connections N    fewer if file descriptors are short          (10000)
-  --max-connections-per-address N                                     (5000)
-  --client-memory BYTES  for the incomplete requests, unread answers and watches
-                         of all clients                               (256 MiB)
-  --request-bytes N      keys and values in one request               (1.5 MiB)
-  --transaction-operations N                                          (128)
-  --tenant-keys N  --tenant-bytes N  --tenant-leases N  --tenant-watches N
-  --tenant-requests N    per second, for each tenant
-
-Store
-  --quota-bytes N        memory for the store; 0: no limit            (half of it, at most 2 GiB)
-  --retain-revisions N   length of the history; 0: no limit           (100000)
-  --retain-bytes N       memory for the history; 0: no limit          (1/8 of the quota, 16 to 64 MiB)
-  --progress-seconds N   interval of progress messages for idle watches (600)
-
-Operation
-  --metrics-listen HOST:PORT  health and metrics without TLS, on a separate port
-  --log-level LEVEL      trace, debug, info, warn, error, fatal or silent (info)
-  --busy-poll MICROSECONDS    poll for the next request instead of sleeping; 0: never (300)
-
-Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_CA.`;
-
-const OPTIONS = {
-  engine: { type: 'string' },
-  listen: { type: 'string' },
-  advertise: { type: 'string' },
-  name: { type: 'string' },
-  cert: { type: 'string' },
-  key: { type: 'string' },
-  ciphers: { type: 'string' },
-  'client-ca': { type: 'string' },
-  'client-crl': { type: 'string' },
-  'metrics-listen': { type: 'string' },
-  'max-connections': { type: 'string' },
-  'max-connections-per-address': { type: 'string' },
-  'client-memory': { type: 'string' },
-  'certificate-users': { type: 'boolean' },
-  'quota-bytes': { type: 'string' },
-  'retain-revisions': { type: 'string' },
-  'retain-bytes': { type: 'string' },
-  'request-bytes': { type: 'string' },
-  'transaction-operations': { type: 'string' },
-  'progress-seconds': { type: 'string' },
-  'tenant-keys': { type: 'string' },
-  'tenant-bytes': { type: 'string' },
-  'tenant-leases': { type: 'string' },
-  'tenant-watches': { type: 'string' },
-  'tenant-requests': { type: 'string' },
-  'password-length': { type: 'string' },
-  'busy-poll': { type: 'string' },
-  'log-level': { type: 'string' },
-  'drain-delay': { type: 'string' },
-  grace: { type: 'string' },
-  insecure: { type: 'boolean' },
-} as const;
-
-type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'];
-
-/** Covers the sync of a good disk, and a round trip to a client on the same machine. */
-const BUSY_POLL_MICROSECONDS = 300;
+const THRESHOLDS = Object.keys(LEVELS) as Threshold[];
 /**
  * Well below half of the default TTL, because no lease is renewed during the grace period. A single paused client makes
  * the server wait for all of it.
@@ -114,94 +33,166 @@ const FLUSH_MS = 1_000;
 const EMBEDDED = /^(?!(etcds?|etcd\+unix|postgres(ql)?):)/;
 const NOT_ETCD = /^(?!etcd)/;
 
-export const command: Command = {
-  about: 'serve the etcd v3 protocol with an engine',
-  usage: USAGE,
-  async run(args) {
-    const { values } = parseArgs({ args: [...args], options: OPTIONS, strict: true });
-    const settings: Values = { ...fromEnvironment(), ...values };
-    const lines = logger();
-    lines.threshold = thresholdFrom(settings);
-    const { log } = lines;
-    const url = settings.engine ?? 'file:./holdfast-data';
-    const tracer = await tracerOfProcess(log);
-    const graceMs = (count(settings, 'grace', 0) ?? GRACE_SECONDS) * 1_000;
-    const delayMs = (count(settings, 'drain-delay', 0) ?? 0) * 1_000;
-    const options = serverOptions(settings);
-    const stored = storeOptions(url, settings);
-    const engine = isDirectory(url)
-      ? await MultiProcessEngine.open(pathOf(url), { ...stored, role: 'server' })
-      : await openEngine(url, {
-          ...stored,
-          ...(url.startsWith('etcd') && { isForServer: true }),
-          ...(tracer && { tracer }),
-        });
-    let server: RunningServer;
-    try {
-      await checkOwner(url, engine, log);
-      server = await serve({ ...options, engine, tracer, log });
-    } catch (error) {
-      await engine.close();
-      throw error;
-    }
-    const stopFollowing = followCertificates(settings, options.tls, systemClock, {
-      onChange: (tls) => server.reload(tls),
-      onError: (reason) => log('error', 'certificates not reloaded', { reason }),
-      onExpiry: (warning) => log('warn', warning),
-    });
-    if (process.stderr.isTTY && server.url.startsWith('http')) {
-      console.error(welcome(server.url, server.backend.authorizer.isAccessControlOff));
-    }
-    await waitForStopSignal();
-    if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, engine.prepareClose?.());
-    await server.drain(graceMs, delayMs);
-    stopFollowing();
+export const command = new Command('serve')
+  .description(`serve the etcd v3 protocol with an engine
+
+  holdfast serve                                    on 127.0.0.1:2379, data in ./holdfast-data
+  holdfast serve --engine etcd://a:2379,b:2379      as a gateway to a cluster
+  holdfast serve --listen 0.0.0.0:2379 --cert server.pem --key server.key
+
+Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_CA.`)
+  .option('--engine <url>', 'a directory, memory:, etcd://… or postgres://…', './holdfast-data')
+  .option('--listen <host:port>', 'or unix:PATH (default: 127.0.0.1:2379)')
+  .option('--advertise <urls>', 'the URLs that member lists show to clients, as http://HOST:PORT')
+  .option('--name <name>', 'the name of this member (default: "default")')
+  .option(
+    '--drain-delay <seconds>',
+    'after SIGTERM: report "not ready", but serve',
+    wholeNumber(),
+    0,
+  )
+  .option('--grace <seconds>', 'then wait for running calls', wholeNumber(), GRACE_SECONDS)
+  .optionsGroup('TLS and access:')
+  .option('--cert <file>', 'use TLS; the files are read again when they change')
+  .option('--key <file>', 'the key of the certificate')
+  .option('--ciphers <list>', "ciphers of TLS 1.2 and older, in OpenSSL's names")
+  .option('--client-ca <file>', 'require client certificates that are signed by this CA')
+  .option('--client-crl <file>', 'refuse client certificates that are revoked in this list')
+  .option('--certificate-users', 'use the common name of a client certificate as the user')
+  .option(
+    '--password-length <n>',
+    'the shortest password for new users (default: 1)',
+    wholeNumber(1),
+  )
+  .option('--insecure', 'allow a public address without TLS and access control')
+  .optionsGroup('Limits:')
+  .option(
+    '--max-connections <n>',
+    'fewer if file descriptors are short (default: 10000)',
+    wholeNumber(1),
+  )
+  .option('--max-connections-per-address <n>', '(default: 5000)', wholeNumber(1))
+  .option(
+    '--client-memory <bytes>',
+    'for the incomplete requests, unread answers and watches of all clients (default: 256 MiB)',
+    wholeNumber(1),
+  )
+  .option(
+    '--request-bytes <n>',
+    'keys and values in one request (default: 1.5 MiB)',
+    wholeNumber(1, 16 * 2 ** 20),
+  )
+  .option('--transaction-operations <n>', '(default: 128)', wholeNumber(2))
+  .option('--tenant-keys <n>', 'for each tenant', wholeNumber())
+  .option('--tenant-bytes <n>', 'for each tenant', wholeNumber())
+  .option('--tenant-leases <n>', 'for each tenant', wholeNumber())
+  .option('--tenant-watches <n>', 'for each tenant', wholeNumber())
+  .option('--tenant-requests <n>', 'per second, for each tenant', wholeNumber())
+  .optionsGroup('Store:')
+  .option(
+    '--quota-bytes <n>',
+    'memory for the store; 0: no limit (default: half of it, at most 2 GiB)',
+    wholeNumber(),
+  )
+  .option(
+    '--retain-revisions <n>',
+    'length of the history; 0: no limit (default: 100000)',
+    wholeNumber(),
+  )
+  .option(
+    '--retain-bytes <n>',
+    'memory for the history; 0: no limit (default: 1/8 of the quota, 16 to 64 MiB)',
+    wholeNumber(),
+  )
+  .option(
+    '--progress-seconds <n>',
+    'between messages to idle watches (default: 600)',
+    wholeNumber(1),
+  )
+  .optionsGroup('Operation:')
+  .option('--metrics-listen <host:port>', 'health and metrics without TLS, on a separate port')
+  .option('--log-level <level>', THRESHOLDS.join(', '), oneOf(THRESHOLDS), 'info');
+command.hook('preAction', readEnvironment).handle(serveUntilSignal);
+
+type Values = typeof command.values;
+
+async function serveUntilSignal(settings: Values): Promise<number> {
+  const lines = logger();
+  lines.threshold = settings.logLevel;
+  const { log } = lines;
+  const url = settings.engine;
+  const tracer = await tracerOfProcess(log);
+  const graceMs = settings.grace * 1_000;
+  const delayMs = settings.drainDelay * 1_000;
+  const options = serverOptions(settings);
+  const stored = storeOptions(url, settings);
+  const engine = isDirectory(url)
+    ? await MultiProcessEngine.open(pathOf(url), { ...stored, role: 'server' })
+    : await openEngine(url, {
+        ...stored,
+        ...(url.startsWith('etcd') && { isForServer: true }),
+        ...(tracer && { tracer }),
+      });
+  let server: RunningServer;
+  try {
+    await checkOwner(url, engine, log);
+    server = await serve({ ...options, engine, tracer, log });
+  } catch (error) {
     await engine.close();
-    log('info', 'stopped');
-    // If the reader of the log is paused, a normal exit would wait for it.
-    if (!(await lines.flushed(FLUSH_MS))) process.exit(0);
-    return 0;
-  },
-};
+    throw error;
+  }
+  const stopFollowing = followCertificates(settings, options.tls, systemClock, {
+    onChange: (tls) => server.reload(tls),
+    onError: (reason) => log('error', 'certificates not reloaded', { reason }),
+    onExpiry: (warning) => log('warn', warning),
+  });
+  if (process.stderr.isTTY && server.url.startsWith('http')) {
+    console.error(welcome(server.url, server.backend.authorizer.isAccessControlOff));
+  }
+  await waitForStopSignal();
+  if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, engine.prepareClose?.());
+  await server.drain(graceMs, delayMs);
+  stopFollowing();
+  await engine.close();
+  log('info', 'stopped');
+  // If the reader of the log is paused, a normal exit would wait for it.
+  if (!(await lines.flushed(FLUSH_MS))) process.exit(0);
+  return 0;
+}
 
 function serverOptions(settings: Values): Omit<ServeOptions, 'engine'> {
-  const probes = settings['metrics-listen'];
+  const probes = settings.metricsListen;
   return {
     listen: listenOn(settings.listen),
     advertise: settings.advertise?.split(','),
     name: settings.name,
     tls: tlsFrom(settings),
     probes: probes === undefined ? undefined : hostAndPort('metrics-listen', probes),
-    maxConnections: count(settings, 'max-connections'),
-    maxConnectionsPerAddress: count(settings, 'max-connections-per-address'),
-    clientMemoryBytesMax: count(settings, 'client-memory'),
-    certificateUsers: settings['certificate-users'],
+    maxConnections: settings.maxConnections,
+    maxConnectionsPerAddress: settings.maxConnectionsPerAddress,
+    clientMemoryBytesMax: settings.clientMemory,
+    certificateUsers: settings.certificateUsers,
     tenantLimits: {
-      keys: count(settings, 'tenant-keys', 0),
-      bytes: count(settings, 'tenant-bytes', 0),
-      leases: count(settings, 'tenant-leases', 0),
-      watches: count(settings, 'tenant-watches', 0),
-      requestsPerSecond: count(settings, 'tenant-requests', 0),
+      keys: settings.tenantKeys,
+      bytes: settings.tenantBytes,
+      leases: settings.tenantLeases,
+      watches: settings.tenantWatches,
+      requestsPerSecond: settings.tenantRequests,
     },
-    passwordLengthMin: count(settings, 'password-length'),
-    busyPollMs: (count(settings, 'busy-poll', 0) ?? BUSY_POLL_MICROSECONDS) / 1_000,
+    passwordLengthMin: settings.passwordLength,
     insecure: settings.insecure,
   };
 }
 
-function thresholdFrom({ 'log-level': word = 'info' }: Values): Threshold {
-  if (Object.hasOwn(LEVELS, word)) return word as Threshold;
-  throw invalidArgument(`a log level is one of ${Object.keys(LEVELS).join(', ')}, not ${word}`);
-}
-
-function fromEnvironment(): Values {
-  const values: Record<string, string | boolean> = {};
-  for (const [name, { type }] of Object.entries(OPTIONS)) {
-    const value = process.env[`HOLDFAST_${name.toUpperCase().replaceAll('-', '_')}`];
-    if (value === undefined || value === '') continue;
-    values[name] = type === 'boolean' ? isOn(name, value) : value;
+/** Commander's own `env` would take `HOLDFAST_INSECURE=false` for true, and an empty variable for a value. */
+function readEnvironment(): void {
+  for (const option of command.options) {
+    const name = option.name();
+    const text = process.env[`HOLDFAST_${name.toUpperCase().replaceAll('-', '_')}`];
+    if (!text || command.getOptionValueSource(option.attributeName()) === 'cli') continue;
+    if (option.required) command.parseOptions([`--${name}`, text]);
+    else command.setOptionValue(option.attributeName(), isOn(name, text));
   }
-  return values;
 }
 
 function isOn(name: string, value: string): boolean {
@@ -219,25 +210,17 @@ interface StoreOption {
   readonly name: keyof Values;
   readonly option: string;
   readonly engines?: RegExp;
-  readonly least: number;
-  readonly most?: number;
   readonly unit?: number;
 }
 
 /** The options of engines: their names here and in the engine, and the engines that have them. */
 const STORE_OPTIONS: readonly StoreOption[] = [
-  { name: 'quota-bytes', option: 'quotaBytes', engines: EMBEDDED, least: 0 },
-  { name: 'retain-bytes', option: 'retainBytes', engines: EMBEDDED, least: 0 },
-  { name: 'retain-revisions', option: 'retainRevisions', engines: NOT_ETCD, least: 0 },
-  { name: 'request-bytes', option: 'requestBytesMax', least: 1, most: 16 * 2 ** 20 },
-  { name: 'transaction-operations', option: 'operationsMax', least: 2 },
-  {
-    name: 'progress-seconds',
-    option: 'progressIntervalMs',
-    engines: NOT_ETCD,
-    least: 1,
-    unit: 1_000,
-  },
+  { name: 'quotaBytes', option: 'quotaBytes', engines: EMBEDDED },
+  { name: 'retainBytes', option: 'retainBytes', engines: EMBEDDED },
+  { name: 'retainRevisions', option: 'retainRevisions', engines: NOT_ETCD },
+  { name: 'requestBytes', option: 'requestBytesMax' },
+  { name: 'transactionOperations', option: 'operationsMax' },
+  { name: 'progressSeconds', option: 'progressIntervalMs', engines: NOT_ETCD, unit: 1_000 },
 ];
 
 /**
@@ -257,21 +240,15 @@ async function checkOwner(url: string, engine: Engine, log: Logger['log']): Prom
 
 function storeOptions(url: string, settings: Values): Record<string, number> {
   const options: Record<string, number> = {};
-  for (const { name, option, engines, unit = 1, least, most } of STORE_OPTIONS) {
-    const value = count(settings, name, least, most);
-    if (value === undefined) continue;
+  for (const { name, option, engines, unit = 1 } of STORE_OPTIONS) {
+    const value = settings[name];
+    if (typeof value !== 'number') continue;
     if (engines?.test(url) === false) {
       throw invalidArgument(
-        `--${name} cannot be set here: set it at the store that --engine names`,
+        `${flagOf(name)} cannot be set here: set it at the store that --engine names`,
       );
     }
     options[option] = value * unit;
   }
   return options;
-}
-
-/** Parses a setting that is a whole number, if it is given. */
-function count(settings: Values, name: keyof Values, least = 1, most?: number): number | undefined {
-  const text = settings[name];
-  return text === undefined ? undefined : wholeNumber(`--${name}`, String(text), least, most);
 }

@@ -72,12 +72,12 @@ test('verify of a file asks for a policy', async () => {
 });
 
 test.each([
-  ['takes a whole number, not "1.5"', adopt, ['./no-store', NAME, '--era-at-least=1.5']],
-  ['holdfast adopt STORE AUTHORITY', adopt, ['./no-store']],
-  ['holdfast adopt STORE AUTHORITY', adopt, ['./no-store', NAME, 'more']],
-  ['holdfast copy FROM TO', copy, ['./no-store']],
-  ['holdfast copy FROM TO', copy, ['./no-store', './no-other', 'more']],
-  ['holdfast restore FILE DIR', restore, ['./no-file']],
+  ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--era-at-least=1.5']],
+  ["missing required argument 'authority'", adopt, ['./no-store']],
+  ['too many arguments', adopt, ['./no-store', NAME, 'more']],
+  ["missing required argument 'to'", copy, ['./no-store']],
+  ['too many arguments', copy, ['./no-store', './no-other', 'more']],
+  ["missing required argument 'directory'", restore, ['./no-file']],
   ['--content has no effect without --policy', verify, ['./no-file', '--content=x']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, args)).toEqual(failed(EXIT.usage, text));

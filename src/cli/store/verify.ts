@@ -1,45 +1,29 @@
 /** `holdfast verify`: checks every record of a store, or a proof file. */
 import { statSync } from 'node:fs';
-import { parseArgs } from 'node:util';
 import { pathOf } from '../../engine/directory-url.ts';
 import { verifyStore } from '../../engine/file/verify.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { verifyProof } from '../../witness/verify.ts';
-import { type Command, checkOptionDependencies, printResult } from '../command.ts';
+import { Command } from '../command.ts';
+import { checkOptionDependencies, printResult } from '../options.ts';
 import { readFile } from '../read-file.ts';
 
-const OPTIONS = {
-  policy: { type: 'string' },
-  content: { type: 'string' },
-  json: { type: 'boolean' },
-} as const;
-
-export const command: Command = {
-  about: 'check every record of a store, or the proof that an entry is in a log',
-  usage: `holdfast verify: check every record of a store, or a proof
+export const command = new Command('verify')
+  .description(`check every record of a store, or the proof that an entry is in a log
 
   holdfast verify ./locks
   holdfast verify 7.tlog-proof --policy policy.txt
 
-  --policy FILE      for a proof: the logs and witnesses to trust
-  --content FILE     the entry, or a file of a certified directory, if the proof does not contain it
-  --json             print what was found, such as {"revision":33,"era":0,"records":40,…}
-
 The directory is ./holdfast-data by default. No other process may use it at the same time. The exit code is 0 if all
 records are intact; otherwise the output says what is damaged. Changes nothing.
 
-A proof is a file that shows that an entry is in a log. It is checked without a connection.`,
-  async run(args) {
-    const { positionals, values } = parseArgs({
-      args: [...args],
-      options: OPTIONS,
-      allowPositionals: true,
-    });
-    const [place = './holdfast-data', ...more] = positionals;
+A proof is a file that shows that an entry is in a log. It is checked without a connection.`)
+  .argument('[path]')
+  .option('--policy <file>', 'for a proof: the logs and witnesses to trust')
+  .option('--content <file>', 'the entry, if the proof does not contain it')
+  .option('--json', 'print what was found, such as {"revision":33,"era":0,"records":40,…}')
+  .handle(async ({ path: place = './holdfast-data', ...values }) => {
     checkOptionDependencies(values, { content: 'policy' });
-    if (more.length > 0) {
-      throw invalidArgument('name one directory or proof: holdfast verify DIR');
-    }
     if (values.policy !== undefined) {
       verifyFile(place, values.policy, values);
       return 0;
@@ -52,8 +36,7 @@ A proof is a file that shows that an entry is in a log. It is checked without a 
     const facts = Object.entries(found).map(([name, value]) => `${name} ${value}`);
     printResult(values.json, `${place}: sound, ${facts.join(', ')}`, found);
     return 0;
-  },
-};
+  });
 
 function verifyFile(
   proof: string,

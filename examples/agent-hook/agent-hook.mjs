@@ -1,23 +1,18 @@
 /**
- * `holdfast agent-hook`: keeps coding agents that share files from editing the same one.
+ * Keeps coding agents that share files from editing the same one. docs/agents.md shows how to set it up.
  *
  * Agents run the hook before each edit. It locks the file, or renews that lock. The lock is detached, so that it outlives
  * this process. The hook keeps no other state.
  */
 import { realpathSync } from 'node:fs';
+import { homedir } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
-import { parseArgs } from 'node:util';
-import { systemClock as clock } from '../../base/node/system.ts';
-import type { Client } from '../../client.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { LeaseId } from '../../model/transaction.ts';
-import type { Grant } from '../../recipes/grant.ts';
-import type { ClaimStatus } from '../../recipes/line/inspect.ts';
-import type { Lock } from '../../recipes/lock.ts';
-import { CLIENT_OPTIONS, type ClientValues, openClient, URL_USAGE } from '../client-options.ts';
-import type { Command } from '../command.ts';
-import { readLocks } from './list-locks.ts';
+import { connect, HoldfastError } from 'holdfast';
 
+const STATE = process.env.XDG_STATE_HOME || join(homedir(), '.local', 'state');
+/** The same locks as the command line uses. */
+const LOCKS = process.env.HOLDFAST_URL ?? join(STATE, 'holdfast');
+/** How long a file stays locked after an edit, unless the agent ends first. */
 const TTL = '10m';
 /** Agents time a hook out after 60 s and then edit anyway, so the hook must refuse earlier. */
 const HOOK_TIMEOUT_MS = 40_000;
@@ -27,102 +22,69 @@ const CALL_TIMEOUT = '30s';
 const REFUSED = 2;
 const PREFIX = 'files/';
 
-export const command: Command = {
-  about: 'keep coding agents from editing the same file',
-  usage: `holdfast agent-hook: keep coding agents from editing the same file
-
-  holdfast agent-hook                                   run by agents; docs/agents.md shows how to configure them
-
-  --ttl DURATION    how long a file stays locked after an edit, unless the agent ends first         (${TTL})
-${URL_USAGE}
-
-Reads the event of a hook from standard input, as JSON. Before a tool call, it locks the files that the call names, or refuses the
-call with exit code ${REFUSED} and the reason on standard error. At the end of an agent session, it releases them.`,
-  async run(args) {
-    let event: HookEvent | undefined;
-    const fail = (reason: string): number => {
-      const isSessionEnd = event !== undefined && toolInputOf(event) === undefined;
-      console.error(`holdfast: ${reason}\n${isSessionEnd ? NOT_RELEASED : NOT_LOCKED}`);
-      // At the end of an agent session, exit code 2 would keep the agent from finishing.
-      return isSessionEnd ? 1 : REFUSED;
-    };
-    const cancelLimit = clock.wakeAt(clock.now() + HOOK_TIMEOUT_MS, () =>
-      process.exit(fail(`no answer in ${HOOK_TIMEOUT_MS / 1_000} s`)),
-    );
-    try {
-      // The event is read before the options, because `fail` needs it to choose the exit code.
-      event = process.stdin.isTTY ? undefined : await readEvent();
-      const { values } = parseArgs({ args: [...args], options: CLIENT_OPTIONS });
-      if (!event) throw invalidArgument('there is no JSON on standard input.');
-      await handle(event, values);
-      return 0;
-    } catch (error) {
-      const { message } = HoldfastError.from(error);
-      if (!HoldfastError.is(error, 'not-acquired')) return fail(message);
-      console.error(`holdfast: ${message}`);
-      return REFUSED;
-    } finally {
-      cancelLimit();
-    }
-  },
-};
-
 const NOT_LOCKED = 'File locking is unavailable, so the edit was not made. Tell the user.';
 const NOT_RELEASED = 'The files of this agent session stay locked until their locks expire.';
 
-async function handle(event: HookEvent, { url, ttl = TTL }: ClientValues): Promise<void> {
-  const holder = holderOf(event);
-  await using hf = await openClient({ url, wait: CALL_TIMEOUT }, { holder });
+async function main() {
+  let event;
+  const fail = (reason) => {
+    const isSessionEnd = event !== undefined && toolInputOf(event) === undefined;
+    console.error(`${reason}\n${isSessionEnd ? NOT_RELEASED : NOT_LOCKED}`);
+    // At the end of an agent session, exit code 2 would keep the agent from finishing.
+    return isSessionEnd ? 1 : REFUSED;
+  };
+  setTimeout(() => process.exit(fail('no answer in time')), HOOK_TIMEOUT_MS);
+  try {
+    event = await readEvent();
+    const hf = await connect(LOCKS, { holder: holderOf(event), wait: CALL_TIMEOUT, log: () => {} });
+    await handle(hf, event).finally(() => hf.close());
+    return 0;
+  } catch (error) {
+    if (!HoldfastError.is(error, 'not-acquired')) return fail(error.message);
+    console.error(error.message);
+    return REFUSED;
+  }
+}
+
+async function handle(hf, event) {
   const input = toolInputOf(event);
-  if (input === undefined) return await releaseAll(hf, holder);
+  if (input === undefined) return await releaseAll(hf);
   const paths = pathsIn(input).map((path) => resolveLinks(resolve(event.cwd ?? '', path)));
   // Checks all files first, and locks them in sorted order. Otherwise two agents could each hold a file that the other
   // needs.
   const files = [...new Set(paths)].sort();
   for (const path of files) await ownClaimOrThrow(hf, path);
-  for (const path of files) await lockFile(hf, path, ttl);
+  for (const path of files) await lockFile(hf, path);
 }
 
-/** The fields that we read. Their names differ between agents. */
-interface HookEvent {
-  readonly session_id?: string;
-  readonly sessionId?: string;
-  readonly conversation_id?: string;
-  /** Set only in the events of a subagent, including its stop event. */
-  readonly agent_id?: string;
-  readonly cwd?: string;
-  /** Absent at the end of an agent session. */
-  readonly tool_input?: unknown;
-  readonly toolArgs?: unknown;
-}
-
-function toolInputOf({ tool_input, toolArgs }: HookEvent): unknown {
+/** The names of the fields differ between agents. The event at the end of a session has no input. */
+function toolInputOf({ tool_input, toolArgs }) {
   return tool_input ?? toolArgs;
 }
 
 /** Some agents leave the pipe open, so this does not wait for its end. */
-async function readEvent(): Promise<HookEvent | undefined> {
+async function readEvent() {
   let input = '';
   for await (const part of process.stdin.setEncoding('utf8')) {
     input += part;
     if (!input.trimEnd().endsWith('}')) continue;
     try {
-      return JSON.parse(input) as HookEvent;
+      return JSON.parse(input);
     } catch {
       // The rest has not arrived yet.
     }
   }
-  return undefined;
+  throw new Error('there is no JSON on standard input.');
 }
 
 /** The holder name is the id of the agent session, or `session/agent` for a subagent. */
-function holderOf({ session_id, sessionId, conversation_id, agent_id }: HookEvent): string {
+function holderOf({ session_id, sessionId, conversation_id, agent_id }) {
   const session = session_id ?? sessionId ?? conversation_id;
-  if (!session) throw invalidArgument('the event has no session_id.');
+  if (!session) throw new Error('the event has no session_id.');
   return agent_id ? `${session}/${agent_id}` : session;
 }
 
-function isSelfOrSubagent(candidate: string | undefined, parent: string | undefined): boolean {
+function isSelfOrSubagent(candidate, parent) {
   return `${candidate}/`.startsWith(`${parent}/`);
 }
 
@@ -130,7 +92,7 @@ const PATH_FIELD = /^(file|notebook|target)?_?(path|file)s?$/i;
 const PATCH_LINE = /^\*\*\* (?:(?:Add|Update|Delete) File|Move to): (.+)$/gm;
 
 /** Returns the files that a tool call names: in path fields, or in patch headers within any other string. */
-export function pathsIn(input: unknown, field = ''): string[] {
+function pathsIn(input, field = '') {
   if (typeof input === 'string') {
     if (PATH_FIELD.test(field)) return [input];
     // Some agents send the arguments as text.
@@ -143,7 +105,7 @@ export function pathsIn(input: unknown, field = ''): string[] {
 }
 
 /** Resolves symbolic links, so that each file has exactly one name. The file need not exist yet. */
-function resolveLinks(path: string): string {
+function resolveLinks(path) {
   try {
     return realpathSync(path);
   } catch {
@@ -152,7 +114,7 @@ function resolveLinks(path: string): string {
   }
 }
 
-function lockOf(hf: Client, path: string): Lock {
+function lockOf(hf, path) {
   return hf.lock(PREFIX + path.replaceAll('\\', '/').replace(/^\//, ''));
 }
 
@@ -160,14 +122,14 @@ function lockOf(hf: Client, path: string): Lock {
  * Returns the claim of this agent, or of its parent agent, or `undefined` if the file is free.
  * Errors: `not-acquired` if another agent has the file.
  */
-async function ownClaimOrThrow(hf: Client, path: string): Promise<ClaimStatus | undefined> {
+async function ownClaimOrThrow(hf, path) {
   const { holder: claim } = await lockOf(hf, path).inspect({ wait: CALL_TIMEOUT });
   if (!claim || isSelfOrSubagent(hf.identity.holder, claim.holder)) return claim;
   throw new HoldfastError('not-acquired', heldByOtherText(path, claim));
 }
 
 /** Errors: `not-acquired` if another agent has the file. */
-async function lockFile(hf: Client, path: string, ttl: string): Promise<void> {
+async function lockFile(hf, path) {
   for (;;) {
     const claim = await ownClaimOrThrow(hf, path);
     if (claim?.holder === hf.identity.holder) {
@@ -178,13 +140,13 @@ async function lockFile(hf: Client, path: string, ttl: string): Promise<void> {
     if (claim) await release(hf, claim.lease);
     const grant = await tryAcquire(lockOf(hf, path));
     if (!grant) continue;
-    await grant.detach({ ttl, wait: CALL_TIMEOUT });
+    await grant.detach({ ttl: TTL, wait: CALL_TIMEOUT });
     return;
   }
 }
 
 /** Like `lock.tryAcquire`, but returns `undefined` for the error `unavailable`, so that the caller tries again. */
-async function tryAcquire(lock: Lock): Promise<Grant | undefined> {
+async function tryAcquire(lock) {
   try {
     return await lock.tryAcquire();
   } catch (error) {
@@ -194,7 +156,7 @@ async function tryAcquire(lock: Lock): Promise<Grant | undefined> {
 }
 
 /** Returns false if the lease has ended. */
-async function renew({ engine }: Client, lease: LeaseId): Promise<boolean> {
+async function renew({ engine }, lease) {
   try {
     await engine.keepAlive(lease);
     return true;
@@ -205,7 +167,7 @@ async function renew({ engine }: Client, lease: LeaseId): Promise<boolean> {
 }
 
 /** Releases a detached lock by revoking its lease, which no other lock shares. */
-async function release({ engine }: Client, lease: LeaseId): Promise<void> {
+async function release({ engine }, lease) {
   try {
     await engine.revokeLease(lease);
   } catch (error) {
@@ -213,17 +175,23 @@ async function release({ engine }: Client, lease: LeaseId): Promise<void> {
   }
 }
 
-/** Releases the locks of `holder` and of its subagents. */
-async function releaseAll(hf: Client, holder: string): Promise<void> {
-  for (const { holders } of await readLocks(hf.engine, PREFIX)) {
-    for (const { record, lease } of holders) {
-      if (isSelfOrSubagent(record.holder, holder)) await release(hf, lease);
-    }
+/** Releases the locks of this agent and of its subagents. As in etcd, the key of a holder is `LOCK/ID`. */
+async function releaseAll(hf) {
+  const range = { key: Buffer.from(PREFIX), end: Buffer.from(PREFIX.replace('/', '0')) };
+  for (const { key } of (await hf.engine.range(range)).kvs) {
+    const name = Buffer.from(key)
+      .toString()
+      .replace(/\/[^/]*$/, '');
+    if (name.includes('.holdfast')) continue;
+    const { holder: claim } = await hf.lock(name).inspect({ wait: CALL_TIMEOUT });
+    if (isSelfOrSubagent(claim?.holder, hf.identity.holder)) await release(hf, claim.lease);
   }
 }
 
 /** Written for a language model, which knows nothing of locks, and may look for a way around a refusal. */
-function heldByOtherText(path: string, { holder = 'unknown', ttlLeftMs = 0 }: ClaimStatus): string {
-  const until = new Date(clock.wall() + ttlLeftMs).toISOString().slice(11, 16);
+function heldByOtherText(path, { holder = 'unknown', ttlLeftMs = 0 }) {
+  const until = new Date(Date.now() + ttlLeftMs).toISOString().slice(11, 16);
   return `Another agent is editing ${path} (session ${holder}), so your edit was not made. The file is locked until ${until} UTC, or until that session ends; each further edit by that agent extends the lock. Do not change the file in another way. Go on with other work and retry this edit later. Read the file again first, because it will have changed. If nothing else is left to do, wait a minute before each attempt. If the file stays locked, tell the user.`;
 }
+
+process.exit(await main());

@@ -1,11 +1,12 @@
-/** Runs `holdfast agent-hook` with the events that agents send. */
+/** Runs the hook of examples/agent-hook with the events that agents send. */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { MAIN } from '../../../test/servers/holdfast.ts';
-import { pathsIn } from './agent-hook.ts';
+import { SOURCE_FLAGS } from '../scripts/source.mjs';
+import { readLocks } from '../src/cli/locks/list-locks.ts';
+import { connect } from '../src/client.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
@@ -25,8 +26,11 @@ test.each([
     ['a.ts', 'b.ts'],
   ],
   ['another tool', { command: 'ls', timeout: 5 }, []],
-])('finds the files of %s', (_, input, paths) => {
-  expect(pathsIn(input)).toEqual(paths);
+])('locks the files of %s', async (_, tool_input, paths) => {
+  expect(hook({ session_id: 'ada', tool_input }).code).toBe(0);
+  await using hf = await connect(join(directory, 'locks'));
+  const names = (await readLocks(hf.engine, '')).map(({ name }) => name);
+  expect(names).toEqual(paths.map((path) => `files${directory}/${path}`));
 });
 
 let directory = '';
@@ -35,11 +39,18 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
-function hook(event: object | string, ...args: string[]): { code: number | null; said: string } {
+function hook(
+  event: object | string,
+  url = join(directory, 'locks'),
+): { code: number | null; said: string } {
   const input = typeof event === 'string' ? event : JSON.stringify({ cwd: directory, ...event });
-  const env = { ...process.env, HOLDFAST_URL: join(directory, 'locks') };
+  const env = { ...process.env, HOLDFAST_URL: url };
   const options = { input, env, encoding: 'utf8' } as const;
-  const { status, stderr } = spawnSync(process.execPath, [MAIN, 'agent-hook', ...args], options);
+  const { status, stderr } = spawnSync(
+    process.execPath,
+    [...SOURCE_FLAGS, 'examples/agent-hook/agent-hook.mjs'],
+    options,
+  );
   return { code: status, said: stderr };
 }
 
@@ -67,14 +78,13 @@ test('a refused edit of several files locks none of them', () => {
 });
 
 test('an edit whose file cannot be locked is refused, but not the end of a session', () => {
-  expect(hook({ tool_input: { path: 'a' } }, '--tll', '5m').code).toBe(2);
-  expect(hook({ session_id: 'ada' }, '--tll', '5m').code).toBe(1);
-  expect(hook({ session_id: 'ada' }, '--url', 'ftp://locks')).toMatchObject({
+  expect(hook({ tool_input: { path: 'a' } }).code).toBe(2);
+  expect(hook({ session_id: 'ada' }, 'ftp://locks')).toMatchObject({
     code: 1,
     said: expect.stringContaining('stay locked'),
   });
   const edit = { session_id: 'ada', tool_input: { path: 'a' } };
-  expect(hook(edit, '--url', 'ftp://locks')).toMatchObject({
+  expect(hook(edit, 'ftp://locks')).toMatchObject({
     code: 2,
     said: expect.stringContaining('Tell the user'),
   });

@@ -1,0 +1,26 @@
+/** Opens the servers and stores that the commands for operators name. */
+import type { Engine } from '../engine/contract.ts';
+import { openEngine } from '../open-engine.ts';
+
+/** The server or store that a command for operators uses. */
+export function serverUrl(given: string | undefined): string {
+  return given ?? process.env.HOLDFAST_URL ?? 'etcd://127.0.0.1:2379';
+}
+
+/** How long commands for operators wait for the answer of a server. */
+export const SERVER_MS_MAX = 120_000;
+
+/** `file:` or a plain path. */
+export function isDirectory(url: string): boolean {
+  return !/^[a-z][a-z0-9+.-]+:/i.test(url) || /^file:/i.test(url);
+}
+
+/** Does not create a missing directory, because its path may be mistyped. */
+export function openExisting(url: string): Promise<Engine> {
+  return isDirectory(url) ? openEngine(url, { create: false }) : openPatiently(url);
+}
+
+/** Uses a long timeout for a busy server, because an operator would only try again. */
+export function openPatiently(url: string): Promise<Engine> {
+  return openEngine(url, /^(etcd|postgres)/i.test(url) ? { callTimeoutMs: SERVER_MS_MAX } : {});
+}
