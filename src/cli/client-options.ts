@@ -71,7 +71,15 @@ export function warnIfLocal({ url = process.env.HOLDFAST_URL }: ClientValues): v
 
 /** Lets the commands that this process starts use the same locks, also in another working directory. */
 export function exportUrlToChildren({ url = process.env.HOLDFAST_URL }: ClientValues): void {
-  if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : url;
+  if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : withFullPaths(url);
+}
+
+function withFullPaths(url: string): string {
+  const [, server, query] = /^(etcds:[^?]*)\?(.*)$/.exec(url) ?? [];
+  if (!server) return url;
+  const files = new URLSearchParams(query);
+  for (const [name, path] of [...files]) files.set(name, resolve(path));
+  return `${server}?${files}`;
 }
 
 /** Independent of the working directory, so that cron jobs and shell commands exclude each other. */

@@ -1,4 +1,5 @@
 /** Checks the clock of this machine. Locks do not need it, but schedules and restores do. */
+import { httpsGet } from '../../base/node/https-get.ts';
 import { parseEtcdUrl } from '../../engine/etcd/config.ts';
 import { type Finding, ok, warning } from './finding.ts';
 
@@ -42,7 +43,8 @@ export async function readServerClock(
   const beforeMs = wall();
   try {
     const signal = AbortSignal.timeout(ANSWER_MS_MAX);
-    const { headers } = await fetch(`${address}/version`, { signal });
+    const page = `${address}/version`;
+    const { headers } = await (tls ? httpsGet(page, tls, signal) : fetch(page, { signal }));
     const serverMs = Date.parse(headers.get('date') ?? '');
     if (Number.isNaN(serverMs)) return undefined;
     return { beforeMs, serverMs, afterMs: wall(), precisionMs: 1_000 };

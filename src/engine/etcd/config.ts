@@ -2,6 +2,7 @@
 import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
+import { clientTls } from '../../base/node/client-tls.ts';
 import type { Random } from '../../base/random.ts';
 import type { Tracer } from '../../base/tracer.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -98,28 +99,40 @@ export interface EtcdConfig extends EtcdOptions {
 const DEFAULT_PORT = 2379;
 
 /**
- * Parses `etcd://user:secret@a:2379,b,c:2381`, `etcds://` with TLS, and `etcd+unix:/path` for a socket. If the
- * URL has a user but no password, HOLDFAST_PASSWORD is used, which keeps the password out of command lines.
+ * Parses `etcd://user:secret@a:2379,b,c:2381`, `etcds://a?ca=FILE&cert=FILE&key=FILE` with TLS, and `etcd+unix:/path`
+ * for a socket. If the URL has a user but no password, HOLDFAST_PASSWORD is used, which keeps the password out of
+ * command lines.
  */
 export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig {
   if (url.startsWith('etcd+unix:')) {
     const path = url.slice('etcd+unix:'.length);
     return { ...options, endpoints: [{ host: 'localhost', port: 0, path }] };
   }
-  const match = /^(etcds?):\/\/(?:([^/]*)@)?([^/?#@]+)\/?$/.exec(url);
+  const match = /^(etcds?):\/\/(?:([^/?]*)@)?([^/?#@]+)\/?(\?.*)?$/.exec(url);
   if (!match) {
     throw invalidArgument(
       `${JSON.stringify(url.replace(/\/\/.*@/s, '//…@'))} is not an etcd URL; write etcd://host:2379 or etcd://a:2379,b:2379,c:2379, and %2F for a slash in a password`,
     );
   }
-  const [, scheme, credentials, hosts = ''] = match;
+  const [, scheme, credentials, hosts = '', query] = match;
+  if (query && scheme === 'etcd') {
+    throw invalidArgument('only etcds:// takes parameters; write %3F for a "?" in a password');
+  }
   const [user, password] = (credentials ?? '').split(/:(.*)/s, 2).map((part) => decode(part));
   return {
     ...options,
     ...(user ? { user, password: password ?? process.env.HOLDFAST_PASSWORD ?? '' } : {}),
-    ...(scheme === 'etcds' ? { tls: options.tls ?? {} } : {}),
+    ...(scheme === 'etcds' ? { tls: readTls(query, options.tls) } : {}),
     endpoints: hosts.split(',').map(parseEndpoint),
   };
+}
+
+function readTls(query: string | undefined, given: TlsOptions | undefined): TlsOptions {
+  try {
+    return clientTls(new URLSearchParams(query), given);
+  } catch (error) {
+    throw invalidArgument(`cannot use the TLS files of the URL: ${(error as Error).message}`);
+  }
 }
 
 function parseEndpoint(text: string): Endpoint {

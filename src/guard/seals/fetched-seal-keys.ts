@@ -7,6 +7,8 @@
  */
 import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
+import { clientTls } from '../../base/node/client-tls.ts';
+import { httpsGet } from '../../base/node/https-get.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -51,8 +53,8 @@ const DOCUMENT_BYTES_MAX = 65_536;
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 
 /**
- * Fetches the keys of an authority. `url` is the address of its server, or the complete address of the keys. Errors:
- * `unavailable` when they cannot be fetched and `initial` is missing.
+ * Fetches the keys of an authority. `url` is the address of its server, or the complete address of the keys. With
+ * `https` it takes `?ca=FILE&cert=FILE&key=FILE`. Errors: `unavailable` when they cannot be fetched and `initial` is missing.
  */
 export async function fetchSealKeys(
   url: string,
@@ -148,15 +150,23 @@ export class FetchedSealKeys implements SealKeySet {
     return this.#failure;
   }
 
+  async #get(signal: AbortSignal): Promise<Response> {
+    const { fetch } = this.#options;
+    const { protocol, origin, pathname, searchParams } = this.#address;
+    if (!fetch && protocol === 'https:')
+      return await httpsGet(origin + pathname, clientTls(searchParams), signal);
+    // A redirect could lead to the keys of another server.
+    return await (fetch ?? globalThis.fetch)(this.#address, { redirect: 'error', signal });
+  }
+
   async #fetch(): Promise<{ verifiers: ReadonlyMap<string, SealVerifier>; maxAgeMs: number }> {
-    const { fetch = globalThis.fetch, timeoutMs = TIMEOUT_MS } = this.#options;
+    const { timeoutMs = TIMEOUT_MS } = this.#options;
     const timeout = new AbortController();
     const cancel = this.#clock.wakeAt(this.#clock.now() + timeoutMs, () =>
       timeout.abort(new HoldfastError('deadline-exceeded', 'no answer came in time')),
     );
     try {
-      // A redirect could lead to the keys of another server.
-      const response = await fetch(this.#address, { redirect: 'error', signal: timeout.signal });
+      const response = await this.#get(timeout.signal);
       if (!response.ok) {
         await response.body?.cancel();
         throw new HoldfastError('unavailable', `it answered with status ${response.status}`);

@@ -9,6 +9,7 @@ import type { Bytes } from '../../../base/bytes.ts';
 import type { Clock } from '../../../base/clock.ts';
 import { AsyncQueue } from '../../../base/collections/queue.ts';
 import { type Deferred, deferred } from '../../../base/deferred.ts';
+import { tlsAdvice } from '../../../base/node/client-tls.ts';
 import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { Connection } from '../../http2/connection.ts';
 import { CANCEL, ENHANCE_YOUR_CALM, errorName, REFUSED_STREAM } from '../../http2/errors.ts';
@@ -374,11 +375,11 @@ export class ClientSession {
   }
 }
 
-/** Adds advice to TLS errors, because OpenSSL's messages do not name the cause. */
-function adviceOn({ message, code = '' }: NodeJS.ErrnoException, socket: Socket): string {
-  const isTls = /^(EPROTO|ERR_SSL|ERR_TLS|CERT_|SELF_SIGNED|DEPTH_ZERO|UNABLE_TO)/.test(code);
+function adviceOn(error: NodeJS.ErrnoException & { reason?: string }, socket: Socket): string {
   // A server without TLS may also reset the connection. `alpnProtocol` is null until the handshake ends.
-  const isHandshake = (socket as Partial<TLSSocket>).alpnProtocol === null && code === 'ECONNRESET';
-  if (!isTls && !isHandshake) return message;
-  return `the TLS handshake failed (${message}): check that the server uses TLS, and check its certificate and CA`;
+  const isReset =
+    (socket as Partial<TLSSocket>).alpnProtocol === null && error.code === 'ECONNRESET';
+  const advice = isReset ? 'check that the server uses TLS' : tlsAdvice(error);
+  if (!advice) return error.message;
+  return `the TLS handshake failed (${error.reason ?? error.message}): ${advice}`;
 }

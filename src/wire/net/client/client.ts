@@ -14,8 +14,9 @@
  */
 
 import { connect as connectTcp, type Socket } from 'node:net';
-import { connect as connectTls } from 'node:tls';
+import { connect as connectTls, type TLSSocket } from 'node:tls';
 import { inBackground } from '../../../base/clock.ts';
+import { CLIENT_CERTIFICATE_ADVICE } from '../../../base/node/client-tls.ts';
 import { systemClock } from '../../../base/node/system.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import {
@@ -57,9 +58,13 @@ export async function connect(options: ClientOptions): Promise<ClientSession> {
   try {
     await session.ready;
   } catch (error) {
-    if (options.tls || session.lostBecause) throw error;
-    // A server that expects TLS gives no reason.
-    const advice = 'check whether it requires TLS (`etcds://`)';
+    const { code = '' } = (session.lostBecause?.cause ?? {}) as NodeJS.ErrnoException;
+    const isCut = (socket as TLSSocket).authorized && ['ECONNRESET', 'EPIPE'].includes(code);
+    if (session.lostBecause && !isCut) throw error;
+    // A server that expects TLS, or another client certificate, may give no reason.
+    const advice = options.tls
+      ? CLIENT_CERTIFICATE_ADVICE
+      : 'check whether it requires TLS (`etcds://`)';
     throw new HoldfastError('unavailable', `the server closed the connection at once: ${advice}`);
   } finally {
     cancelTimeout();
