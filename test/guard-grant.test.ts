@@ -59,35 +59,13 @@ describe('a grant at a guard', () => {
     const text = await first.detach();
     await directory.write(text, '1.json', 'by its text');
     const second = await client.resume(text);
-    await directory.write({ grant: second, order: 2 }, '1.json', 'two');
+    await directory.write(second, '1.json', 'two');
     const stale = { code: 'stale', message: expect.stringContaining('has resumed this grant') };
-    for (const earlier of [sent, { grant: sent, order: 9 }, text, { grant: text, order: 9 }]) {
+    for (const earlier of [sent, text]) {
       await expect(directory.write(earlier, '1.json', 'late')).rejects.toMatchObject(stale);
       await expect(directory.write(earlier, '2.json', 'late')).rejects.toMatchObject(stale);
     }
-    const before = directory.write({ grant: second, order: 1 }, '1.json', 'late');
-    await expect(before).rejects.toThrow('stale: order 1 < 2');
     await directory.write(second, '2.json', 'two');
-  });
-
-  it('cannot pretend by a large number to be of a later holder', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'orders' });
-    const first = await client.lock('orders').acquire();
-    const sent = String(first);
-    const second = await client.resume(await first.detach());
-    await directory.write(second, '1.json', 'two');
-    const order = Date.now();
-    const { lock, token } = second;
-    for (const late of [
-      { grant: sent, order },
-      { lock, token, order },
-    ]) {
-      await expect(directory.write(late, '1.json', 'late')).rejects.toMatchObject({
-        code: 'token-invalid',
-        message: expect.stringContaining('not by the time'),
-      });
-    }
-    expect(String(await directory.read('1.json'))).toBe('two');
   });
 
   it('of one lock does not affect the holder of another, whichever was granted first', async () => {
@@ -127,7 +105,7 @@ describe('a grant at a guard', () => {
     await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
     const grant = await client.lock('orders/42').acquire();
     await grant.release();
-    for (const text of [String(grant), JSON.stringify({ grant, order: 1 })]) {
+    for (const text of [String(grant), JSON.stringify({ grant })]) {
       const written = directory.write(text, '42.json', 'late');
       await expect(written).rejects.toMatchObject({ code: 'grant-lost' });
     }
@@ -152,21 +130,6 @@ describe('a grant at a guard', () => {
     expect(await directory.mark('2.json')).toBe(both.token);
     const one = { lock: 'orders/1', token: both.token };
     await expect(directory.commit(one, changes)).rejects.toMatchObject({ code: 'wrong-lock' });
-  });
-
-  it('with a lower number than an earlier write of the same grant is refused', async () => {
-    await using directory = await orders();
-    const grant = await client.lock('orders/42').acquire();
-    await directory.write({ grant, order: 2 }, '42.json', 'newer');
-    const delayed = directory.write({ grant, order: 1 }, '42.json', 'older');
-    await expect(delayed).rejects.toThrow(`stale: order 1 < 2 under token ${grant.token}`);
-    // A later grant restarts the order.
-    await grant.release();
-    const next = await client.lock('orders/42').acquire();
-    await directory.write(JSON.stringify({ grant: next, order: 1 }), '42.json', 'next');
-    await expect(directory.write({ grant: next, order: 0 }, 'f', 'x')).rejects.toMatchObject({
-      code: 'token-invalid',
-    });
   });
 
   it('for reading can read, excludes older writers, and cannot write', async () => {

@@ -1,15 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { makeToken, TOKEN_MAX } from '../model/token.ts';
-import {
-  admit,
-  admitReader,
-  admitWriter,
-  NO_MARK,
-  refusalText,
-  type SharedMarks,
-  type TokenRule,
-} from './fence.ts';
+import { admit, NO_MARK, refusalText, type TokenRule } from './fence.ts';
+import { compareWithMark, highestToken, type Mark } from './marks/mark.ts';
 
 const token = fc.oneof(fc.bigInt(1n, 20n), fc.bigInt(1n, TOKEN_MAX));
 const rule = fc.constantFrom<TokenRule>('reusable', 'single-use');
@@ -120,13 +113,12 @@ describe('the rule with readers', () => {
   it('admits a reader if and only if no newer writer has acted', () => {
     fc.assert(
       fc.property(shared, (list) => {
-        let marks: SharedMarks = { writers: NO_MARK, readers: NO_MARK };
+        let mark: Mark = { token: NO_MARK };
         let newestWriter = 0n;
         let newestReader = 0n;
         for (const each of list) {
-          const verdict = each.reads
-            ? admitReader(marks, each.token)
-            : admitWriter(marks, each.token, each.rule);
+          const grant = { resource: 'r', token: each.token, holder: undefined, fresh: false };
+          const verdict = compareWithMark(mark, grant, each.reads ? 'read' : each.rule, 0);
           if (each.reads) expect(verdict.admitted).toBe(each.token >= newestWriter);
           else if (verdict.admitted) {
             expect(each.token >= newestWriter && each.token >= newestReader).toBe(true);
@@ -135,8 +127,11 @@ describe('the rule with readers', () => {
             newestReader = each.token;
           }
           if (verdict.admitted && !each.reads) newestWriter = each.token;
-          marks = verdict.marks;
-          expect(marks).toEqual({ writers: newestWriter, readers: newestReader });
+          mark = verdict.mark;
+          expect(mark.token).toBe(newestWriter);
+          expect(highestToken(mark)).toBe(
+            newestReader > newestWriter ? newestReader : newestWriter,
+          );
         }
       }),
     );

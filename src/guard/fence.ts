@@ -6,7 +6,6 @@
  * wakes up stays refused. Guards differ only in how they make the mark and the effect one atomic step.
  */
 import { invalidArgument } from '../model/errors.ts';
-import { orderOfHolder } from '../model/grant.ts';
 import { ERA_MAX, type Token, tokenEra } from '../model/token.ts';
 
 /**
@@ -38,39 +37,21 @@ export function admit(mark: Token, token: Token, rule: TokenRule): Verdict {
   return { admitted, mark: admitted ? token : mark };
 }
 
-/**
- * The marks of a resource that checks readers, too. A reader passes unless a newer *writer* has acted, so
- * readers never refuse each other. A writer must pass both marks, so that data does not change after a
- * newer reader has read it.
- */
-export interface SharedMarks {
-  readonly writers: Token;
-  readonly readers: Token;
+/** The place of a holder. A grant that passes to another process keeps its token, and gets a higher generation. */
+export interface Position {
+  readonly token: Token;
+  readonly generation?: number | undefined;
 }
 
-export interface SharedVerdict {
-  readonly admitted: boolean;
-  readonly marks: SharedMarks;
+/** Compares the tokens, then the generations. */
+export function isOlder(one: Position, other: Position): boolean {
+  if (one.token !== other.token) return one.token < other.token;
+  return (one.generation ?? 0) < (other.generation ?? 0);
 }
 
-export function admitReader(marks: SharedMarks, token: Token): SharedVerdict {
-  if (token < marks.writers) return { admitted: false, marks };
-  const readers = token > marks.readers ? token : marks.readers;
-  return { admitted: true, marks: { writers: marks.writers, readers } };
-}
-
-export function admitWriter(marks: SharedMarks, token: Token, rule: TokenRule): SharedVerdict {
-  const passesReaders = token >= marks.readers;
-  const { admitted, mark } = admit(marks.writers, token, rule);
-  if (!admitted || !passesReaders) return { admitted: false, marks };
-  return { admitted: true, marks: { writers: mark, readers: marks.readers } };
-}
-
-/** The refusal message for an operation that arrives after one with a higher order under the same token. */
-export function staleOrderText(order = 0, highest: number, token: Token): string {
-  const [own, last] = [orderOfHolder(order), orderOfHolder(highest)];
-  if (own !== last) return `stale: another process has resumed this grant (token ${token})`;
-  return `stale: order ${order - (own ?? 0)} < ${Math.ceil(highest) - (last ?? 0)} under token ${token}`;
+/** The message of a refusal for an earlier holder of a resumed grant. */
+export function resumedText(token: Token): string {
+  return `stale: another process has resumed this grant (token ${token})`;
 }
 
 /** The message of a refusal. A lower era means an old holder, or an authority that has lost history. The rule `single-use` also refuses a token that equals the mark. */

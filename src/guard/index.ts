@@ -12,12 +12,8 @@ export {
 export { type PublicSealKey, readSealKeys, SEAL_KEYS_PATH } from '../model/seal-keys.ts';
 export {
   admit,
-  admitReader,
-  admitWriter,
   NO_MARK,
   refusalText,
-  type SharedMarks,
-  type SharedVerdict,
   type TokenRule,
   type Verdict,
 } from './fence.ts';

@@ -7,7 +7,6 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../test/servers/postgres.ts';
-import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import type { GuardOptions } from './grants/guard-options.ts';
 import { FileJobs, JobGuard, MemoryJobs, PostgresJobs } from './job.ts';
 import { MarkTable } from './marks/mark-table.ts';
@@ -145,35 +144,16 @@ function behaves(run: With): void {
     expect(await run((jobs) => jobs.state('f'), pool)).toMatchObject({ done: true, token: 5n });
   });
 
-  it('refuses a delayed older request of the same grant if requests are numbered', async () => {
-    const numbered = (order: number, token = 5n) => ({ grant: held('h', token), order });
-    await run((jobs) => jobs.start(numbered(2), 'h'));
-    await expect(run((jobs) => jobs.start(numbered(1), 'h'))).rejects.toThrow('stale: order 1 < 2');
-    await run((jobs) => jobs.start(held('h', 5n), 'h'));
-    await run((jobs) => jobs.start(numbered(4), 'h'));
-    await expect(run((jobs) => jobs.finish(numbered(3), 'h'))).rejects.toThrow(
-      'stale: order 3 < 4',
-    );
-    await run((jobs) => jobs.start(numbered(1, 6n), 'h'));
-    await run((jobs) => jobs.finish(numbered(2, 6n), 'h'));
-    const again = run((jobs) => jobs.finish(numbered(1, 6n), 'h'));
-    await expect(again).rejects.toMatchObject({ code: 'conflict' });
-  });
-
   it('counts a new attempt for the process that has resumed a grant', async () => {
-    const resumed = { ...held('resumed', 5n), order: ORDERS_PER_HOLDER };
+    const resumed = { ...held('resumed', 5n), generation: 2 };
     const attempts = [];
     for (const grant of [held('resumed', 5n), resumed, resumed]) {
       attempts.push(await run((jobs) => jobs.start(grant, 'resumed')));
     }
     expect(attempts).toEqual([1, 2, 2].map((attempt) => ({ state: 'run', attempt })));
-  });
-
-  it('keeps the highest number of a resumed grant after a start without one', async () => {
-    const grant = { ...held('r', 5n), order: ORDERS_PER_HOLDER };
-    await run((jobs) => jobs.start({ grant, order: 5 }, 'r'));
-    await run((jobs) => jobs.start(grant, 'r'));
-    await expect(run((jobs) => jobs.finish({ grant, order: 3 }, 'r'))).rejects.toThrow('stale');
+    await expect(run((jobs) => jobs.finish(held('resumed', 5n), 'resumed'))).rejects.toThrow(
+      'has resumed',
+    );
   });
 
   it('has one winner when ten tokens start at once and all try to finish', async () => {

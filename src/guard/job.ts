@@ -8,22 +8,20 @@
  * to the guard of the effect.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { orderOfHolder } from '../model/grant.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
-import { NO_MARK } from './fence.ts';
+import { isOlder, NO_MARK } from './fence.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions, hasLockForEach } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 import { ensureCanWrite, type VerifiedGrant } from './grants/verified-grant.ts';
-import { ensureComparable, isOutOfOrder } from './marks/mark.ts';
+import { ensureComparable, hasPassedOn } from './marks/mark.ts';
 import { MarkTable } from './marks/mark-table.ts';
 import { databaseError } from './postgres/guard.ts';
 import { queryOf, type Row, type Transaction } from './postgres/query.ts';
 
 export interface JobRecord {
   readonly token: Token;
-  /** The highest order under this token. */
-  readonly order?: number | undefined;
+  readonly generation?: number | undefined;
   readonly attempts: number;
   readonly done: boolean;
   /** The text that the worker passed to `finish`. */
@@ -49,7 +47,7 @@ export type JobStart =
 
 /** Without `next`, the record does not change. */
 type Decision<T> = { readonly next?: JobRecord; readonly answer: T };
-type Refusal = { readonly mark: Pick<JobRecord, 'token' | 'order'> };
+type Refusal = { readonly mark: Pick<JobRecord, 'token' | 'generation'> };
 /** `done`: this call has finished the job. `finished`: an earlier call has. */
 type FinishAnswer = 'done' | 'finished' | 'unstarted' | Refusal;
 
@@ -87,20 +85,17 @@ export class JobGuard {
    * that job, so that `forget` can remove both records.
    */
   async #raiseLockMark(grant: VerifiedGrant, id: string): Promise<Refusal | undefined> {
-    const { token, lock, lockMark = '' } = grant;
+    const { token, generation, lock, lockMark = '' } = grant;
     return await this.#store.update<Refusal | undefined>(lockMark, (present) => {
       if (present) ensureComparable(present, grant);
-      if (present && (token < present.token || isOutOfOrder(grant, present)))
-        return { answer: { mark: present } };
-      // Operation numbers apply to one job, not to the whole lock.
-      const order = orderOfHolder(grant.order);
+      if (present && isOlder(grant, present)) return { answer: { mark: present } };
       const result = this.#hasLockForEach && (!present || present.result === id) ? id : undefined;
       const isSame =
-        present?.token === token && present.order === order && present.result === result;
+        present?.token === token && present.generation === generation && present.result === result;
       if (isSame) return { answer: undefined };
       const authority = grant.authority ?? present?.authority;
       return {
-        next: { token, order, attempts: 0, done: false, result, lock, authority },
+        next: { token, generation, attempts: 0, done: false, result, lock, authority },
         answer: undefined,
       };
     });
@@ -145,23 +140,20 @@ function decideStart(
 ): Decision<JobStart | Refusal> {
   ensureCanWrite(grant);
   if (present) ensureComparable(present, grant);
-  const { token, lock = present?.lock, authority = present?.authority } = grant;
+  const { token, generation, lock = present?.lock, authority = present?.authority } = grant;
   if (present?.done) return { answer: { state: 'done', result: present.result } };
   if (refusal) return { answer: refusal };
   const mark = markOf(present, grant);
   if (token < mark) return { answer: { mark: { token: mark } } };
-  if (present && isOutOfOrder(grant, present)) return { answer: { mark: present } };
-  // A resumed grant has an order even if this operation has no number.
-  const stored = token === present?.token ? present.order : undefined;
-  const order = stored === undefined ? grant.order : Math.max(stored, grant.order ?? 0);
+  if (present && hasPassedOn(grant, present)) return { answer: { mark: present } };
   // The same holder again is a retry of the same attempt, because the answer may have been lost.
-  const isRetry = present?.token === token && orderOfHolder(stored) === orderOfHolder(grant.order);
+  const isRetry = present?.token === token && !isOlder(present, grant);
   const attempt = isRetry ? present.attempts : (present?.attempts ?? 0) + 1;
   const permits =
     grant.permitOf === undefined
       ? undefined
       : { ...present?.permits, [grant.resource]: formatToken(token) };
-  const next = { token, order, attempts: attempt, done: false, lock, authority, permits };
+  const next = { token, generation, attempts: attempt, done: false, lock, authority, permits };
   return { next, answer: { state: 'run', attempt } };
 }
 
@@ -186,7 +178,7 @@ function decideFinish(
   const mark = markOf(present, grant);
   if (token < mark) return { answer: { mark: { token: mark } } };
   if (token !== present?.token) return { answer: 'unstarted' };
-  if (isOutOfOrder(grant, present)) return { answer: { mark: present } };
+  if (hasPassedOn(grant, present)) return { answer: { mark: present } };
   return { next: { ...present, done: true, result }, answer: 'done' };
 }
 
@@ -264,7 +256,7 @@ export class PostgresJobs implements JobStore {
   async update<T>(id: string, decide: (present: JobRecord | undefined) => Decision<T>): Promise<T> {
     for (let i = 0; i < ATTEMPTS_MAX; i++) {
       const [row] = await this.#query(
-        'select token::text, ord as "order", attempts, done, result, lock, authority, permits from holdfast_guard.job where id = $1::text',
+        'select token::text, generation, attempts, done, result, lock, authority, permits from holdfast_guard.job where id = $1::text',
         [id],
       );
       const present = readRecord(row);
@@ -298,14 +290,16 @@ const PUT = `select true as stored where holdfast_guard.put_job(
 
 function toRow(id: string, record: JobRecord | undefined): readonly unknown[] {
   if (!record) return new Array(9).fill(null);
-  const { token, attempts, done, result, lock, authority, permits, order } = record;
+  const { token, attempts, done, result, lock, authority, permits, generation } = record;
   const texts = [result, lock, authority, permits && JSON.stringify(permits)];
-  return [id, formatToken(token), attempts, done, ...texts, order].map((value) => value ?? null);
+  return [id, formatToken(token), attempts, done, ...texts, generation].map(
+    (value) => value ?? null,
+  );
 }
 
 function readRecord(stored: unknown): JobRecord | undefined {
   if (stored === undefined) return undefined;
-  const { token, order, attempts, done, result, lock, authority, permits } = stored as Record<
+  const { token, generation, attempts, done, result, lock, authority, permits } = stored as Record<
     string,
     unknown
   >;
@@ -314,7 +308,7 @@ function readRecord(stored: unknown): JobRecord | undefined {
   return {
     token: parseToken(token),
     // PostgreSQL returns null or a text.
-    order: order == null ? undefined : Number(order),
+    generation: generation == null ? undefined : Number(generation),
     attempts: Number(attempts),
     done: done === true,
     result: textOf(result),

@@ -5,7 +5,6 @@ import { lateKeys } from '../../test/late-keys.ts';
 import { installed } from '../../test/servers/daemon.ts';
 import { type Redis, startRedis } from '../../test/servers/redis.ts';
 import { systemClock } from '../base/node/system.ts';
-import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { RedisGuard } from './redis.ts';
 import { generateSealKey, sealKeySet, sealToken } from './seals/seal.ts';
 
@@ -353,26 +352,18 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('refuses earlier holders of a grant that another process has resumed', async () => {
-    const resumed = { ...held(5n), order: 2 * ORDERS_PER_HOLDER };
-    await guard.run({ grant: held(5n), order: 3 }, set('first'));
-    await guard.run({ grant: resumed, order: 2 }, set('second'));
-    await guard.run(resumed, set('unnumbered'));
-    await expect(guard.run({ grant: resumed, order: 1 }, set('x'))).rejects.toThrow('order 1 < 2');
-    for (const earlier of [held(5n), { grant: held(5n), order: 9 }]) {
+    const resumed = { ...held(5n), generation: 2 };
+    await guard.run(held(5n), set('first'));
+    await guard.run(resumed, set('second', 'single-use'));
+    await guard.run(resumed, set('again'));
+    await expect(guard.run(resumed, set('x', 'single-use'))).rejects.toThrow('only once');
+    for (const earlier of [held(5n), { ...resumed, generation: 1 }]) {
       await expect(guard.run(earlier, set('x'))).rejects.toThrow('has resumed this grant');
     }
     await guard.run(held(6n), set('next'));
   });
 
-  it('refuses a delayed older write of the same grant, another lock, and another authority', async () => {
-    const write = (order: number, rule?: 'single-use'): Promise<unknown> =>
-      guard.run({ grant: held(5n), order }, set(String(order), rule));
-    await write(1);
-    await write(3);
-    await expect(write(2)).rejects.toThrow('stale: order 2 < 3 under token 5');
-    await expect(write(3, 'single-use')).rejects.toMatchObject({ code: 'stale' });
-    await write(4, 'single-use');
-    await guard.run(held(5n), set('unnumbered'));
+  it('refuses another lock, and another authority', async () => {
     await expect(guard.run({ lock: 'x', token: 9n }, set('x'))).rejects.toThrow('lock "r"');
     await guard.run({ ...held(6n), authorityName: 'a' }, set('a'));
     const other = guard.run({ ...held(7n), authorityName: 'b' }, set('b'));

@@ -10,7 +10,6 @@ import { createHash } from 'node:crypto';
 import { toHex } from '../base/bytes.ts';
 import { systemRandom } from '../base/node/system.ts';
 import { errorMessage, HoldfastError, invalidArgument, type Outcome } from '../model/errors.ts';
-import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import { formatToken, parseToken, type Token } from '../model/token.ts';
 import { checkRule, type TokenRule } from './fence.ts';
@@ -29,9 +28,9 @@ const IDLE_MS_MAX = 3_600_000;
 
 /**
  * KEYS: the mark; the mark that stores the declared lock, which differs from the first only for a permit; the mark of
- * the lock, which may protect many resources; then the user's. ARGV: token, rule, holder, wall ms, order, authority,
+ * the lock, which may protect many resources; then the user's. ARGV: token, rule, holder, wall ms, generation, authority,
  * lock, number of the run, lowest number without an answer, field of the guard's runs, then each command as count,
- * words. Orders are doubles, and below 2^53.
+ * words.
  *
  * A client sends a run again after a lost answer, and the first copy may arrive at any later time. So the field of the
  * guard's runs holds the time, the lowest unanswered number, and the numbers from there on that were carried out. A
@@ -45,8 +44,8 @@ local function less(a, b)
   if #a ~= #b then return #a < #b end
   return a < b
 end
-local token, rule, order, authority, lock = ARGV[1], ARGV[2], tonumber(ARGV[5]), ARGV[6], ARGV[7]
-local stored = redis.call('HMGET', KEYS[1], 't', 'h', 'a', 'o', ARGV[10])
+local token, rule, generation, authority, lock = ARGV[1], ARGV[2], tonumber(ARGV[5]), ARGV[6], ARGV[7]
+local stored = redis.call('HMGET', KEYS[1], 't', 'h', 'a', 'g', ARGV[10])
 local run, lowest, done = ARGV[8], tonumber(ARGV[9]), ''
 local known, runs = string.match(stored[5] or '0 0', ' (%d+)(.*)')
 lowest = math.max(lowest, tonumber(known))
@@ -57,32 +56,23 @@ for number in string.gmatch(runs, '%d+') do
 end
 local mark, last = stored[1], tonumber(stored[4] or 0)
 local about = redis.call('HMGET', KEYS[2], 'l', 'u')
-local whole = redis.call('HMGET', KEYS[3], 't', 'h', 'a', 'u', 'p')
+local whole = redis.call('HMGET', KEYS[3], 't', 'h', 'a', 'u', 'g')
 local declared, owner = about[1], whole[4] or about[2]
 if declared and lock ~= '' and declared ~= lock or owner and authority ~= '' and owner ~= authority then
   return {2, owner or '', declared or ''}
 end
-if whole[1] and less(token, whole[1]) then
-  return {0, whole[1], whole[2] or '', whole[3] or '', 0}
+local function isOlder(markToken, markGeneration)
+  return markToken and (less(token, markToken) or token == markToken and generation < markGeneration)
 end
--- The grant may have passed to another process; see ORDERS_PER_HOLDER.
-local part = ${ORDERS_PER_HOLDER}
-local holder, newest = math.floor((order or 0) / part), tonumber(whole[5] or 0)
-if token == whole[1] and holder < newest then
-  return {0, token, whole[2] or '', whole[3] or '', newest * part}
+local newest = tonumber(whole[5] or 0)
+if isOlder(whole[1], newest) then return {0, whole[1], whole[2] or '', whole[3] or '', newest} end
+local isSame = token == mark and generation == last
+if isOlder(mark, last) or isSame and rule == 'single-use' then
+  return {0, mark, stored[2] or '', stored[3] or '', last}
 end
-if mark then
-  local late = token == mark and (order and order % part > 0 and order < last or rule == 'single-use' and (order or 0) <= last)
-  if late or less(token, mark) then return {0, mark, stored[2] or '', stored[3] or '', last} end
-end
-if mark ~= token then
-  redis.call('HSET', KEYS[1], 't', token, 'h', ARGV[3], 'a', ARGV[4], 'o', ARGV[5] == '' and 0 or ARGV[5])
-elseif order and order > last then
-  redis.call('HSET', KEYS[1], 'o', ARGV[5])
-end
-if whole[1] ~= token or holder > newest then
-  redis.call('HSET', KEYS[3], 't', token, 'h', ARGV[3], 'a', ARGV[4], 'p', holder)
-end
+local function raise(key) redis.call('HSET', key, 't', token, 'h', ARGV[3], 'a', ARGV[4], 'g', ARGV[5]) end
+if not isSame then raise(KEYS[1]) end
+if token ~= whole[1] or generation > newest then raise(KEYS[3]) end
 -- The time of Redis in ms. With the clock of a guard that is hours off, a run could be forgotten too early.
 local now = redis.call('TIME')[1] .. '000'
 -- On the first run of a guard, look for guards that are no longer active, and forget their runs. Only a part of the fields is
@@ -203,10 +193,16 @@ export class RedisGuard {
       throw invalidArgument(text);
     }
     const grant = await this.#verifier.verify(presented, resource);
-    const { holder = '', order = '', authority = '', lock = '', permitOf = grant.resource } = grant;
+    const {
+      holder = '',
+      generation = 0,
+      authority = '',
+      lock = '',
+      permitOf = grant.resource,
+    } = grant;
     const words = (run: number, lowestOpen: number): RedisWord[] => [
       ...[formatToken(grant.token), rule, holder, String(this.#verifier.clock.wall())],
-      ...[String(order), authority, lock, String(run), String(lowestOpen), this.#runsField],
+      ...[String(generation), authority, lock, String(run), String(lowestOpen), this.#runsField],
       ...commands.flatMap((command) => [String(command.length), ...command]),
     ];
     const marks = [grant.resource, permitOf, grant.lockMark ?? grant.resource];
@@ -229,7 +225,7 @@ export class RedisGuard {
         token: parseToken(mark),
         holder: holder || undefined,
         atMs: at ? Number(at) : undefined,
-        order: Number(last),
+        generation: Number(last),
       });
     }
     this.#verifier.reportAdmitted(grant);
@@ -382,7 +378,7 @@ async function probeScript(send: Send, markKey: (resource: string) => string): P
         await evaluate(
           send,
           [key, key, key],
-          [String(token), rule, '', '0', '', '', '', '1', '1', newRunsField()],
+          [String(token), rule, '', '0', '0', '', '', '1', '1', newRunsField()],
         )
       )[0],
     ) === 1;

@@ -213,7 +213,7 @@ describe('the stream guard', () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { preamble: Buffer.from('<reset>') });
     for (const holder of [1, 2]) {
-      const grant = JSON.stringify({ lock: 'printer', token: '5', order: holder * 2 ** 32 });
+      const grant = JSON.stringify({ lock: 'printer', token: '5', generation: holder });
       const { socket } = await connect(`holdfast ${grant}\n${holder}`, true);
       await once(socket.end(), 'end');
     }

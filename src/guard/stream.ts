@@ -21,7 +21,6 @@ import { concatBytes } from '../base/bytes.ts';
 import { waitUntil } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { orderOfHolder } from '../model/grant.ts';
 import type { OptionNames } from '../model/options.ts';
 import { formatToken, type Token } from '../model/token.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
@@ -232,7 +231,7 @@ export class StreamGuard {
     }
     if (socket.destroyed) return;
     const { preamble } = this.#options;
-    const holder = `${grant.token} ${orderOfHolder(grant.order)}`;
+    const holder = `${grant.token} ${grant.generation ?? 0}`;
     if (preamble && this.#resetFor !== holder) await this.#sendPreamble(preamble);
     this.#resetFor = holder;
     if (socket.destroyed) return;

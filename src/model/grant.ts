@@ -25,17 +25,11 @@ export interface GrantRecord {
   readonly authorityName: string | undefined;
   readonly holder: string;
   readonly held: boolean;
-  readonly order?: number | undefined;
+  readonly generation?: number | undefined;
 }
 
 /** Guards store the name with each mark. */
 export const AUTHORITY_NAME_LENGTH_MAX = 64;
-
-/**
- * A grant may pass from process to process. Each holder after the first gets a higher multiple of this as the base of
- * its orders, and adds its own operation numbers. So guards refuse the operations of earlier holders.
- */
-export const ORDERS_PER_HOLDER: number = 2 ** 32;
 
 /** A recipe whose grants exclude each other by name. */
 export type LockKind = 'lock' | 'read-write-lock' | 'semaphore';
@@ -54,8 +48,8 @@ export interface GrantData {
   readonly authorityName?: string | undefined;
   /** The name of the holder, for messages. */
   readonly holder?: string | undefined;
-  /** A number below 2^32 that rises with each write of one grant, so that guards refuse a delayed older write. */
-  readonly order?: number | undefined;
+  /** Rises each time the grant passes to another process, so that guards refuse its earlier holders. @default 0 */
+  readonly generation?: number | undefined;
   /** `false` if the grant had already ended when it was converted to this data. */
   readonly held?: boolean | undefined;
 }
@@ -108,16 +102,15 @@ export function parseGrant(
 /** Validates a presented grant. `more` overrides its fields. Errors: `token-invalid`. */
 export function validateGrant(
   grant: GrantLike,
-  more: Pick<GrantData, 'order' | 'holder'> = {},
+  more: Pick<GrantData, 'holder'> = {},
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
-  const { token, authorityName, mode } = grant as HeldGrant;
+  const { token, authorityName, mode, generation } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? refuseEnded : undefined } =
     grant as HeldGrant;
   const { holder = grant.holder } = more;
-  const order = addOrders((grant as HeldGrant).order, more.order);
   const locks = typeof lock === 'string' ? [lock] : lock;
   const isText = (value: unknown): boolean => value === undefined || typeof value === 'string';
   const isCount = (value: unknown, least: number): boolean =>
@@ -132,7 +125,7 @@ export function validateGrant(
     (mode === undefined || mode === 'read' || mode === 'write') &&
     (ensureHeld === undefined || typeof ensureHeld === 'function') &&
     (kind === 'semaphore' ? isCount(slot, 0) : slot === undefined) &&
-    (order === undefined || isCount(order, 1));
+    (generation === undefined || isCount(generation, 0));
   if (!isValid) throw invalid(grant);
   if (kind === 'read-write-lock' && mode === undefined) throw withoutMode();
   return {
@@ -141,54 +134,13 @@ export function validateGrant(
     seal,
     kind: exclusiveKind(kind),
     slot,
-    order,
+    generation,
     holder,
     // Clients in other languages send '' for a missing name. It must not replace the name of the real authority.
     authorityName: authorityName || undefined,
     mode,
     ensureHeld,
   };
-}
-
-/**
- * Adds a holder's own operation number to its base order. The number must be below `ORDERS_PER_HOLDER`. A larger
- * number, such as a time in ms, would look like the order of a later holder, and guards would refuse the real holder.
- * Errors: `token-invalid`.
- */
-function addOrders(first: number | undefined, own: number | undefined): number | undefined {
-  for (const order of [first, own]) {
-    if (order === undefined || (Number.isInteger(order) && order >= 1)) continue;
-    throw new HoldfastError('token-invalid', 'order: expected a whole number from 1');
-  }
-  const holder = orderOfHolder(first);
-  if (holder !== undefined && holder !== first) throw orderTooLarge(first);
-  if (orderOfHolder(own) !== undefined) throw orderTooLarge(own);
-  if (own === undefined) return first;
-  return holder === undefined ? own : holder + own;
-}
-
-function orderTooLarge(order: number | undefined): HoldfastError {
-  const text = `order: ${order} is too large: number the operations of a grant from 1, and not by the time`;
-  return new HoldfastError('token-invalid', text);
-}
-
-/** The part of an order that all operations of one holder share. */
-export function orderOfHolder(order = 0): number | undefined {
-  return order < ORDERS_PER_HOLDER ? undefined : order - (order % ORDERS_PER_HOLDER);
-}
-
-/**
- * Returns the order to compare with `highest`, the highest order seen under the same token. Returns `undefined` if the
- * operation has no number of its own and both orders belong to the same holder.
- */
-export function comparableOrder(order = 0, highest = 0): number | undefined {
-  const hasNumber = order % ORDERS_PER_HOLDER !== 0;
-  return hasNumber || orderOfHolder(order) !== orderOfHolder(highest) ? order : undefined;
-}
-
-/** Whether an operation with a higher order was already seen under the same token. */
-export function isOutdated(order: number | undefined, highest = 0): boolean {
-  return (comparableOrder(order, highest) ?? highest) < highest;
 }
 
 function refuseEnded(): never {

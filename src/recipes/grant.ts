@@ -11,12 +11,7 @@
 import { abortable, onAbort } from '../base/abort.ts';
 import { type Bytes, text } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument, type LossReason, withOutcome } from '../model/errors.ts';
-import {
-  formatGrant,
-  type GrantKind,
-  type GrantRecord,
-  ORDERS_PER_HOLDER,
-} from '../model/grant.ts';
+import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import { formatToken, type Token } from '../model/token.ts';
@@ -52,8 +47,8 @@ export interface GrantInit {
   readonly mode?: 'read' | 'write';
   /** Only for multi-locks: the keys of the other claims. The grant is lost if one of them is deleted. */
   readonly otherKeys?: readonly Bytes[] | undefined;
-  /** Only for grants that were resumed; see `ORDERS_PER_HOLDER`. */
-  readonly order?: number;
+  /** Only for grants that were resumed: the version of the claim. */
+  readonly generation?: number;
   /** Deletes the claim at the authority. Called again after a failure. */
   readonly deleteClaim: () => Promise<unknown>;
   /**
@@ -126,8 +121,8 @@ export class Grant implements AsyncDisposable {
   }
 
   /** Only for resumed grants: guards use it to refuse earlier holders of the same grant. */
-  get order(): number | undefined {
-    return this.#init.order;
+  get generation(): number | undefined {
+    return this.#init.generation;
   }
 
   get mode(): 'read' | 'write' | undefined {
@@ -233,8 +228,8 @@ export class Grant implements AsyncDisposable {
 
   /** Each `detach` and `resume` raises the version of the claim. */
   #wasNotPassedOn(): Compare {
-    const { order, version = 1 } = this.#init;
-    const value = order === undefined ? version : order / ORDERS_PER_HOLDER;
+    const { generation, version = 1 } = this.#init;
+    const value = generation ?? version;
     return { key: this.key, target: 'version', result: '=', value };
   }
 
@@ -245,7 +240,7 @@ export class Grant implements AsyncDisposable {
    */
   readonly sealedToken = async (options?: SealOptions): Promise<SealedToken> => {
     this.ensureHeld();
-    if (this.order !== undefined) {
+    if (this.generation !== undefined) {
       const text = `"${this.name}": a resumed grant cannot be sealed; release the lock and acquire it again`;
       throw new HoldfastError('unsupported', text);
     }
@@ -327,7 +322,7 @@ export class Grant implements AsyncDisposable {
   }
 
   toJSON(): GrantRecord {
-    const { lock, kind, mode, name, token, authorityName, holder, held, order } = this;
+    const { lock, kind, mode, name, token, authorityName, holder, held, generation } = this;
     return {
       lock,
       kind,
@@ -337,7 +332,7 @@ export class Grant implements AsyncDisposable {
       authorityName,
       holder,
       held,
-      order,
+      generation,
     };
   }
 

@@ -1,7 +1,6 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
 import { type Bytes, binaryString, utf8 } from '../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { ORDERS_PER_HOLDER } from '../model/grant.ts';
 import { tokenEra, tokenRevision } from '../model/token.ts';
 import type { KeyValue, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
@@ -70,7 +69,7 @@ export async function releaseDetached(
   const key = utf8(detached.key);
   const compare = [
     hasCreateRevision(key, tokenRevision(BigInt(detached.token))),
-    { key, target: 'version', result: '=', value: detached.order / ORDERS_PER_HOLDER } as const,
+    { key, target: 'version', result: '=', value: detached.generation } as const,
   ];
   const { applied } = await withWaitOptions(context, options, async (call) => {
     ensureSameAuthority(
@@ -124,7 +123,7 @@ async function withDetached<T>(
         ensureSameAuthority(detached, session.authorityName);
         const claim = await findDetached(session, detached, interruption);
         hasBegun = true;
-        // The text may have been used in a lost history, and both holders would have the same token and order.
+        // The text may have been used in a lost history, and both holders would have the same token and generation.
         if (tokenEra(BigInt(detached.token)) !== session.era) {
           // A restored lock stays taken until its lease ends, because its holder may still run.
           await ensureRenewable(session, { detached, claim }, interruption);
@@ -156,8 +155,8 @@ async function resumeOn(
   // If the move is applied after the call has failed, the text is invalid, and no process could release the lock.
   const onAppliedLate = (): void => void deleteClaim().catch(() => {});
   const move = { to: { lease: id, value }, onAppliedLate };
-  const order = await moveClaim(session, claim, move, interruption);
-  if (order === undefined) throw endedError(detached);
+  const generation = await moveClaim(session, claim, move, interruption);
+  if (generation === undefined) throw endedError(detached);
   // The lease of the detached claim has no keys any more.
   void revokeLeases(authority, [Promise.resolve(claim.lease)]);
   const { kind, name, mode, slot } = detached;
@@ -167,7 +166,7 @@ async function resumeOn(
     session,
     key,
     createRevision,
-    order,
+    generation,
     ...(mode && { mode }),
     lockPrefixes: [binaryString(lockPrefixOf(detached, authority.namespace))],
     token: BigInt(detached.token),

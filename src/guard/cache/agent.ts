@@ -356,7 +356,7 @@ function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor === grant.token) return grant;
   // A later holder comes after all operations under the earlier token, also if that grant was resumed.
   if (floor < grant.token)
-    return Object.assign(grant, { token: floor, order: Number.MAX_SAFE_INTEGER });
+    return Object.assign(grant, { token: floor, generation: Number.MAX_SAFE_INTEGER });
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
   throw invalidArgument(text);
 }

@@ -14,7 +14,6 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { type HttpServer, startNginx, startVarnish } from '../../../test/servers/cache.ts';
 import { installed } from '../../../test/servers/daemon.ts';
 import { listening } from '../../../test/support/listening.ts';
-import { ORDERS_PER_HOLDER } from '../../model/grant.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { CacheAgent, type CacheAgentOptions, type CacheTarget } from './agent.ts';
 import { nginxCache, nginxLocation, varnishCache, varnishVcl } from './targets.ts';
@@ -390,7 +389,7 @@ it('a purge is repeated while a cache serves stored content without a token', as
 
 it('a later holder repeats the purge of a grant that was resumed', async () => {
   const agent = startAgent({ origin: 'http://127.0.0.1:1', caches: [] });
-  await agent.purge({ ...held(7n), order: ORDERS_PER_HOLDER }, '/page');
+  await agent.purge({ ...held(7n), generation: 2 }, '/page');
   for (const token of [8n, 9n]) await agent.purge(held(token), '/page', 7n);
   expect(await agent.floor('/page')).toBe(7n);
 });

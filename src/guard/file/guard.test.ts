@@ -400,22 +400,6 @@ describe('a fenced directory', () => {
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 
-  it('refuses an order that is lower than the one that was admitted, also before the first write', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(6n), 'a', 'old');
-    await directory.admit({ grant: held(7n), order: 3 });
-    const write = (order?: number): Promise<void> =>
-      directory.write({ grant: held(7n), order }, 'a', String(order));
-    await expect(write(2)).rejects.toThrow('order 2 < 3 under token 7');
-    await write();
-    await expect(write(2)).rejects.toMatchObject({ code: 'stale' });
-    await write(3);
-    await directory.admit({ grant: held(7n), order: 5 });
-    await expect(write(4)).rejects.toMatchObject({ code: 'stale' });
-    await write(5);
-    expect(await content('a')).toBe('5');
-  });
-
   it('says how to repair a directory whose commit can be neither applied nor undone', async () => {
     let commits = 0;
     const onStep = (step: FileStep): void => {

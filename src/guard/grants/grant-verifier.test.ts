@@ -41,8 +41,8 @@ describe('a verifier that requires seals', () => {
 
   it('refuses a seal that poses as a resumed grant', async () => {
     const seal = sealToken(keys, claims);
-    const resumed = { lock: 'orders/42', token: 34n, seal, order: 2 ** 32 };
-    await expect(verifier.verify(resumed, 'orders/42')).rejects.toThrow('too large for a sealed');
+    const resumed = { lock: 'orders/42', token: 34n, seal, generation: 2 };
+    await expect(verifier.verify(resumed, 'orders/42')).rejects.toThrow('has no generation');
   });
 
   it('takes the lock from the seal, not from the grant beside it', async () => {
@@ -50,7 +50,7 @@ describe('a verifier that requires seals', () => {
     const permit = { lock: 'orders/42', token: 34n, seal, kind: 'semaphore', slot: 9 };
     // Another permit would have another mark, behind which a stale holder could hide.
     expect(await verifier.verify(permit, 'orders/42')).toMatchObject({ resource: 'orders/42' });
-    const odd = JSON.stringify({ grant: seal, order: 'x' });
+    const odd = JSON.stringify({ grant: seal, holder: 7 });
     await expect(verifier.verify(odd, 'orders/42')).rejects.toMatchObject({
       code: 'token-invalid',
     });
@@ -58,14 +58,14 @@ describe('a verifier that requires seals', () => {
 });
 
 describe('a verifier', () => {
-  it('reads the text of a numbered tick', async () => {
+  it('reads the text of a tick with options', async () => {
     const text = JSON.stringify({
       grant: { token: '5', grant: { lock: 'r', token: '5' } },
-      order: 2,
+      fresh: true,
     });
     const presented = presentedFromText(text, { lock: 'r' }, 'ann');
     const verified = await new GrantVerifier('test', {}).verify(presented, 'r');
-    expect(verified).toMatchObject({ token: 5n, order: 2, holder: 'ann' });
+    expect(verified).toMatchObject({ token: 5n, holder: 'ann' });
   });
 
   it('says that an `await` is missing', async () => {
@@ -73,15 +73,10 @@ describe('a verifier', () => {
     await expect(verifying).rejects.toThrow('this is a promise');
   });
 
-  it('says that orders begin with 1', async () => {
-    const verifying = new GrantVerifier('test', {}).verify({ grant: held(1n), order: 0 }, 'r');
-    await expect(verifying).rejects.toThrow('order: expected a whole number from 1');
-  });
-
   it('refuses a mistyped option beside the grant', async () => {
-    const mistyped = { grant: held(1n), ordr: 3 };
+    const mistyped = { grant: held(1n), holdr: 'a' };
     await expect(new GrantVerifier('test', {}).verify(mistyped, 'r')).rejects.toThrow(
-      'a grant has no option "ordr"; the options are: order, holder, fresh',
+      'a grant has no option "holdr"; the options are: holder, fresh',
     );
   });
 
@@ -126,14 +121,13 @@ describe('a verifier', () => {
       verifier.verify(presentedFromText(JSON.stringify(sent), needed, header), 'orders/42');
     const grant = { lock: 'orders/42', token: '34', holder: 'pc' };
     for (const form of [grant, JSON.stringify(grant), sealToken(keys, claims)]) {
-      expect(await verify({ grant: form, order: 3 })).toMatchObject({ token: 34n, order: 3 });
+      expect(await verify({ grant: form })).toMatchObject({ token: 34n });
     }
-    expect(await verify({ grant, order: 3 }, 'laptop')).toMatchObject({
-      order: 3,
+    expect(await verify({ grant, holder: 'desk' }, 'laptop')).toMatchObject({
       holder: 'laptop',
     });
-    expect(await verify({ grant, order: 3 })).toMatchObject({ holder: 'pc' });
-    await expect(verify({ grant, order: null })).rejects.toMatchObject({ code: 'token-invalid' });
+    expect(await verify({ grant, holder: 'desk' })).toMatchObject({ holder: 'desk' });
+    await expect(verify({ grant, holder: null })).rejects.toMatchObject({ code: 'token-invalid' });
   });
 
   it('believes the text of a client that its grant is fresh only with a seal', async () => {
@@ -171,7 +165,7 @@ describe('a verifier', () => {
     const odd = [
       { slot: 3 },
       { ensureHeld: 7 },
-      { order: Number.POSITIVE_INFINITY },
+      { generation: Number.POSITIVE_INFINITY },
       { holder: 7 },
       { kind: 'semaphore' },
       { lock: ['r', 'a\ud800'] },

@@ -6,11 +6,10 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { Attributes, Span } from '../../base/tracer.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { orderOfHolder } from '../../model/grant.ts';
 import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { formatToken, type Token } from '../../model/token.ts';
-import { refusalText, staleOrderText } from '../fence.ts';
-import { highestToken, isOutOfOrder, type Mark } from '../marks/mark.ts';
+import { refusalText, resumedText } from '../fence.ts';
+import { hasPassedOn, highestToken, type Mark } from '../marks/mark.ts';
 import { verifySeal } from '../seals/seal.ts';
 import { checkPlaceholders, type GuardOptions, lockOf } from './guard-options.ts';
 import { type ParsedGrant, type PresentedGrant, parsePresented } from './presented-grant.ts';
@@ -120,8 +119,8 @@ export class GrantVerifier {
   reportRefused(grant: VerifiedGrant, mark: Mark): HoldfastError {
     const { token } = grant;
     const highest = highestToken(mark);
-    const text = isOutOfOrder(grant, mark)
-      ? staleOrderText(grant.order, Math.max(mark.order ?? 0, mark.readersFrom ?? 0), token)
+    const text = hasPassedOn(grant, mark)
+      ? resumedText(token)
       : `${refusalText(token, highest)}${highest === mark.token ? raisedBy(mark) : ' (raised by a holder that has not written)'}`;
     const error = new HoldfastError('stale', text, { token, mark: highest });
     const span = this.#spans?.get(grant);
@@ -166,7 +165,7 @@ export class GrantVerifier {
     try {
       parsed = parsePresented(presented);
       parsed.ensureHeld?.();
-      const { order, ensureHeld, mode } = parsed;
+      const { generation, ensureHeld, mode } = parsed;
       const content = await this.#checkSeal(parsed as ParsedGrant, lock);
       const { locks, kind, slot, token, authority, isSealed = false } = content;
       this.#checkLock(locks, kind, lock);
@@ -175,7 +174,7 @@ export class GrantVerifier {
       const fresh = parsed.fresh === true || (parsed.fresh === 'claimed' && isSealed);
       const holder = shorten(content.holder);
       const isReader = mode === 'read';
-      const grant = { token, holder, fresh, isSealed, order, authority, isReader, ensureHeld };
+      const grant = { token, holder, fresh, isSealed, generation, authority, isReader, ensureHeld };
       return { locks, kind, slot, grant };
     } catch (error) {
       if (HoldfastError.is(error)) {
@@ -213,9 +212,9 @@ export class GrantVerifier {
         seal: 'unknown-key',
       });
     }
-    // The order is not signed. A forged order in the range of a later holder would lock out the real holder.
-    if (orderOfHolder(parsed.order) !== undefined) {
-      throw new HoldfastError('token-invalid', 'order: too large for a sealed token');
+    // The generation is not signed. A forged one would lock out the real holder.
+    if (parsed.generation) {
+      throw new HoldfastError('token-invalid', 'a sealed token has no generation');
     }
     await rule.keys.ready?.(seal);
     const { tenant = '', skewMs, lifeMsMax = ACCEPTED_LIFE_MS_MAX } = rule;

@@ -12,22 +12,20 @@ import { isSealed } from '../../model/seal.ts';
 
 /**
  * A grant, its text (`String(grant)` or `JSON.stringify(grant)`), a sealed token, or `{ lock, token }`.
- * With options: `{ grant, order: 3 }`.
+ * With options: `{ grant, holder: 'ann' }`.
  */
 export type PresentedGrant = GrantLike | string | GrantWithOptions;
 
 export interface GrantWithOptions {
   /** The last form, an object with a `grant`, accepts the tick of a schedule. */
   readonly grant: GrantLike | string | { readonly grant: GrantLike };
-  /** The number of an operation under this grant. A guard refuses an operation after one with a higher number. */
-  readonly order?: number | undefined;
   /** For messages. */
   readonly holder?: string | undefined;
   /** The caller has just confirmed at the authority that it holds this grant. */
   readonly fresh?: boolean | undefined;
 }
 
-const OPTIONS = ['order', 'holder', 'fresh'];
+const OPTIONS = ['holder', 'fresh'];
 
 export interface ParsedGrant extends ValidatedGrant {
   /** `true` if this process says so. `claimed` if only the presented text says so, which any client can write. */
@@ -41,14 +39,14 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const own = withOptions(added.grant);
   // The inner value may be a tick, which contains the real grant.
   const { grant } = withOptions(own.grant);
-  const { order = own.order, holder = own.holder, fresh = own.fresh } = added;
+  const { holder = own.holder, fresh = own.fresh } = added;
   if (typeof grant !== 'string') {
-    const read = validateGrant(grant as GrantLike, { order, holder });
+    const read = validateGrant(grant as GrantLike, { holder });
     return Object.assign(read, { fresh: fresh ?? (grant as HeldGrant).fresh });
   }
   // A sealed token. Its content counts only after the signature is verified. The options are validated now, with a
   // dummy grant.
-  const checked = validateGrant({ lock: '-', token: 1 }, { order, holder });
+  const checked = validateGrant({ lock: '-', token: 1 }, { holder });
   return { ...checked, locks: undefined, token: undefined, seal: grant, fresh };
 }
 
@@ -61,7 +59,7 @@ function withOptions(presented: PresentedGrant): GrantWithOptions {
   return parsed;
 }
 
-/** A mistyped `order` would silently turn ordering off. Errors: `token-invalid`. */
+/** Errors: `token-invalid`. */
 function checkNames(options: GrantWithOptions): void {
   const unknown = Object.keys(options).find((name) => name !== 'grant' && !OPTIONS.includes(name));
   if (unknown === undefined) return;

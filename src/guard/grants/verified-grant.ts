@@ -11,7 +11,7 @@ export interface VerifiedGrant {
   readonly fresh: boolean;
   /** The guard has verified the signature of the authority. Any client can invent other grants. */
   readonly isSealed?: boolean;
-  readonly order?: number | undefined;
+  readonly generation?: number | undefined;
   readonly authority?: string | undefined;
   /** The declared lock of the resource, such as `lock orders/42`. Absent where marks belong to locks. */
   readonly lock?: string | undefined;

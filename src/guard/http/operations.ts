@@ -1,20 +1,16 @@
 /** The operations in this process that HTTP guards have not ended yet. */
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { isOutdated, orderOfHolder } from '../../model/grant.ts';
-import { refusalText, staleOrderText } from '../fence.ts';
+import { isOlder, type Position, refusalText, resumedText } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
-
-/** The fields that decide which of two operations is older. */
-export type Age = Pick<VerifiedGrant, 'resource' | 'token' | 'order'>;
 
 /** What a newer operation waits for. */
 export interface Unfinished {
   readonly ended: Deferred<void>;
   /** For the error message if the operation does not end in time. */
   readonly description: string;
-  abort(newer: Newer): void;
+  abort(newer: Position): void;
 }
 
 const END_LISTENERS = new WeakMap<Unfinished, Set<() => void>>();
@@ -39,8 +35,6 @@ function callListeners(operation: Unfinished): void {
   END_LISTENERS.delete(operation);
   for (const listener of listeners) listener();
 }
-
-export type Newer = Pick<Age, 'token' | 'order'>;
 
 /** The id of the directory of the marks, or the store itself if it has no directory. */
 export type Place = string | MarkStore;
@@ -99,7 +93,7 @@ export class Operation implements Unfinished {
     this.#sinceMs = sinceMs;
   }
 
-  abort(newer: Newer): void {
+  abort(newer: Position): void {
     this.cancel(staleError(this.#grant!, newer));
   }
 
@@ -132,22 +126,8 @@ export function lockKey({ lockMark, resource }: VerifiedGrant): string {
   return lockMark ?? resource;
 }
 
-/**
- * Compares the tokens, then the orders. Across resources only the holder's part of an order counts, because operation
- * numbers apply to one resource.
- */
-export function isOlder(one: Age, other: Age): boolean {
-  if (one.token !== other.token) return one.token < other.token;
-  if (one.resource !== other.resource)
-    return (orderOfHolder(one.order) ?? 0) < (orderOfHolder(other.order) ?? 0);
-  return isOutdated(one.order, other.order);
-}
-
-function staleError(older: Age, { token, order }: Newer): HoldfastError {
-  const text =
-    older.token === token
-      ? staleOrderText(older.order, order ?? 0, token)
-      : refusalText(older.token, token);
+function staleError(older: Position, { token }: Position): HoldfastError {
+  const text = older.token === token ? resumedText(token) : refusalText(older.token, token);
   const tokens = { token: older.token, mark: token };
   // The older operation may have changed something before.
   return new HoldfastError('stale', text, { ...tokens, outcome: 'unknown' });

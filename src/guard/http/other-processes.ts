@@ -9,6 +9,7 @@
  * connection is closed when the older one has ended. Only the removal of the file proves that end, because a process
  * without free file descriptors also closes connections.
  */
+
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
@@ -25,13 +26,11 @@ import {
   socketAddress,
 } from '../../base/node/local-socket.ts';
 import { backgroundClock, systemRandom } from '../../base/node/system.ts';
+import { isOlder, type Position } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 import {
-  type Age,
-  isOlder,
   lockKey,
-  type Newer,
   type Operation,
   operationsAt,
   type Place,
@@ -133,22 +132,22 @@ async function removeDead(folder: string): Promise<void> {
 
 /** The name holds all that other processes need to know, because a name appears atomically and content does not. */
 function fileName(grant: VerifiedGrant, socket: string): string {
-  const { token, order = '', resource } = grant;
-  return [hash(lockKey(grant)), token, order, hash(resource), socket, count++].join('_');
+  const { token, generation = 0 } = grant;
+  return [hash(lockKey(grant)), token, generation, socket, count++].join('_');
 }
 
 function isOperation(name: string): boolean {
   return name.includes('_');
 }
 
-/** The names of lock and resource are returned as hashes. */
-function parseName(name: string): Age & { readonly lock: string; readonly socket: string } {
-  const [lock, token, order, resource, socket] = name.split('_') as [string, ...string[]];
-  return { lock, ...parseNewer(token, order), resource: resource!, socket: socket! };
+/** The name of the lock is returned as its hash. */
+function parseName(name: string): Position & { readonly lock: string; readonly socket: string } {
+  const [lock, token, generation, socket] = name.split('_') as [string, ...string[]];
+  return { lock, ...parsePosition(token, generation), socket: socket! };
 }
 
-function parseNewer(token = '', order = ''): Newer {
-  return { token: BigInt(token), order: order === '' ? undefined : Number(order) };
+function parsePosition(token = '', generation = ''): Position {
+  return { token: BigInt(token), generation: Number(generation) };
 }
 
 function hash(text: string): string {
@@ -157,20 +156,20 @@ function hash(text: string): string {
 
 /**
  * Another process sends the name of the operation that it waits for, and gets its description. To abort it, the process sends the
- * name again with the token and order of the newer operation.
+ * name again with the token and generation of the newer operation.
  */
 function answer(folder: string, asking: Socket): void {
   const lines = createInterface({ input: asking.unref() });
   // `readline` repeats the errors of the socket, which has its own error listener.
   lines.on('error', () => {});
   lines.on('line', (line) => {
-    const [name, token, order] = line.split(' ');
+    const [name, token, generation] = line.split(' ');
     const operation = operationsByFile.get(name!);
     if (!operation) {
       removeFile(join(folder, basename(name!)));
       return asking.destroy();
     }
-    if (token) return operation.abort(parseNewer(token, order));
+    if (token) return operation.abort(parsePosition(token, generation));
     asking.write(operation.description);
     void operation.ended.promise.then(() => asking.destroy());
   });
@@ -184,9 +183,8 @@ export function olderRemoteOperations(directory: string, grant: VerifiedGrant): 
   );
   if (names.length === 0) return [];
   const lock = hash(lockKey(grant));
-  const newer = { ...grant, resource: hash(grant.resource) };
   return names
-    .filter((name) => name.startsWith(lock) && isOlder(parseName(name), newer))
+    .filter((name) => name.startsWith(lock) && isOlder(parseName(name), grant))
     .map((name) => new RemoteOperation(folder, name));
 }
 
@@ -212,8 +210,8 @@ export class RemoteOperation implements Unfinished {
     return this.#description || `process ${pid}, which shares the marks, does not answer`;
   }
 
-  abort({ token, order = 0 }: Newer): void {
-    const line = `${this.#name} ${token} ${order}\n`;
+  abort({ token, generation = 0 }: Position): void {
+    const line = `${this.#name} ${token} ${generation}\n`;
     this.#sent += line;
     this.#socket?.write(line);
   }

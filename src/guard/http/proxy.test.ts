@@ -109,12 +109,12 @@ describe('the reverse proxy', () => {
       '{"lock":"r","token":7,"toString":1,"holder":{}}',
       '{"lock":"r","token":{"toString":1}}',
       '{"lock":{"toString":1},"token":7}',
-      '{"grant":{"lock":"r","token":7},"order":{"toString":1}}',
-      '{"lock":"r","token":7,"order":{"toString":1}}',
+      '{"grant":{"lock":"r","token":7},"holder":{"toString":1}}',
+      '{"lock":"r","token":7,"generation":{"toString":1}}',
       '{"lock":["r",{"toString":1}],"token":7}',
       '{"lock":"r","token":7,"kind":{"toString":1}}',
       '{"lock":"r","token":7,"slot":{"toString":1}}',
-      '{"grant":{"toString":1},"order":1}',
+      '{"grant":{"toString":1}}',
     ]) {
       expect((await post(url, grant, 'bad')).status, grant).toBe(400);
     }

@@ -6,7 +6,6 @@ import { describe, expect, it, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import type { Operation } from './operations.ts';
-import { WAITING_MAX } from './order-queue.ts';
 import { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
@@ -176,7 +175,7 @@ describe('the turnstile', () => {
 
   it.each([
     ['tokens', held(33n), held(34n)],
-    ['orders', { grant: held(34n), order: 1 }, { grant: held(34n), order: 2 }],
+    ['generations', held(34n), { ...held(34n), generation: 2 }],
   ])('keeps older %s out after a newer one has given up', async (_name, old, young) => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(old, 'r');
@@ -185,7 +184,7 @@ describe('the turnstile', () => {
     older.leave();
     await expect(turnstile.enter(old, 'r')).rejects.toMatchObject({
       code: 'stale',
-      message: expect.stringMatching(/token 33 < mark 34 \(raised by a holder|order 1 < 2 under/),
+      message: expect.stringMatching(/token 33 < mark 34 \(raised by a holder|has resumed/),
     });
     (await turnstile.enter(young, 'r', 'single-use')).leave();
   });
@@ -222,49 +221,16 @@ describe('the turnstile', () => {
     (await third).leave();
   });
 
-  it('waits for lower orders of the same grant, and aborts them when they are late', async () => {
+  it('waits for the earlier holder of a resumed grant, and aborts it when it is late', async () => {
     const { clock, turnstile } = setUp();
-    const first = await turnstile.enter({ grant: held(5n), order: 1 }, 'r');
-    const unordered = await turnstile.enter(held(5n), 'r');
-    const second = turnstile.enter({ grant: held(5n), order: 2 }, 'r');
+    const first = await turnstile.enter(held(5n), 'r');
+    const second = turnstile.enter({ ...held(5n), generation: 2 }, 'r');
     await settle();
     clock.advance(DRAIN_MS);
     await settle();
-    expect(() => first.ensure()).toThrow('stale: order 1 < 2 under token 5');
-    unordered.ensure();
+    expect(() => first.ensure()).toThrow('has resumed this grant');
     first.leave();
     (await second).ensure();
-  });
-
-  it.each(['reusable', 'single-use'] as const)(
-    'runs all orders that arrive in order: %s',
-    async (rule) => {
-      const { turnstile } = setUp();
-      const entering: Promise<Admission>[] = [];
-      for (const order of [1, 2, 3, 4, 5]) {
-        entering.push(turnstile.enter({ grant: held(33n), order }, 'r', rule));
-        await settle();
-      }
-      for (const admission of entering) (await admission).leave();
-      await expect(turnstile.enter({ grant: held(33n), order: 4 }, 'r', rule)).rejects.toThrow(
-        'order 4',
-      );
-    },
-  );
-
-  it('limits the orders that wait, and refuses all of them when the first gives up', async () => {
-    const { turnstile, clock } = setUp();
-    const enter = (order: number) => turnstile.enter({ grant: held(33n), order }, 'r');
-    const running = await enter(1);
-    const waiting = Promise.allSettled(
-      Array.from({ length: WAITING_MAX - 1 }, (_, i) => enter(i + 2)),
-    );
-    const last = enter(WAITING_MAX + 1);
-    await expect(enter(WAITING_MAX + 2)).rejects.toThrow('numbered operations wait');
-    await giveUp(last, clock);
-    expect((await waiting).every(({ status }) => status === 'rejected')).toBe(true);
-    running.leave();
-    (await enter(2)).leave();
   });
 
   it('does not abort operations because of a grant of another authority', async () => {
@@ -275,37 +241,6 @@ describe('the turnstile', () => {
     await expect(turnstile.enter(other, 'b')).rejects.toMatchObject({ code: 'wrong-lock' });
     await turnstile.enter(grant, 'c');
     inside.ensure();
-  });
-
-  it('never runs two orders at the same time, nor a lower one after a higher one', async () => {
-    await fc.assert(
-      fc.asyncProperty(
-        fc.array(fc.record({ order: fc.integer({ min: 1, max: 4 }), turns: fc.nat(4) }), {
-          maxLength: 15,
-        }),
-        async (list) => {
-          const { turnstile } = setUp();
-          const inside: number[] = [];
-          let highest = 0;
-          const all = await Promise.allSettled(
-            list.map(async ({ order, turns }) => {
-              for (let i = 0; i < turns; i++) await Promise.resolve();
-              const { leave } = await turnstile.enter({ grant: held(5n), order }, 'r');
-              expect(order).toBeGreaterThanOrEqual(highest);
-              highest = order;
-              inside.push(order);
-              expect(new Set(inside).size).toBe(1);
-              for (let i = 0; i < turns; i++) await Promise.resolve();
-              inside.splice(inside.indexOf(order), 1);
-              leave();
-            }),
-          );
-          for (const each of all) {
-            if (each.status === 'rejected') expect(each.reason).toMatchObject({ code: 'stale' });
-          }
-        },
-      ),
-    );
   });
 
   it('never runs two tokens at the same time, nor an older one after a newer one', async () => {

@@ -22,7 +22,6 @@ import {
   type Unfinished,
   whenEnded,
 } from './operations.ts';
-import { OrderQueue } from './order-queue.ts';
 import { olderRemoteOperations, publishOperation } from './other-processes.ts';
 
 export interface TurnstileOptions extends GuardOptions {
@@ -57,7 +56,6 @@ export class Turnstile {
   readonly #marks: MarkStore;
   readonly #drainMs: number;
   readonly #abortMs: number;
-  readonly #orders = new OrderQueue();
 
   constructor(kind: string, marks: MarkStore, options: TurnstileOptions = {}) {
     checkGuardOptions(options, { drainMs: 'number', abortMs: 'number' });
@@ -80,7 +78,7 @@ export class Turnstile {
     const operation = new Operation(this.#place);
     try {
       const grant = await this.#verifier.verify(presented, name);
-      await this.#orders.run(grant, () => this.#admit(operation, grant, rule));
+      await this.#admit(operation, grant, rule);
       this.#verifier.reportAdmitted(grant);
       return admission(operation, grant);
     } catch (error) {

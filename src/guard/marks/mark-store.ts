@@ -3,7 +3,6 @@
  * durably *before* the effect begins, so the mark is never behind the effects.
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { orderOfHolder } from '../../model/grant.ts';
 import { NO_MARK } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import {
@@ -47,9 +46,9 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, access: Access, atMs: nu
   const verdict = compareWithMark(marks.get(grant.resource), grant, access, atMs);
   const { permitOf, lock, lockMark } = grant;
   if (verdict.admitted && lockMark !== undefined) {
-    // Operation numbers and the rule `single-use` apply to one resource, not to the whole lock. `lock` is left out,
+    // The rule `single-use` applies to one resource, not to the whole lock. `lock` is left out,
     // because the name of this mark contains it.
-    const ofLock = { ...grant, order: orderOfHolder(grant.order), lock: undefined };
+    const ofLock = { ...grant, lock: undefined };
     const lockAccess = access === 'read' ? 'read' : 'reusable';
     const whole = compareWithMark(marks.get(lockMark), ofLock, lockAccess, atMs);
     if (!whole.admitted) return whole;

@@ -4,7 +4,6 @@ import { expect, test } from 'vitest';
 import { seededRandom } from '../../base/random.ts';
 import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { ORDERS_PER_HOLDER } from '../../model/grant.ts';
 import { HttpGuard } from '../http/index.ts';
 import type { Access } from './mark.ts';
 import { MemoryMarks } from './mark-store.ts';
@@ -18,14 +17,13 @@ test('an earlier holder never writes after a later one has read, been admitted o
     let newest = { token: 0n, from: 0 };
     const log: string[] = [];
     for (let i = 0; i < 5; i++) {
-      const [token, from] = [BigInt(random.integer(1, 2)), random.pick([0, 2, 3])];
-      const order = from * ORDERS_PER_HOLDER + random.integer(0, 2) || undefined;
+      const [token, from] = [BigInt(random.pick([1, 2])), random.pick([0, 2, 3])];
       const access = random.pick(ACCESSES);
       const resource = random.pick(['a', 'b']);
       const grant = {
         resource,
         token,
-        order,
+        generation: from,
         lock: 'lock L',
         lockMark: 'L',
         holder: undefined,
@@ -69,7 +67,7 @@ test('the HTTP guard waits for the earlier holder, also on other resources of th
     'b',
     async () => void effects.push('second'),
   );
-  // Without the order of the holders, the second one would act now.
+  // Without generations, the second one would act now.
   await pause(50);
   expect(effects).toEqual([]);
   finish();

@@ -1,5 +1,3 @@
-/** The SQL functions and triggers of the guard. schema.ts installs them. */
-import { ORDERS_PER_HOLDER } from '../../model/grant.ts';
 import { HINT_RENAMED, PROTECTION } from './protection.ts';
 
 /** How long a grant or a job waits for the transaction of an earlier holder, if the session has no `lock_timeout`. */
@@ -23,7 +21,7 @@ export const FUNCTIONS: string = `
 -- the mark, but allows no write, and does not use up a token that acts once.
 create or replace function holdfast_guard.admit(
   lock text, token bigint, rule text default 'reusable', holder text default null,
-  ord bigint default null, authority text default null
+  generation bigint default 0, authority text default null
 ) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -47,27 +45,23 @@ begin
   -- An earlier holder may be paused for ever in its transaction. An assignment is faster than "perform".
   setting := case when is_unlimited then set_config('lock_timeout', '${WAIT_MAX}', true) end;
   insert into holdfast_guard.mark as m
-    (resource, mark, holder, at, passed_in, passed_at, ord, authority, alone_at, is_unused)
+    (resource, mark, holder, at, passed_in, passed_at, generation, authority, alone_at, is_unused)
   values (admit.lock, admit.token, admit.holder, clock_timestamp(), case when not is_read then pg_current_xact_id() end, now(),
-    admit.ord, admit.authority, alone_at, is_read)
+    coalesce(admit.generation, 0), admit.authority, alone_at, is_read)
   on conflict on constraint mark_pkey do update
     set mark = excluded.mark,
         holder = case when m.mark = excluded.mark then coalesce(excluded.holder, m.holder)
                       else excluded.holder end,
         at = case when m.mark = excluded.mark then m.at else excluded.at end,
-        ord = case when m.mark = excluded.mark then greatest(m.ord, excluded.ord)
-                   else excluded.ord end,
+        generation = excluded.generation,
         authority = coalesce(excluded.authority, m.authority),
         passed_in = case when is_read then m.passed_in else excluded.passed_in end,
         passed_at = case when is_read then m.passed_at else excluded.passed_at end,
-        is_unused = is_read and (m.is_unused or m.mark < excluded.mark or coalesce(m.ord, 0) < coalesce(excluded.ord, 0)),
+        is_unused = is_read and (m.is_unused or (m.mark, m.generation) < (excluded.mark, excluded.generation)),
         alone_at = excluded.alone_at
     where (m.authority = excluded.authority) is not false
-      and (m.mark < excluded.mark or (m.mark = excluded.mark and (
-        coalesce(excluded.ord, 0) > coalesce(m.ord, 0) or (is_reusable or m.is_unused) and (excluded.ord = m.ord
-          -- The operation has no number, and is of the same holder; see ORDERS_PER_HOLDER.
-          or coalesce(excluded.ord, 0) % ${ORDERS_PER_HOLDER} = 0 and coalesce(excluded.ord, 0) / ${ORDERS_PER_HOLDER} =
-            coalesce(m.ord, 0) / ${ORDERS_PER_HOLDER}))))
+      and ((m.mark, m.generation) < (excluded.mark, excluded.generation)
+        or (m.mark, m.generation) = (excluded.mark, excluded.generation) and (is_reusable or m.is_unused))
   returning m.ctid into place;
   setting := case when is_unlimited then set_config('lock_timeout', '0', true) end;
   if place is not null then
@@ -78,13 +72,13 @@ begin
     with removed as (delete from holdfast_guard.reader r where r.resource = admit.lock returning r.token)
       select max(r.token) into found.mark from removed r;
     if found.mark > token then
-      perform holdfast_guard.refuse(token, found, ord);
+      perform holdfast_guard.refuse(token, found, generation);
     end if;
     return token;
   end if;
   select * into found from holdfast_guard.mark m where m.resource = admit.lock;
   perform holdfast_guard.refuse_other_authority(authority, found);
-  perform holdfast_guard.refuse(token, found, ord);
+  perform holdfast_guard.refuse(token, found, generation);
 end
 $body$;
 
@@ -114,7 +108,7 @@ begin
 end
 $body$;
 
-create or replace function holdfast_guard.refuse(token bigint, found holdfast_guard.mark, ord bigint)
+create or replace function holdfast_guard.refuse(token bigint, found holdfast_guard.mark, generation bigint)
 returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
@@ -122,11 +116,10 @@ begin
     errcode = 'HF001',
     message = case
       when token < found.mark then format('stale: token %s < mark %s', token, found.mark)
-      when coalesce(ord, 0) / ${ORDERS_PER_HOLDER} < found.ord / ${ORDERS_PER_HOLDER}
+      when coalesce(generation, 0) < found.generation
         then format('stale: another process has resumed this grant (token %s)', token)
-      when ord < found.ord then format('stale: order %s < %s under token %s', ord, found.ord, token)
       else format('stale: token %s = mark %s, and each token acts only once', token, found.mark) end,
-    detail = json_build_object('token', token::text, 'mark', found.mark::text, 'order', found.ord,
+    detail = json_build_object('token', token::text, 'mark', found.mark::text, 'generation', found.generation,
       'holder', found.holder, 'atMs', floor(extract(epoch from found.at) * 1000))::text;
 end
 $body$;
@@ -179,7 +172,7 @@ begin
   perform set_config('lock_timeout', '0', true) where is_unlimited;
   perform holdfast_guard.refuse_other_authority(authority, found);
   -- Later holders of a grant that has passed on use admit; see admitRead in guard.ts.
-  if found.mark > token or found.mark = token and found.ord >= ${ORDERS_PER_HOLDER} then
+  if (found.mark, found.generation) > (token, 0) then
     perform holdfast_guard.refuse(token, found, null);
   end if;
   if found.mark < token and not exists (
@@ -297,8 +290,8 @@ begin
     insert into holdfast_guard.job select next.* on conflict do nothing;
   else
     update holdfast_guard.job j
-    set (token, attempts, done, result, lock, authority, permits, ord) = row(next.token, next.attempts,
-      next.done, next.result, next.lock, next.authority, next.permits, next.ord)
+    set (token, attempts, done, result, lock, authority, permits, generation) = row(next.token, next.attempts,
+      next.done, next.result, next.lock, next.authority, next.permits, next.generation)
     where j.id = known.id and j = known;
   end if;
   is_stored := found;

@@ -13,7 +13,6 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../test/servers/postgres.ts';
-import { ORDERS_PER_HOLDER } from '../../model/grant.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { PostgresGuard, protectTable, unprotectTable } from './guard.ts';
@@ -157,7 +156,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     );
   });
 
-  it('admits a holder that has written as a reader in plain SQL, without an order', async () => {
+  it('admits a holder that has written as a reader in plain SQL, without a generation', async () => {
     await transaction((tx) => guard.admit(tx, held('r', 5n)));
     const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
@@ -484,25 +483,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     expect(await guard.mark(pool, 'r')).toBe(5n);
   });
 
-  it('refuses a delayed older write of the same grant if writes are numbered', async () => {
-    const write = (order: number, rule: 'reusable' | 'single-use' = 'reusable'): Promise<unknown> =>
-      guard.transaction(pool, { grant: held('r', 5n), order }, async () => {}, { rule });
-    await write(1);
-    await write(3);
-    await expect(write(2)).rejects.toThrow('stale: order 2 < 3 under token 5');
-    await expect(write(3, 'single-use')).rejects.toMatchObject({ code: 'stale' });
-    await write(4, 'single-use');
-  });
-
   it('refuses earlier holders of a grant that another process has resumed', async () => {
     const write = (grant: PresentedGrant): Promise<unknown> =>
       guard.transaction(pool, grant, async () => {});
-    const resumed = { ...held('r', 5n), order: 2 * ORDERS_PER_HOLDER };
-    await write({ grant: held('r', 5n), order: 3 });
-    await write({ grant: resumed, order: 2 });
+    const resumed = { ...held('r', 5n), generation: 2 };
+    await write(held('r', 5n));
     await write(resumed);
-    await expect(write({ grant: resumed, order: 1 })).rejects.toThrow('order 1 < 2');
-    for (const earlier of [held('r', 5n), { grant: held('r', 5n), order: 9 }]) {
+    await write(resumed);
+    for (const earlier of [held('r', 5n), { ...resumed, generation: 1 }]) {
       await expect(write(earlier)).rejects.toThrow('has resumed this grant');
       const read = transaction((tx) => guard.admitRead(tx, earlier));
       await expect(read).rejects.toThrow('has resumed this grant');
@@ -513,7 +501,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('a read under a resumed grant allows no write, and does not use up its token', async () => {
     await protectTable(pool, 'seat', 'r');
-    const resumed = { ...held('r', 5n), order: ORDERS_PER_HOLDER };
+    const resumed = { ...held('r', 5n), generation: 2 };
     const read = () => transaction((tx) => guard.admitRead(tx, resumed));
     const writeOnce = () =>
       guard.transaction(pool, resumed, async () => {}, { rule: 'single-use' });

@@ -10,7 +10,6 @@
  */
 import { ownerAdvice } from '../../base/schema-owner.ts';
 import { type ErrorCode, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { orderOfHolder } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { formatToken, parseToken, type Token } from '../../model/token.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
@@ -134,9 +133,7 @@ export class PostgresGuard {
     await ensureBegun(tx);
     const [grant] = await this.#admitAll(tx, presented, undefined, (one) => {
       // A resumed grant goes through `admit`, because only the writers' mark can tell the holders of one grant apart.
-      if (!one.isReader && orderOfHolder(one.order) !== undefined) {
-        return admission({ ...one, order: orderOfHolder(one.order) }, 'read');
-      }
+      if (!one.isReader && one.generation) return admission(one, 'read');
       return [
         'select holdfast_guard.admit_read($1::text, $2::bigint, $3::text, $4::text)',
         [one.resource, formatToken(one.token), one.holder ?? null, one.authority ?? null],
@@ -230,12 +227,12 @@ async function ensureBegun(tx: Transaction): Promise<void> {
 }
 
 function admission(
-  { resource, token, holder, order, authority }: VerifiedGrant,
+  { resource, token, holder, generation, authority }: VerifiedGrant,
   rule: TokenRule | 'read',
 ): [text: string, params: readonly unknown[]] {
   return [
     'select holdfast_guard.admit($1::text, $2::bigint, $3::text, $4::text, $5::bigint, $6::text)',
-    [resource, formatToken(token), rule, holder ?? null, order ?? null, authority ?? null],
+    [resource, formatToken(token), rule, holder ?? null, generation ?? 0, authority ?? null],
   ];
 }
 
@@ -307,10 +304,13 @@ function refusalOf(error: unknown): { readonly token: Token; readonly mark: Mark
   for (let at = error, depth = 0; at && depth < 4; depth++) {
     const { detail, cause } = at as { detail?: unknown; cause?: unknown };
     if (typeof detail === 'string') {
-      const { token, mark, order, holder, atMs } = JSON.parse(detail) as Record<string, unknown>;
+      const { token, mark, generation, holder, atMs } = JSON.parse(detail) as Record<
+        string,
+        unknown
+      >;
       const found = {
         token: parseToken(mark),
-        order: typeof order === 'number' ? order : undefined,
+        generation: typeof generation === 'number' ? generation : undefined,
         holder: typeof holder === 'string' ? holder : undefined,
         atMs: typeof atMs === 'number' ? atMs : undefined,
       };

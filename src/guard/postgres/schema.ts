@@ -12,7 +12,7 @@ import { FUNCTIONS } from './functions.ts';
 import { FOREIGN_OBJECT, HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
 
 /** Earlier versions were never released. */
-export const SCHEMA_VERSION = 19;
+export const SCHEMA_VERSION = 20;
 
 /** Before PostgreSQL 15, the catalog does not show reliably which code runs in the transactions of holders. */
 const IS_TOO_OLD = `pg_catalog.current_setting('server_version_num')::integer < 150000`;
@@ -29,8 +29,7 @@ create table holdfast_guard.mark (
   -- loaded into another cluster.
   passed_in xid8,
   passed_at timestamptz,
-  -- The highest order under the mark's token.
-  ord bigint,
+  generation bigint not null default 0,
   authority text,
   -- The time of the statement that called admit, if it may be the only one of its transaction. See refuse_alone.
   alone_at timestamptz,
@@ -56,8 +55,7 @@ create table holdfast_guard.job (
   authority text,
   -- The newest token of each permit, where a semaphore protects the job.
   permits text,
-  -- The highest order under the token.
-  ord bigint
+  generation bigint
 );
 `;
 

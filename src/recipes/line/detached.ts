@@ -3,19 +3,13 @@
  * own, which is not renewed automatically. A later process finds the claim through the text that `detach` returns.
  *
  * Each move rewrites the key of the claim, and so raises its version. The text contains the version, and only one
- * process can move the claim from that version. Guards see the version as the order of the operations, and refuse the
+ * process can move the claim from that version. Guards see the version as the generation of the grant, and refuse the
  * operations of earlier holders.
  */
 
 import { utf8 } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import {
-  formatGrant,
-  type GrantRecord,
-  ORDERS_PER_HOLDER,
-  parseGrant,
-  validateGrant,
-} from '../../model/grant.ts';
+import { formatGrant, type GrantRecord, parseGrant, validateGrant } from '../../model/grant.ts';
 import { tokenRevision } from '../../model/token.ts';
 import type { KeyValue, LeaseId } from '../../model/transaction.ts';
 import type { Interruption } from '../call/interruption.ts';
@@ -26,14 +20,14 @@ import { revokeUntilAnswered } from '../session/session-lease.ts';
 /** What the text of a detached grant contains. */
 export interface DetachedGrant extends GrantRecord {
   readonly key: string;
-  readonly order: number;
+  readonly generation: number;
 }
 
 /** Errors: `token-invalid`. */
 export function parseDetached(text: string): DetachedGrant {
   // Callers often pass the name of the lock by mistake.
   const parsed = /^\{/.test(text) ? (parseGrant(text) as Partial<DetachedGrant>) : {};
-  if (typeof parsed.key === 'string' && parsed.order) {
+  if (typeof parsed.key === 'string' && parsed.generation) {
     validateGrant(parsed as DetachedGrant);
     return parsed as DetachedGrant;
   }
@@ -57,9 +51,9 @@ export async function detachClaim(
   try {
     await interruption.race(Promise.resolve(authority.engine.detachLease?.(id)));
     const to = { lease: id, value: claim.value };
-    const order = await moveClaim(session, claim, { to }, interruption);
-    if (order === undefined) throw endedError(grant);
-    return formatGrant({ ...grant, order });
+    const generation = await moveClaim(session, claim, { to }, interruption);
+    if (generation === undefined) throw endedError(grant);
+    return formatGrant({ ...grant, generation });
   } catch (error) {
     // Otherwise, if the session is lost now, the lock could stay taken for `ttlMs` although no process has the text.
     void revokeUntilAnswered(authority, lease);
@@ -74,7 +68,7 @@ export async function findDetached(
   interruption: Interruption,
 ): Promise<KeyValue> {
   const claim = await readClaim(session, detached, interruption);
-  if (claim.version * ORDERS_PER_HOLDER === detached.order) return claim;
+  if (claim.version === detached.generation) return claim;
   throw endedError(detached);
 }
 
@@ -97,7 +91,7 @@ async function readClaim(
   throw endedError(grant);
 }
 
-/** Returns the new order, or `undefined` if the claim has changed since it was read. */
+/** Returns the new generation, or `undefined` if the claim has changed since it was read. */
 export async function moveClaim(
   session: Session,
   { key, modRevision, version }: KeyValue,
@@ -118,7 +112,7 @@ export async function moveClaim(
   };
   const { applied, header } = await applyOnceOnSession(session, request, interruption);
   session.ensureAlive(header);
-  return applied ? (version + 1) * ORDERS_PER_HOLDER : undefined;
+  return applied ? version + 1 : undefined;
 }
 
 export function endedError({ name, token }: Pick<GrantRecord, 'name' | 'token'>): HoldfastError {
