@@ -1,20 +1,10 @@
-import {
-  chmodSync,
-  chownSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { inThread } from '../../../test/source-thread.ts';
-import { foreignOwnerAdvice, makeDirectory, toPath } from './directories.ts';
+import { makeDirectory, toPath } from './directories.ts';
 
 let root: string;
 
@@ -69,34 +59,5 @@ describe('a directory', () => {
     expect(() => makeDirectory('/proc/none/here')).toThrow(
       expect.objectContaining({ code: 'ENOENT' }),
     );
-  });
-});
-
-describe.runIf(process.getuid?.() === 0)('a directory of another user', () => {
-  const OTHER = 65_534;
-  const make = (mode: number, [uid, gid]: readonly [number, number]): string => {
-    const path = join(root, 'taken');
-    mkdirSync(path);
-    chownSync(path, uid, gid);
-    chmodSync(path, mode);
-    mkdirSync(join(path, 'own'));
-    return path;
-  };
-
-  it('is refused with all that is in it, if every user could have created it', () => {
-    chmodSync(root, 0o1777);
-    const path = make(0o777, [OTHER, OTHER]);
-    for (const each of [path, join(path, 'own')]) {
-      expect(foreignOwnerAdvice(each)).toContain(`${path} belongs to another user (65534)`);
-    }
-  });
-
-  it.each([
-    ['in a place where only the administrator creates directories', 0o755, 0o755, [OTHER, OTHER]],
-    ['if a group of this process may write there', 0o1777, 0o2770, [OTHER, 0]],
-    ['if it belongs to root, as a volume of Kubernetes', 0o1777, 0o2777, [0, OTHER]],
-  ] as const)('is accepted %s', (_, parentMode, mode, owner) => {
-    chmodSync(root, parentMode);
-    expect(foreignOwnerAdvice(join(make(mode, owner), 'own'))).toBeUndefined();
   });
 });

@@ -10,7 +10,6 @@ import {
   mkdirSync,
   openSync,
   readSync,
-  realpathSync,
   type Stats,
   statSync,
 } from 'node:fs';
@@ -116,25 +115,6 @@ function makeOne(path: string, mode: number): void {
     const { code } = error as NodeJS.ErrnoException;
     if (code !== 'EEXIST' || !statSync(path).isDirectory()) throw error;
   }
-}
-
-/**
- * Returns advice if another user controls a directory and can replace its contents. That user owns the directory, or an
- * ancestor, whose parent is world-writable like `/tmp`. Root is trusted, and so is an owner who lets a group of this
- * process write. If the parent is not world-writable, the administrator has chosen the owner, as with a volume of a
- * container.
- */
-export function foreignOwnerAdvice(path: string): string | undefined {
-  if (process.platform === 'win32') return undefined;
-  const users = [0, process.geteuid!()];
-  const groups = [process.getegid!(), ...process.getgroups!()];
-  for (let each = realpathSync(path); each !== dirname(each); each = dirname(each)) {
-    const { uid, gid, mode } = statSync(each);
-    const isTrusted = users.includes(uid) || ((mode & 0o020) !== 0 && groups.includes(gid));
-    if (isTrusted || (statSync(dirname(each)).mode & 0o002) === 0) continue;
-    return `${each} belongs to another user (${uid}), who can replace what is in it: choose another place, or change its owner`;
-  }
-  return undefined;
 }
 
 /**

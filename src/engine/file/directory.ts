@@ -1,7 +1,7 @@
 /** Checks whether a directory can hold a store, and creates it if it is missing. */
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { foreignOwnerAdvice, isOwnerInGroup, makeDirectory } from '../../base/node/directories.ts';
+import { isOwnerInGroup, makeDirectory } from '../../base/node/directories.ts';
 import { sharedFileSystem } from '../../base/node/file-system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { ERA_FILE, readEraFile } from './era-file.ts';
@@ -32,8 +32,6 @@ export function prepareDirectory(
     throw new HoldfastError('not-a-store', `${path} is a file; a store is a directory`);
   }
   checkFileSystem(path, allowFuse);
-  const advice = foreignOwnerAdvice(path);
-  if (advice) throw new HoldfastError('filesystem-unsuitable', advice);
   if (hasStore(path)) return;
   try {
     if (!isReplaced) ensureNothingIsLost(path);

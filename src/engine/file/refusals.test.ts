@@ -387,15 +387,6 @@ describe.skipIf(process.getuid?.() !== 0)('a directory of another user', () => {
     expect(contentOf(path)).toBe(before);
   });
 
-  test('that was created first in a place where every user may', async () => {
-    mkdirSync(path);
-    chownSync(path, UNPRIVILEGED_UID, UNPRIVILEGED_UID);
-    await expect(openFileEngine(path)).rejects.toMatchObject({
-      code: 'filesystem-unsuitable',
-      message: expect.stringContaining('belongs to another user'),
-    });
-  });
-
   test('that root would fill with files of its own', async () => {
     chmodSync(scratch, 0o755);
     mkdirSync(path, 0o700);

@@ -137,23 +137,6 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     expect(comparison.agreed, describeComparison(comparison)).toBe(true);
   });
 
-  test('does not use a schema that another role has created first', async () => {
-    await pool.query('create role planter login; grant create on database postgres to planter');
-    const planter = new pg.Client(server.url.replace('postgres@', 'planter@'));
-    await planter.connect();
-    for (const objects of ['', 'create view planted.meta as select 1 / 0 as format']) {
-      await planter.query(
-        `drop schema if exists planted cascade; create schema planted; ${objects}`,
-      );
-      await expect(open({ schema: 'planted' })).rejects.toMatchObject({
-        code: 'permission-denied',
-      });
-    }
-    await planter.end();
-    // The schema `public` belongs to the owner of the database, who is a superuser here.
-    await open({ schema: 'public' });
-  });
-
   test('a write that may have been applied is reported as unknown and never sent again', async () => {
     const faulty = new FaultyPool(pool);
     const engine = await open({ pool: faulty, schema: freshSchema() });

@@ -7,7 +7,7 @@
  * requests stay refused, even if the old history continues past the revision that the client had seen.
  */
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { SEARCH_PATH } from '../../base/schema-owner.ts';
+import { SEARCH_PATH } from '../../base/search-path.ts';
 import type { Header } from '../../model/transaction.ts';
 import type { Driver } from './driver.ts';
 import { type Json, literal } from './encode.ts';

@@ -4,7 +4,6 @@ import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { ownerAdvice } from '../../base/schema-owner.ts';
 import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
@@ -18,7 +17,6 @@ import {
   FORMAT,
   formatQuery,
   KEY_BYTES_MAX,
-  ownerQuery,
   presenceQuery,
 } from './sql/schema.ts';
 
@@ -259,8 +257,6 @@ async function ensureSchema(exchange: Exchange, schema: string, random: Random):
   if ((await exchange.run(presenceQuery(schema))) !== 'true') {
     await exchange.run(creation(schema, identity(random)), undefined, CREATION_MS_MAX);
   }
-  const owner = await exchange.run(ownerQuery(schema));
-  if (owner !== null) throw new HoldfastError('permission-denied', ownerAdvice(schema, owner));
   const format = Number(await exchange.run(formatQuery(schema)));
   if (format === FORMAT) return;
   const isNewer = format > FORMAT;

@@ -1,9 +1,6 @@
 import {
   appendFileSync,
-  chmodSync,
-  chownSync,
   existsSync,
-  mkdirSync,
   mkdtempSync,
   readFileSync,
   rmSync,
@@ -41,16 +38,6 @@ const grant = (token: bigint, resource = 'r'): VerifiedGrant => ({
 });
 
 describe('stored marks', () => {
-  it.skipIf(process.getuid?.() !== 0)('are not kept where another user can replace them', () => {
-    const shared = fresh();
-    chmodSync(shared, 0o1777);
-    const path = join(shared, 'marks');
-    mkdirSync(path);
-    chownSync(path, 65_534, 65_534);
-    const refused = { code: 'resource-unsuitable', message: expect.stringContaining(path) };
-    expect(() => FileMarks.open(path)).toThrow(expect.objectContaining(refused));
-  });
-
   it.skipIf(!existsSync('/dev/shm'))('cause one warning where a restart deletes them', async () => {
     // Other tests of this process may have caused the warning.
     const { href } = new URL('./mark-table.ts?copy', import.meta.url);

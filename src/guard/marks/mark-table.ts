@@ -5,7 +5,7 @@
 import { realpathSync, statSync } from 'node:fs';
 import { linkAbort } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { foreignOwnerAdvice, makeDirectory, toPath } from '../../base/node/directories.ts';
+import { makeDirectory, toPath } from '../../base/node/directories.ts';
 import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { sharedFileSystem, temporaryFileSystem } from '../../base/node/file-system.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
@@ -84,8 +84,6 @@ export class MarkTable {
       throw notStored(`${place}`, error);
     }
     ensureLocalDisk(directory);
-    const advice = foreignOwnerAdvice(directory);
-    if (advice) throw new HoldfastError('resource-unsuitable', advice);
     return new MarkTable(directory, directoryId, clock);
   }
 

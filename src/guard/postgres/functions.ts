@@ -3,9 +3,6 @@ import { HINT_RENAMED, PROTECTION } from './protection.ts';
 /** How long a grant or a job waits for the transaction of an earlier holder, if the session has no `lock_timeout`. */
 const WAIT_MAX = '60s';
 
-/** The error for a guard function in a BEFORE ROW trigger, where its null result would silently skip the row. */
-const MISUSED = `'the trigger %I on %s misuses a function of the guard: drop it'`;
-
 /**
  * Whether the present statement may be the only one of its transaction, given the call `stack` of `admit`. It is false
  * in two cases: a function has called `admit`, and may write in the same statement; or the query text has several
@@ -217,9 +214,6 @@ $body$;
 create or replace function holdfast_guard.protect_statement() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
-  if tg_level = 'ROW' and tg_when <> 'AFTER' then
-    raise exception using errcode = 'HF007', message = format(${MISUSED}, tg_name, tg_relid::regclass);
-  end if;
   if tg_argv[0] = '' then
     raise exception using errcode = 'HF002',
       message = format('table %s is protected row by row and cannot be truncated', tg_relid::regclass),
@@ -242,9 +236,6 @@ declare
   lock text;
   passed text;
 begin
-  if tg_level = 'ROW' and tg_when <> 'AFTER' then
-    raise exception using errcode = 'HF007', message = format(${MISUSED}, tg_name, tg_relid::regclass);
-  end if;
   begin
     contents := array[to_jsonb(old), to_jsonb(new)];
   exception when others then
@@ -304,7 +295,7 @@ ${PROTECTION}-- Allows a role to show grants. With an invented high token, a rol
 create or replace function holdfast_guard.allow(role regrole) returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
-  -- Services call this at every start, and any role can hold a lock that conflicts with the one below.
+  -- Services call this at every start, also under a role that may not grant rights.
   if (select count(*) from pg_proc p, aclexplode(p.proacl) a where a.grantee = role
       and p.oid in ('holdfast_guard.admit'::regproc, 'holdfast_guard.admit_read'::regproc)) = 2
     and (select bool_and(has_table_privilege(role, 'holdfast_guard.job', r)) from unnest('{select,insert,update}'::text[]) r)
@@ -318,18 +309,13 @@ begin
 end
 $body$;
 
--- Tests that this database compares tokens, keeps marks and rolls them back, and that no other role can write in the
--- transactions of holders. Leaves no data behind.
+-- Tests that this database compares tokens, keeps marks and rolls them back, and that its triggers are
+-- enabled. Leaves no data behind.
 create or replace function holdfast_guard.probe() returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   name text := 'holdfast probe ' || pg_current_xact_id()::text || ' ' || clock_timestamp()::text;
   verdict text := 'it admitted an older token';
-  -- Any role can create a table that looks protected. Only the owner of a table can comment on its triggers.
-  tables regclass[] := array(select holdfast_guard.tables_of(c.oid::regclass)
-    from pg_trigger t join pg_class c on c.oid = t.tgrelid
-    where t.tgname = 'holdfast_guard' and obj_description(t.oid, 'pg_trigger') is not null
-      and holdfast_guard.is_trusted(c.relowner));
 begin
   begin
     perform holdfast_guard.admit(name, 9007199254740993);
@@ -354,15 +340,9 @@ begin
     verdict := 'it kept a mark that was rolled back';
   end if;
   return coalesce((
-    select format('the role %s may create triggers on the protected table %s, or foreign keys to it, and so write without '
-      'a grant. Call protectTable again, which revokes these rights', c.role, c.relation)
-    from holdfast_guard.trigger_creators(tables) c where not holdfast_guard.is_trusted(coalesce(to_regrole(c.role)::oid, 0))
-    limit 1), holdfast_guard.foreign_code(tables), holdfast_guard.default_rights(tables), (
-    select format('a trigger of the protected table %s was replaced or disabled. Call protectTable again', s.part)
-    from pg_trigger t, holdfast_guard.statement_triggers(t.tgrelid, obj_description(t.oid, 'pg_trigger')) s
-    where t.tgname = 'holdfast_guard' and t.tgrelid = any (tables) and obj_description(t.oid, 'pg_trigger') is not null
-      and (not s.is_intact or exists (select from pg_trigger own
-        where own.tgrelid = s.part and own.tgname = 'holdfast_guard' and own.tgenabled in ('D', 'R'))) limit 1), verdict);
+    select format('a trigger of the protected table %s is disabled. Call protectTable again', t.tgrelid::regclass)
+    from pg_trigger t
+    where t.tgname in ('holdfast_guard', 'holdfast_guard_statement') and t.tgenabled in ('D', 'R') limit 1), verdict);
 end
 $body$;
 `;

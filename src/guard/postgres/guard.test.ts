@@ -551,10 +551,6 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query(createApp);
     await pool.query('grant all on seat to app');
     await protectTable(pool, 'seat', 'seats');
-    // With its own trigger, the role could also write in the transaction of a holder.
-    const ownTrigger = `set role app; create trigger a before insert on seat
-      for each row execute function suppress_redundant_updates_trigger()`;
-    expect((await server.psql(ownTrigger)).stderr).toContain('permission denied');
     const flood = `set role app; begin; select holdfast_guard.admit('seats', 9223372036854775807); commit`;
     expect((await server.psql(flood)).stderr).toContain('permission denied');
     await PostgresGuard.install(pool, { roles: ['app'] });
@@ -569,36 +565,6 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       `set role app; begin; select holdfast_guard.admit('seats', 5); insert into seat values ('1', 'a'); commit`,
     );
     expect(allowed.code).toBe(0);
-  });
-
-  it('refuses to open after another role was allowed to create triggers, until the table is protected again', async () => {
-    await pool.query(`drop table if exists event;
-      create table event (id int) partition by list (id);
-      create table event_1 partition of event for values in (1)`);
-    await pool.query('create role reporter');
-    for (const [table, part] of [
-      ['seat', 'seat'],
-      ['event', 'event_1'],
-    ] as const) {
-      await protectTable(pool, table, 'seats');
-      for (const role of ['reporter', 'public']) {
-        await pool.query(`grant all on ${part} to ${role}`);
-        await expect(PostgresGuard.open(pool)).rejects.toMatchObject({
-          code: 'resource-unsuitable',
-          message: expect.stringContaining(`role ${role} may create triggers on the protected`),
-        });
-        const replaced =
-          await server.psql(`set role reporter; create or replace trigger holdfast_guard
-          after insert on ${part} for each row when (false)
-          execute function holdfast_guard.protect_statement('seats')`);
-        expect(replaced.stderr).toContain('ERROR');
-        expect(
-          (await server.psql(`set role reporter; insert into ${part} values (1)`)).stderr,
-        ).toContain('is protected');
-        await protectTable(pool, table, 'seats');
-        await PostgresGuard.open(pool);
-      }
-    }
   });
 
   it('does not admit the next transaction of a pooled connection (PgBouncer)', async () => {
@@ -948,34 +914,5 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const down = new pg.Pool({ host: '127.0.0.1', port: 1 });
     const work = guard.transaction(down, held('r', 5n), () => Promise.resolve());
     await expect(work).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-  });
-
-  it('runs no code of another role that has created its schema first', async () => {
-    await pool.query('create role planter login');
-    await pool.query('create database planted owner planter');
-    const url = server.url.replace(/postgres$/, 'planted');
-    const planter = new pg.Client(url.replace('postgres@', 'planter@'));
-    const planted = new pg.Pool({ connectionString: url, max: 2 });
-    try {
-      await planter.connect();
-      await planter.query(`create schema holdfast_guard;
-        create function holdfast_guard.trap() returns integer language plpgsql as $$ begin
-          execute 'alter role planter superuser'; return 8; end $$;
-        create view holdfast_guard.version as select holdfast_guard.trap() as version;
-        grant usage on schema holdfast_guard to public`);
-      for (const use of [PostgresGuard.install, PostgresGuard.open]) {
-        await expect(use(planted)).rejects.toThrow('belongs to the role planter');
-      }
-      await planter.query('drop schema holdfast_guard cascade');
-      // The owner of the database is trusted by roles that are not superusers.
-      await PostgresGuard.install(planter, { roles: ['pg_monitor'] });
-      await planted.query('create role worker login in role pg_monitor');
-      const worker = new pg.Client(url.replace('postgres@', 'worker@'));
-      await worker.connect();
-      await PostgresGuard.open(worker).finally(() => worker.end());
-    } finally {
-      await planter.end();
-      await planted.end();
-    }
   });
 });

@@ -1,14 +1,3 @@
-/**
- * Guards rows in PostgreSQL. The mark and the effect change in one transaction, which is that of the user.
- *
- *     await guard.transaction(pool, grant, async (tx) => {
- *       await tx.query('update …');
- *     });
- *
- * Marks belong to locks. A protected table refuses every write in a transaction that has not shown a grant of its lock,
- * so a forgotten grant is an error. Nothing is stored in the session.
- */
-import { ownerAdvice } from '../../base/schema-owner.ts';
 import { type ErrorCode, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { formatToken, parseToken, type Token } from '../../model/token.ts';
@@ -19,7 +8,7 @@ import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Mark } from '../marks/mark.ts';
 import { ensureTransaction, type QueryFunction, queryOf, type Transaction } from './query.ts';
-import { foreignObjectAdvice, installSql, SCHEMA_VERSION, TOO_OLD, TRUST_QUERY } from './schema.ts';
+import { CHECK_QUERY, installSql, SCHEMA_VERSION, TOO_OLD } from './schema.ts';
 import {
   type Database,
   type IdleLimit,
@@ -251,10 +240,8 @@ async function testObjects(target: Transaction): Promise<void> {
   let version: unknown;
   let verdict: unknown;
   try {
-    const [{ old, owner, object, rights } = {}] = await query(TRUST_QUERY, []);
+    const [{ old, rights } = {}] = await query(CHECK_QUERY, []);
     if (old) throw unsuitable(TOO_OLD);
-    if (owner) throw unsuitable(ownerAdvice('holdfast_guard', String(owner)));
-    if (object) throw unsuitable(foreignObjectAdvice(String(object)));
     [{ version } = { version: 0 }] = await query('select version from holdfast_guard.version', []);
     if (Number(version) < SCHEMA_VERSION) throw unsuitable(`its objects are version ${version}`);
     if (rights) throw unsuitable(WRONG_RIGHTS);

@@ -1,21 +1,19 @@
 /**
  * The rights on the objects of the guard. They can change by accident: default privileges of the database apply to
  * every new object, also in a restore, and a dump may lack the rights. So `install` sets them whenever they differ, and
- * `open` refuses the database until then. The expressions read only the catalog, and run no code of the schema. `open`
+ * `open` refuses the database until then. Otherwise the application's role could lower a mark. `open`
  * runs with the search path of its caller, so the operands of each operator must have exactly the operator's types; see
- * `base/schema-owner.ts`.
+ * `base/search-path.ts`.
  */
 
 import { FUNCTIONS } from './functions.ts';
 
-/** Only these objects are managed. Other roles can add more, such as extensions, without any right on the schema. */
 const OWN_TABLES = ['version', 'mark', 'reader', 'job'];
 const OWN_FUNCTIONS = FUNCTIONS.match(/(?<=^create or replace function holdfast_guard\.)\w+/gm)!;
 
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'put_job', 'protect_statement', 'protect_row', 'protect'],
-  ...['unprotect', 'lock_table', 'trigger_creators', 'is_trusted', 'foreign_code', 'tables_of'],
-  ...['statement_triggers', 'default_rights'],
+  ...['unprotect', 'lock_table', 'tables_of'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
@@ -45,10 +43,6 @@ export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee 
     or bool_or(privilege not in ('USAGE', 'SELECT') and not (kind = 'function' and name = any ('{${PUBLIC_FUNCTIONS}}')) and not (
       grantee in ${ALLOWED} and name in ('admit', 'admit_read', 'job') and privilege not in ('TRIGGER', 'REFERENCES')))
   from ${GRANTED} g)`;
-
-/** Another role's function that has the name of a guard function, and so could replace it. Null if there is none. */
-export const FOREIGN_OBJECT: string = `(select pg_catalog.pg_describe_object(tableoid, oid, 0) from pg_catalog.pg_proc
-  where pronamespace = ${SCHEMA} and proname = any ('{${OWN_FUNCTIONS}}') and proowner <> ${OWNER} limit 1)`;
 
 /** A block of PL/pgSQL that sets the rights. */
 export const SET_RIGHTS: string = `declare

@@ -7,14 +7,14 @@
  * change it with `set_config`. A rollback, also to a savepoint, undoes the row, and it has no meaning in the next
  * transaction of a pooled connection.
  */
-import { ownerAdvice, SEARCH_PATH, untrustedOwner } from '../../base/schema-owner.ts';
+import { SEARCH_PATH } from '../../base/search-path.ts';
 import { FUNCTIONS } from './functions.ts';
-import { FOREIGN_OBJECT, HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
+import { HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
 
 /** Earlier versions were never released. */
 export const SCHEMA_VERSION = 20;
 
-/** Before PostgreSQL 15, the catalog does not show reliably which code runs in the transactions of holders. */
+/** Older versions are not tested. */
 const IS_TOO_OLD = `pg_catalog.current_setting('server_version_num')::integer < 150000`;
 export const TOO_OLD = 'the guard needs PostgreSQL 15 or newer';
 
@@ -59,16 +59,8 @@ create table holdfast_guard.job (
 );
 `;
 
-/** The owner of the present objects if they must not be used, otherwise null. */
-const UNTRUSTED_OWNER: string = untrustedOwner('holdfast_guard');
-
 /** Returns one row. The objects may be used if all of its columns are null or false. */
-export const TRUST_QUERY: string = `select ${IS_TOO_OLD} as old, ${UNTRUSTED_OWNER} as owner, ${FOREIGN_OBJECT} as object,
-  ${HAS_WRONG_RIGHTS} as rights`;
-
-export function foreignObjectAdvice(object: string): string {
-  return `the ${object} belongs to another role, and could run with the rights of the guard: drop it`;
-}
+export const CHECK_QUERY: string = `select ${IS_TOO_OLD} as old, ${HAS_WRONG_RIGHTS} as rights`;
 
 /** Returns one statement, which needs the right to create schemas. */
 export function installSql(): string {
@@ -76,7 +68,6 @@ export function installSql(): string {
 declare
   path text := pg_catalog.current_setting('search_path');
   present integer;
-  stranger text;
 begin
   perform pg_catalog.set_config('search_path', '${SEARCH_PATH}', true);
   if ${IS_TOO_OLD} then
@@ -88,17 +79,9 @@ begin
     create table if not exists holdfast_guard.version (version integer not null);
   exception when unique_violation or duplicate_table then null;
   end;
-  stranger := ${UNTRUSTED_OWNER};
-  if stranger is not null then
-    raise exception '%', format('${ownerAdvice('holdfast_guard', '%1$s')}', stranger);
-  end if;
-  stranger := ${FOREIGN_OBJECT};
-  if stranger is not null then
-    raise exception using errcode = 'HF007', message = format('${foreignObjectAdvice('%s')}', stranger);
-  end if;
   select max(version) into present from holdfast_guard.version;
   if present is null or present < ${SCHEMA_VERSION} or ${HAS_WRONG_RIGHTS} then
-    -- This lock does not conflict with reads. An advisory lock could be held by any user.
+    -- This lock does not conflict with reads.
     lock table holdfast_guard.version in share row exclusive mode;
     select max(version) into present from holdfast_guard.version;
   end if;

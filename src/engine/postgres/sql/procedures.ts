@@ -9,7 +9,7 @@
  * processes of two versions can share a schema during an upgrade. `../encode.ts` builds the requests and
  * explains their short field names. Bytes are sent as hex digits, and 64-bit numbers as text.
  */
-import { SEARCH_PATH } from '../../../base/schema-owner.ts';
+import { SEARCH_PATH } from '../../../base/search-path.ts';
 import {
   CLOCK_REVISION_MAX,
   FIRST_MS,

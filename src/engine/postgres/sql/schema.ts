@@ -1,16 +1,3 @@
-/**
- * The tables of the engine, and the statement that creates them.
- *
- *   meta     one row with era, compact revision and identity; its lock serializes all writes
- *   live     the current keys
- *   log      all changes since the last compaction, for watches and reads of earlier revisions
- *   leases   the expiry of each lease, by the clock of the database
- *   tidied   how far compacted history has been removed
- *
- * The tables are created once, under a transaction-level lock. After that, the engine only reads the schema
- * when it opens, so its database user does not need the right to create tables.
- */
-import { untrustedOwner } from '../../../base/schema-owner.ts';
 import { invalidArgument } from '../../../model/errors.ts';
 import { procedures } from './procedures.ts';
 import { queries } from './queries.ts';
@@ -65,19 +52,13 @@ export function presenceQuery(s: string): string {
   return `select (to_regclass('${s}.meta') is not null)::text as result`;
 }
 
-/** A query that returns the owner of the schema if that role is untrusted, and otherwise null. */
-export function ownerQuery(s: string): string {
-  return `select ${untrustedOwner(s)} as result`;
-}
-
 /** A query for the format of an existing schema. */
 export function formatQuery(s: string): string {
   return `select format::text as result from ${s}.meta`;
 }
 
 /**
- * The statement that creates the schema. It does nothing if another process has created it meanwhile. In a schema of an
- * untrusted role it creates nothing.
+ * The statement that creates the schema. It does nothing if another process has created it meanwhile.
  */
 export function creation(s: string, cluster: bigint): string {
   return `do $create$
@@ -87,7 +68,7 @@ begin
   if not exists (select from pg_catalog.pg_class c join pg_catalog.pg_namespace n
       on n.oid = c.relnamespace where n.nspname = '${s}' and c.relname = 'meta') then
     create schema if not exists ${s};
-    if ${untrustedOwner(s)} is null then execute $tables$${tables(s, cluster)}$tables$; end if;
+    execute $tables$${tables(s, cluster)}$tables$;
   end if;
 end $create$`;
 }
