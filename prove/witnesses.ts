@@ -3,7 +3,7 @@
  * each token for two holders, each of which is the first at half of the witnesses, and old tokens once more. The liars sign
  * everything, repeat old signatures, answer differently each time, or say nothing. The honest ones are real processes.
  *
- * No token may get certificates for two holders, and a guard must refuse everything forged, with a list of signatures and with
+ * No token may get certificates for two holder names, and a guard must refuse everything forged, with a list of signatures and with
  * one threshold signature. Control: a guard for which 2f of the same witnesses are enough accepts two holders of one token.
  */
 import { writeFileSync } from 'node:fs';

@@ -3,7 +3,8 @@
  * `witnesses`, and the signature is a list: for each witness the id of its key in 4 bytes, and 64 bytes of Ed25519.
  *
  * With `n = 3f + 1` witnesses, two groups of `2f + 1` share an honest witness even if `f` witnesses lie. An honest
- * witness signs a token for one holder only, so no token has certificates for two holders.
+ * witness signs a token for one holder name only, while it remembers the lock. Any party that has the seal can get
+ * the certificate; see the limits in docs/witnesses.md.
  */
 import { sign, verify } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
@@ -63,7 +64,7 @@ export function certificateKeys(witnesses: readonly VerifierKey[], needed: numbe
 
 /**
  * Returns how many witnesses must sign a token. Errors: `invalid-argument` unless the quorum is one group of all
- * witnesses, and large enough that dishonest witnesses (fewer than a third) cannot certify two holders.
+ * witnesses, and large enough that dishonest witnesses (fewer than a third) cannot certify two holder names.
  */
 export function requiredSigners({ quorum, witnesses }: Policy): number {
   const [group] = quorum.members;

@@ -1,6 +1,7 @@
 /**
  * The rules of a witness. It signs a token only if it has signed no higher one for the same lock, and the same token
- * for one holder only. It signs a checkpoint only if the log continues the last one that it has signed. It stores each
+ * for one holder name only. This does not hold for locks that it has forgotten.
+ * It signs a checkpoint only if the log continues the last one that it has signed. It stores each
  * decision durably before it returns the signature.
  */
 import { createHash } from 'node:crypto';
