@@ -24,9 +24,11 @@ export function pathOf(url: string): string {
 function adviceFor(url: string): string {
   if (url === ':memory:') return 'for a store in memory, write memory:';
   if (url.startsWith('~')) return `only a shell replaces the ~ in ${url}; write the whole path`;
-  if (/^[\w.-]+(:\d+)?$/.test(url)) {
+  if (/^([\w.-]+|\[[\w:]+\])(:\d+)?$/.test(url)) {
     return `${url} has no scheme: write etcd://${url} or postgres://${url} for a server, or ./${url} for a directory`;
   }
-  // Omits the text, because it may contain a password.
-  return 'the URL has no scheme, or a quote or other text before its scheme: write file:./path or ./path for a directory, or postgres://… or etcd://…';
+  // These messages omit the text, because it may contain a password.
+  return /^["'\s]|:\/\//.test(url)
+    ? 'the URL of the authority begins with a quote, a space or other text before its scheme: remove it'
+    : 'the URL of the authority has no scheme: write file:./path or ./path for a directory, or postgres://… or etcd://…';
 }

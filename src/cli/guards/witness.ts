@@ -26,7 +26,7 @@ import { waitForStopSignal } from '../signals.ts';
 import { sealKeysFrom } from './seal-keys.ts';
 
 export const command = new Command('witness')
-  .description(`sign tokens and checkpoints, so that no single server can forge them
+  .description(`countersign sealed tokens and checkpoints of logs
 
   holdfast witness ./witness --name witness.example/one --seal-keys https://authority:2379
 

@@ -1,6 +1,5 @@
 import { spawn, spawnSync } from 'node:child_process';
 import {
-  chmodSync,
   chownSync,
   mkdirSync,
   mkdtempSync,
@@ -500,14 +499,11 @@ describe('a fenced directory', () => {
     expect(await content('eu/42')).toBe('from 6');
   });
 
-  it.skipIf(process.getuid?.() !== 0)('leaves nothing open if it is refused', async () => {
-    const path = join(root, 'taken');
-    mkdirSync(path);
-    chmodSync(root, 0o1777);
-    chownSync(path, 65_534, 65_534);
-    const opening = FencedDirectory.open(path, { lock: 'r' });
-    await expect(opening).rejects.toMatchObject({ code: 'resource-unsuitable' });
-    expect(await readdir(join(path, '.holdfast/stage'))).toEqual([]);
+  it('leaves nothing open if it is refused', async () => {
+    await (await FencedDirectory.open(root, { lock: 'r' })).close();
+    const opening = FencedDirectory.open(root, { lock: 'other' });
+    await expect(opening).rejects.toMatchObject({ code: 'wrong-lock' });
+    expect(await readdir(join(root, '.holdfast/stage'))).toEqual([]);
   });
 
   it.skipIf(process.getuid?.() !== 0)('refuses an append-only directory', async () => {

@@ -870,7 +870,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await PostgresGuard.install(bare);
       await bare.query(
         `create or replace function holdfast_guard.admit(lock text, token bigint,
-           rule text default 'reusable', holder text default null, ord bigint default null,
+           rule text default 'reusable', holder text default null, generation bigint default 0,
            authority text default null) returns bigint
          language sql as 'select token'`,
       );
