@@ -13,8 +13,7 @@
  * - An engine never repeats a write with an unknown outcome. The recipes do, because they can check it first.
  */
 import type { Bytes } from '../base/bytes.ts';
-import type { QueueKey } from '../base/collections/round-robin.ts';
-import type { HoldfastError } from '../model/errors.ts';
+import { HoldfastError } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type { KeyRange } from '../model/range.ts';
 import type { Sealer } from '../model/seal.ts';
@@ -32,36 +31,33 @@ import type { Watch, WatchRequest } from '../model/watch/watch.ts';
 
 export type { EngineMetricsSnapshot, Status };
 
-/**
- * Called while the answer of a long read grows, with the bytes of memory that it has taken since the last call.
- * Throws to end the read.
- */
-export type OnGrowth = (bytes: number) => void;
-
 /** Receives the error of each failed attempt to reach the authority, if the attempt will be retried. */
 export type OnRetry = (error: HoldfastError) => void;
 
-/** Runs a long read when its turn has come. */
-export type ScheduleRead = <T>(read: (onGrowth: OnGrowth) => Promise<T>) => Promise<T>;
+/** The refusal of a call with `onlyIfCheap`. Compare it by identity. */
+export const TOO_COSTLY: HoldfastError = new HoldfastError(
+  'resource-exhausted',
+  'the call is too costly for onlyIfCheap; repeat it without this option',
+);
 
 export interface CallOptions {
   /** An abort ends the wait. A write in progress may still happen (`outcome: 'unknown'`). */
   readonly signal?: AbortSignal | undefined;
-  /**
-   * The client for which a server sends the request. If more writes are queued than an embedded engine can
-   * commit in one batch, it serves clients round-robin. On etcd, each group has its own stream for watches.
-   */
-  readonly client?: QueueKey | undefined;
   /**
    * Refuses a write by throwing. An embedded engine calls it in the commit, immediately before it evaluates the
    * write, so that nothing can change in between. Other engines ignore it.
    */
   readonly authorize?: ((leases?: LeaseKeys) => void) | undefined;
   /**
-   * Lets a server schedule long reads. An embedded engine calls it when it finds that a request reads much, before
-   * the request takes memory or changes anything. Other engines ignore it. Without it, the read begins at once.
+   * An embedded engine refuses the call with `TOO_COSTLY`, and changes nothing, if it would read or replace more data
+   * than it can in a fraction of a millisecond. Other engines ignore this.
    */
-  readonly scheduleRead?: ScheduleRead | undefined;
+  readonly onlyIfCheap?: boolean | undefined;
+}
+
+export interface WatchOptions extends Pick<CallOptions, 'signal'> {
+  /** Watches of different groups do not wait for each other's events. On etcd, each group has a stream of its own. */
+  readonly group?: string | undefined;
 }
 
 /** The keys of leases at the moment of a write. */
@@ -83,11 +79,6 @@ export interface TxnOptions extends CallOptions {
    * Only for transactions that attach a lease, and not with `shareRevision`.
    */
   readonly readInEra?: number | undefined;
-  /**
-   * Called with the milliseconds for which this request blocked all others, even if it is refused. Embedded
-   * engines call it when they evaluate a transaction that writes.
-   */
-  readonly onEvaluated?: ((ms: number) => void) | undefined;
 }
 
 /** The properties and limits of an engine. */
@@ -126,7 +117,7 @@ export interface Engine extends AsyncDisposable {
   txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult>;
 
   /** Reports changes from a revision on. Errors arrive during the iteration; see `Watch`. */
-  watch(request: WatchRequest, options?: CallOptions): Watch;
+  watch(request: WatchRequest, options?: WatchOptions): Watch;
 
   /** Grants a lease. Errors: `lease-exists`, `lease-ttl-too-large`, `no-space`. */
   grantLease(request: LeaseGrantRequest, options?: CallOptions): Promise<LeaseGrant>;
@@ -194,14 +185,12 @@ export interface Engine extends AsyncDisposable {
 
 /**
  * Synchronous operations, for servers that answer many requests in one turn of the event loop. Results and errors are
- * those of the asynchronous operation of the same name. `undefined` means that the answer would take too long, or
- * that other requests have used up the time budget of this turn; call the asynchronous operation instead.
+ * those of the asynchronous operation of the same name. `undefined` means that the answer would take too long;
+ * call the asynchronous operation instead.
  */
 export interface SynchronousEngine {
   /** Takes at most a fraction of a millisecond. Always answers a single-key read or a count at the newest revision. */
   range(request: RangeRequest): RangeResult | undefined;
-  /** Changes with every change of the data. While it is the same, every `range` has the same result. */
-  dataVersion(): number | undefined;
   keepAlive(id: LeaseId): LeaseRenewal | undefined;
 }
 

@@ -36,7 +36,6 @@ export async function embeddedEngine(
     status: (call) => local.status(call),
     synchronous: {
       range: (request) => local.rangeSync(request),
-      dataVersion: () => local.dataVersionSync(),
       keepAlive: (id) => local.keepAliveSync(id),
     },
     metrics: {

@@ -1,10 +1,26 @@
-/** Runs a bounded number of tasks at a time. The others wait in order, and have not begun yet. */
-import { onAbort } from '../base/abort.ts';
-import { IN_ORDER, RoundRobin } from '../base/collections/round-robin.ts';
+/** Runs a bounded number of tasks at a time. The others wait, and have not begun yet. */
+import { endOf } from '../base/abort.ts';
+import { IN_ORDER, type QueueKey, RoundRobin } from '../base/collections/round-robin.ts';
 import { abortError } from './errors.ts';
 
 /** Registers `fail` to be called when a wait is cancelled. Returns a function that removes it. */
 type OnCancel = (fail: (error: unknown) => void) => () => void;
+
+export interface SlotOptions {
+  /** A task needs one free slot to begin, and then counts as this many tasks. @default 1 */
+  readonly weight?: number;
+  /** Waiting tasks with different keys take turns. @default in order of arrival */
+  readonly key?: QueueKey;
+}
+
+/** Cancels a wait when the caller's signal aborts. Reads the signal only if there is a wait. */
+export function cancelledBy(caller: { readonly signal?: AbortSignal | undefined }): OnCancel {
+  return (fail) => {
+    const { signal } = caller;
+    if (!signal) return () => {};
+    return endOf({ signal }).onEnd(() => fail(abortError(signal, 'rejected')));
+  };
+}
 
 export class ConcurrencyLimit {
   /** A change takes effect with the next call of `enter` or `leave`. */
@@ -21,26 +37,23 @@ export class ConcurrencyLimit {
     return this.#running === 0;
   }
 
-  /**
-   * Rejects immediately if the signal aborts while the task waits. A running task must check the signal itself. A task
-   * needs one free slot to begin, and then counts as `weight` tasks.
-   */
-  async run<T>(task: () => Promise<T>, signal?: AbortSignal, weight = 1): Promise<T> {
-    const place = this.enter(
-      signal && ((fail) => onAbort(signal, () => fail(abortError(signal, 'rejected')))),
-      weight,
-    );
+  /** Rejects immediately if the signal aborts while the task waits. A running task must check the signal itself. */
+  async run<T>(task: () => Promise<T>, signal?: AbortSignal, key: QueueKey = IN_ORDER): Promise<T> {
+    const place = this.enter(cancelledBy({ signal }), { key });
     if (place) await place;
     try {
       return await task();
     } finally {
-      this.leave(weight);
+      this.leave();
     }
   }
 
   /** Takes a slot. If none is free, returns a promise that resolves when a slot is taken. `leave` frees the slot. */
-  enter(onCancel?: OnCancel, weight = 1): Promise<void> | undefined {
-    if (this.#running >= this.max) return this.#wait(onCancel, weight);
+  enter(
+    onCancel?: OnCancel,
+    { weight = 1, key = IN_ORDER }: SlotOptions = {},
+  ): Promise<void> | undefined {
+    if (this.#running >= this.max) return this.#wait(onCancel, weight, key);
     this.#running += weight;
     return undefined;
   }
@@ -50,11 +63,11 @@ export class ConcurrencyLimit {
     while (this.#running < this.max && this.#waiting?.isEmpty === false) this.#waiting.next()!();
   }
 
-  #wait(onCancel: OnCancel | undefined, weight: number): Promise<void> {
+  #wait(onCancel: OnCancel | undefined, weight: number, key: QueueKey): Promise<void> {
     this.#waiting ??= new RoundRobin();
     const waiting = this.#waiting;
     return new Promise((resolve, reject) => {
-      const entry = waiting.add(IN_ORDER, () => {
+      const entry = waiting.add(key, () => {
         this.#running += weight;
         removeListener?.();
         resolve();

@@ -15,6 +15,7 @@ import type {
   EngineMetrics,
   Operator,
   SynchronousEngine,
+  WatchOptions,
 } from '../engine/contract.ts';
 import { detachLease } from '../engine/embedded.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
@@ -135,13 +136,13 @@ export class MultiProcessEngine implements Engine {
     );
   }
 
-  watch(request: WatchRequest, { signal, client }: CallOptions = {}): Watch {
+  watch(request: WatchRequest, { signal, group }: WatchOptions = {}): Watch {
     let used: Membership | undefined;
     return openResumingWatch(request, {
       open: async (from) => {
         used = undefined;
         used = await this.#membership(signal);
-        return used.engine.watch(from, { signal, client });
+        return used.engine.watch(from, { signal, group });
       },
       isGone: (error) => {
         if (this.#closing || signal?.aborted || !isGone(error)) return false;
@@ -195,7 +196,6 @@ export class MultiProcessEngine implements Engine {
   /** Works only while this process is the owner. The asynchronous operations handle takeovers. */
   readonly synchronous: SynchronousEngine = {
     range: (request) => this.#runSync((owner) => owner.range(request)),
-    dataVersion: () => this.#runSync((owner) => owner.dataVersion()),
     keepAlive: (id) => this.#runSync((owner) => owner.keepAlive(id)),
   };
 

@@ -243,11 +243,10 @@ describe('two engines on one directory', () => {
     await put(first, 'a');
     const answers = ({ synchronous, metrics }: MultiProcessEngine): unknown[] => [
       synchronous.range({ key: utf8('a') })?.count,
-      typeof synchronous.dataVersion(),
       metrics.read()?.leases,
     ];
-    expect(answers(first)).toEqual([1, 'number', 1]);
-    expect(answers(second)).toEqual([undefined, 'undefined', undefined]);
+    expect(answers(first)).toEqual([1, 1]);
+    expect(answers(second)).toEqual([undefined, undefined]);
     expect(first.synchronous.keepAlive(id)?.ttlMs).toBe(600_000);
     expect(second.synchronous.keepAlive(id)).toBeUndefined();
     expect([first.isForwarding(), second.isForwarding()]).toEqual([false, true]);
@@ -255,7 +254,7 @@ describe('two engines on one directory', () => {
     await keys(second);
     onCommit.mockClear();
     await put(second, 'b');
-    expect(answers(second)).toEqual([1, 'number', 1]);
+    expect(answers(second)).toEqual([1, 1]);
     expect(onCommit).toHaveBeenCalled();
   });
 

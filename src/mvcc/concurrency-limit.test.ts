@@ -59,17 +59,7 @@ const REQUESTS: Readonly<
   'single keys at earlier revisions': (engine, revision) => engine.range({ ...NONE, revision }),
   'transactions that read them': (engine, revision) =>
     engine.txn({ success: [{ type: 'range', ...few(revision) }] }),
-  'transactions that write as well': (engine, revision) => {
-    const read = { type: 'range' as const, ...few(revision) };
-    return engine.txn({
-      success: [
-        { type: 'put', key: utf8('z') },
-        { type: 'txn', success: [read] },
-      ],
-    });
-  },
   'checksums of earlier revisions': (engine, revision) => engine.hash(revision),
-  'lists of the keys of a lease': (engine) => engine.leaseInfo(LEASE, { keys: true }),
 };
 
 test.each(Object.keys(REQUESTS))('%s take only a few snapshots at a time', async (name) => {

@@ -246,3 +246,25 @@ it('a lease with many keys does not delay the end of other leases', async () => 
   expect((await local.range({ ...many, revision, countOnly: true })).count).toBeGreaterThan(0);
   await local.close();
 });
+
+it('a lease does not expire while its renewal waits for a commit', async () => {
+  const store = new MemoryStore();
+  const local = await LocalEngine.open({ ...embeddedOptions({ clock }, 1_000), store, term: 1n });
+  const { id } = await local.grantLease({ ttlMs: 60_000 });
+  // The store records that less than half of the time is left, so the renewal must be stored, too.
+  const pass = async (seconds: number): Promise<void> => {
+    for (let i = 0; i < seconds; i++) {
+      await nextTurn();
+      clock.advance(1_000);
+    }
+  };
+  await pass(55);
+  const disk = deferred<void>();
+  const commit = store.commit.bind(store);
+  vi.spyOn(store, 'commit').mockImplementation((work) => disk.promise.then(() => commit(work)));
+  const renewal = local.keepAlive(id);
+  await pass(10);
+  disk.resolve();
+  await expect(renewal).resolves.toMatchObject({ id });
+  await local.close();
+});

@@ -147,6 +147,8 @@ export class LeaseManager {
     const lease = await this.living(id);
     if (lease.ttlMs === 0) throw leaseNotFound(id);
     if (lease.mustStoreRenewal) {
+      // The lease must not expire while its renewal waits behind the writes of others.
+      this.leases.renew(lease, this.#options.clock.now());
       lease.renewing++;
       try {
         await this.#storeRenewal(lease, call);

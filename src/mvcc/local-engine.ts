@@ -8,8 +8,7 @@
 import { getInt64 } from '../base/bytes.ts';
 import { type Clock, waitAtMost } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
-import type { CallOptions, OnGrowth, StoreHash, TxnOptions } from '../engine/contract.ts';
-import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
+import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../engine/contract.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../model/errors.ts';
 import type {
   LeaseGrant,
@@ -33,21 +32,20 @@ import type {
 import { refusedWatch } from '../model/watch/queue.ts';
 import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/watch.ts';
 import { backupTooSlow, dump } from './backup.ts';
-import { checkNumber, checkRange, checkTxn, type Limits, type TxnCounts } from './check.ts';
+import { checkNumber, checkRange, checkTxn, type Limits } from './check.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
 import { dataBytes, decodeState, headerOf, IDENTITY_KEY, STATE_KEY } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { PastTables } from './read/past.ts';
 import { compactedError, readRevision } from './read/read.ts';
-import { Reader, withinLimit } from './read/reader.ts';
+import { Reader } from './read/reader.ts';
 import { Space } from './space.ts';
 import { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';
 import type { Snapshot, Store } from './table.ts';
 import { WatchHub } from './watch/watch-hub.ts';
-import { LARGE_READ } from './write/commit-reads.ts';
-import { aheadOfBacklog, Committer } from './write/committer.ts';
+import { Committer } from './write/committer.ts';
 import type { Writer } from './write/writer.ts';
 
 export interface LocalEngineOptions extends Retention {
@@ -71,17 +69,8 @@ export interface LocalEngineOptions extends Retention {
 const CATCH_UP_MS_MAX = 1_000;
 /** The memory that tables of earlier revisions may use if the history has no limit. */
 const PAST_BYTES_MAX = 256 * 1024 * 1024;
-/** The most concurrent reads of earlier revisions. Each may take memory for all changes since its revision. */
-const PAST_READS_MAX = 2;
 
 const NO_OPTIONS: TxnOptions = {};
-
-/** A transaction that writes, with what `checkTxn` has counted in it. */
-interface WriteTxn {
-  readonly request: TxnRequest;
-  readonly counts: TxnCounts;
-  readonly call: TxnOptions;
-}
 
 export class LocalEngine {
   readonly #options: LocalEngineOptions;
@@ -95,7 +84,6 @@ export class LocalEngine {
   readonly #runner: StepRunner;
   readonly #yielder: EventLoopYielder;
   readonly #past: PastTables;
-  readonly #pastReads = new ConcurrencyLimit(PAST_READS_MAX);
   readonly #reader: Reader;
   readonly #compactor: Compactor;
   #cancelTick: () => void = () => {};
@@ -166,14 +154,8 @@ export class LocalEngine {
     const turn = this.#yielder.overdueTurn();
     if (turn) await turn;
     this.#ensureOpen(call.signal);
-    const answer = this.rangeSync(request);
-    if (answer) return answer;
-    return this.#reader.rangeInSlices(request, request.revision ? this.#limited(call) : call);
-  }
-
-  /** Subjects a call to the concurrency limit for reads of earlier revisions. */
-  #limited<T extends CallOptions>(call: T): T {
-    return { ...call, scheduleRead: withinLimit(this.#pastReads, call) };
+    checkRange(request);
+    return this.#reader.range(request, call);
   }
 
   /** Returns `undefined` if the answer would block the event loop for too long. */
@@ -183,12 +165,6 @@ export class LocalEngine {
     return this.#reader.rangeSync(request);
   }
 
-  dataVersionSync(): number {
-    this.#ensureOpen(undefined);
-    this.#store.ensureReadable();
-    return this.#store.dataVersion;
-  }
-
   /** Not `async`, because every write would pay for the promise. */
   txn(request: TxnRequest, call: TxnOptions = NO_OPTIONS): Promise<TxnResult> {
     const turn = this.#yielder.overdueTurn();
@@ -196,68 +172,35 @@ export class LocalEngine {
     try {
       this.#ensureOpen(call.signal);
       const counts = checkTxn(request, this.#options.limits);
-      const scheduled = counts.pastReads > 0 ? this.#limited(call) : call;
-      if (counts.writes === 0) return this.#reader.txn(request, scheduled);
+      if (counts.writes === 0) return this.#reader.txn(request, call, counts.pastReads > 0);
       this.#ensureWritable(undefined);
-      return this.#submit({ request, counts, call: scheduled });
+      const write = (writer: Writer): TxnResult | Promise<TxnResult> => {
+        if (counts.puts > 0) this.#requireSpace(writer, request);
+        const { succeeded, results, revision, unfinished } = writer.txn(request, call.onlyIfCheap);
+        const result = { header: { revision, era: writer.era }, succeeded, results };
+        return unfinished.length === 0 ? result : this.#complete(unfinished, result);
+      };
+      return this.#committer.submit(write, call, counts.operations === 1 && counts.puts === 1);
     } catch (error) {
       return Promise.reject(error);
     }
   }
 
-  /** `onGrowth` is set on the second attempt of a large read, after `scheduleRead` has admitted it. */
-  #submit(write: WriteTxn, onGrowth?: OnGrowth): Promise<TxnResult> {
-    const { call, counts } = write;
-    const { scheduleRead, onEvaluated } = call;
-    const run = (writer: Writer): TxnResult | Promise<TxnResult> => {
-      const sinceMs = onEvaluated ? this.#options.clock.now() : 0;
-      try {
-        return this.#write(write, writer, onGrowth);
-      } catch (error) {
-        if (error !== LARGE_READ) throw error;
-        return mayBeUnused(scheduleRead!((own) => this.#submit(write, own)));
-      } finally {
-        onEvaluated?.(this.#options.clock.now() - sinceMs);
-      }
-    };
-    return this.#committer.submit(
-      run,
-      onGrowth ? aheadOfBacklog(call) : call,
-      counts.operations === 1 && counts.puts === 1,
-    );
-  }
-
-  /** Throws `LARGE_READ` if the transaction must be scheduled through `scheduleRead` first. */
-  #write(
-    { request, counts, call }: WriteTxn,
-    writer: Writer,
-    onGrowth: OnGrowth | undefined,
-  ): TxnResult | Promise<TxnResult> {
-    if (counts.puts > 0) this.#requireSpace(writer, request);
-    const allowsLargeRead = !call.scheduleRead || onGrowth !== undefined;
-    const { succeeded, results, revision, unfinished } = writer.txn(request, allowsLargeRead);
-    const result = { header: { revision, era: writer.era }, succeeded, results };
-    return unfinished.length === 0 ? result : this.#complete(unfinished, result, onGrowth);
-  }
-
   /** Runs the long reads of a transaction while the store makes its writes durable. */
-  #complete(
-    unfinished: readonly Steps<void>[],
-    result: TxnResult,
-    onGrowth: OnGrowth | undefined,
-  ): Promise<TxnResult> {
-    const read = (steps: Steps<void>) => this.#runner.run(steps, undefined, onGrowth);
+  #complete(unfinished: readonly Steps<void>[], result: TxnResult): Promise<TxnResult> {
+    const read = (steps: Steps<void>) => this.#runner.run(steps);
     const complete = Promise.all(unfinished.map(read)).then(
       () => result,
       (error) => {
         throw withOutcome(HoldfastError.from(error), 'unknown');
       },
     );
-    return mayBeUnused(complete);
+    // If the commit fails, the caller never gets this promise.
+    complete.catch(() => {});
+    return complete;
   }
 
-  watch(request: WatchRequest, call: CallOptions = {}): Watch {
-    const { signal } = call;
+  watch(request: WatchRequest, { signal, group }: WatchOptions = {}): Watch {
     const refusal = refusalOfWatch(request);
     try {
       this.#ensureOwner(signal);
@@ -265,7 +208,7 @@ export class LocalEngine {
       return refusedWatch(HoldfastError.from(error, 'rejected'));
     }
     if (refusal) return refusedWatch(refusal);
-    return this.#hub.watch(request, call.client?.group).queue.failOnAbort(signal);
+    return this.#hub.watch(request, group).queue.failOnAbort(signal);
   }
 
   async grantLease(request: LeaseGrantRequest, call: CallOptions = {}): Promise<LeaseGrant> {
@@ -407,7 +350,7 @@ export class LocalEngine {
 
   async hash(revision: Revision = 0, call: CallOptions = {}): Promise<StoreHash> {
     this.#ensureOpen(call.signal);
-    return this.#reader.hash(revision, this.#limited(call));
+    return this.#reader.hash(revision, call);
   }
 
   async *backup(): AsyncGenerator<Uint8Array> {
@@ -489,10 +432,4 @@ export class LocalEngine {
     this.#past.clear();
     await this.#store.close();
   }
-}
-
-/** Suppresses an unhandled rejection: if the commit fails, the caller never gets this promise. */
-function mayBeUnused<T>(answer: Promise<T>): Promise<T> {
-  answer.catch(() => {});
-  return answer;
 }

@@ -1,7 +1,9 @@
 /** No single request can block the others for long. */
+
 import { describe, expect, it, vi } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
+import { TOO_COSTLY } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { OrderedTable } from '../engine/table/ordered-table.ts';
 import type { Compare, Operation, PutOperation, TxnRequest } from '../model/transaction.ts';
@@ -188,18 +190,25 @@ it.each([
   },
 );
 
-it('an engine tells how long others waited for a transaction, also if it is refused', async () => {
-  let nowMs = 0;
-  const clock = new ManualClock();
-  // Each reading of the clock takes a millisecond.
-  clock.now = () => ++nowMs;
-  const engine = await openMemoryEngine({ clock });
-  const told: number[] = [];
-  const onEvaluated = (ms: number): void => void told.push(ms);
-  await engine.txn({ success: [put()] }, { onEvaluated });
-  const keep: PutOperation = { ...put(), ignoreValue: true };
-  await expect(engine.txn({ success: [keep] }, { onEvaluated })).rejects.toThrow();
-  expect(told).toEqual([1, 1]);
+it.each([
+  ['a delete of many keys', { type: 'delete', key: utf8('k/'), end: utf8('k0') }],
+  ['a delete of a long value', { type: 'delete', key: utf8('long') }],
+  ['a put that replaces a long value', { type: 'put', key: utf8('long') }],
+  ['a put that copies a value', { type: 'put', key: utf8('k/0'), ignoreValue: true }],
+  ['a long read', { type: 'range', key: utf8('k/'), end: utf8('k0') }],
+] as const)('%s is too costly for onlyIfCheap, and changes nothing', async (_, operation) => {
+  const engine = await openMemoryEngine({ clock: new ManualClock() });
+  const store = (key: string, bytes: number) =>
+    engine.txn(
+      { success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] },
+      { onlyIfCheap: true },
+    );
+  for (let i = 0; i < 20; i++) await store(`k/${i}`, 20_000);
+  const { header } = await store('long', 300_000);
+  const request = { success: [operation] };
+  await expect(engine.txn(request, { onlyIfCheap: true })).rejects.toBe(TOO_COSTLY);
+  expect((await engine.status()).header).toEqual(header);
+  await engine.txn(request);
   await engine.close();
 });
 

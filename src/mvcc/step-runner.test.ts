@@ -2,7 +2,6 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { systemClock } from '../base/node/system.ts';
-import type { ScheduleRead } from '../engine/contract.ts';
 import { embeddedOptions } from '../engine/embedded-options.ts';
 import { MemoryStore } from '../engine/memory/store.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -88,7 +87,6 @@ test('a computation whose caller gives up frees what it uses', async () => {
 test('counting keys and reading one key are always answered at once', async () => {
   const { engine } = await open();
   for (let i = 0; i < READS; i++) void engine.range(ALL);
-  expect(engine.rangeSync(ALL)).toBeUndefined();
   expect(engine.rangeSync({ ...ALL, countOnly: true })?.count).toBe(100);
   expect(engine.rangeSync({ key: utf8('k/7') })?.kvs).toHaveLength(1);
 });
@@ -107,47 +105,20 @@ test('the event loop runs between steps that take longer than a slice and its re
   expect(turns).toBe(10);
 });
 
-const clientOf = (group: string) => ({ client: { group, member: {} } });
-
-test('many short reads of one client do not delay the read of another, and are dropped when it leaves', async () => {
+test('short reads that wait are dropped when they lose their permission', async () => {
   const { engine, endTurn } = await open();
   let [answered, hasLeft] = [0, false];
   const authorize = (): void => {
     if (hasLeft) throw new HoldfastError('cancelled', 'the client left');
   };
-  const eve = { ...clientOf('eve'), authorize };
   const flood = Array.from({ length: READS }, () =>
-    engine.txn(READ_TXN, eve).then(() => answered++),
+    engine.txn(READ_TXN, { authorize }).then(() => answered++),
   );
   const settled = trackSettlement(Promise.allSettled(flood));
-  const other = trackSettlement(engine.txn(READ_TXN, clientOf('ann')));
-  while (!other.settled) await endTurn();
+  await endTurn();
   hasLeft = true;
   while (!settled.settled) await endTurn();
   expect(answered).toBeLessThan(READS / 4);
-});
-
-test('a write that has its turn among the large reads does not wait behind the other writes of its client', async () => {
-  const { engine, endTurn } = await open();
-  const key = utf8('large');
-  const value = new Uint8Array(1_000_000);
-  const stored = trackSettlement(engine.txn({ success: [{ type: 'put', key, value }] }));
-  while (!stored.settled) await endTurn();
-  let [answered, answeredBefore] = [0, 0];
-  const eve = clientOf('eve');
-  const scheduleRead: ScheduleRead = (read) =>
-    read(() => {}).finally(() => (answeredBefore = answered));
-  const reads = Array.from({ length: 8 }, () => ({ type: 'range', key }) as const);
-  const large = engine.txn(
-    { success: [{ type: 'put', key: utf8('a') }, ...reads] },
-    { ...eve, scheduleRead },
-  );
-  const small = { success: [{ type: 'delete', key: utf8('a') } as const] };
-  const flood = Array.from({ length: READS }, () => engine.txn(small, eve).then(() => answered++));
-  const all = trackSettlement(Promise.all([large, ...flood]));
-  while (!all.settled) await endTurn();
-  expect(answeredBefore).toBeGreaterThan(0);
-  expect(answeredBefore).toBeLessThan(READS);
 });
 
 test('short reads fill their slices beside a long computation, which goes on, too', async () => {
@@ -162,8 +133,7 @@ test('short reads fill their slices beside a long computation, which goes on, to
     nowMs += ms;
   }
   const long = runner.run(takeTime(0.5, 1_000));
-  const short = (_: unknown, i: number): Promise<void> =>
-    runner.runShort(takeTime(0.01, 1), clientOf(`user ${i}`).client, undefined);
+  const short = (): Promise<void> => runner.runShort(takeTime(0.01, 1), undefined);
   await Promise.all(Array.from({ length: 500 }, short));
   expect(turns).toBeLessThan(50);
   expect(longSteps).toBeGreaterThan(5);

@@ -1,11 +1,9 @@
 /**
  * Runs several long computations concurrently in slices of half a millisecond. The event loop runs between two slices,
  * however many computations are waiting. Short computations run immediately, with a total budget of one slice per turn
- * of the event loop. Short computations beyond that budget are queued. The queue has priority in every second slice and
- * serves clients round-robin.
+ * of the event loop. Short computations beyond that budget are queued. The queue has priority in every second slice.
  */
-import { type QueueKey, RoundRobin } from '../base/collections/round-robin.ts';
-import type { OnGrowth } from '../engine/contract.ts';
+import { IN_ORDER, RoundRobin } from '../base/collections/round-robin.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 import { type Steps, tryInOneStep } from './steps.ts';
 
@@ -18,7 +16,6 @@ interface Task {
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
   readonly signal: AbortSignal | undefined;
-  readonly onGrowth: OnGrowth | undefined;
 }
 
 export interface StepRunnerOptions {
@@ -64,19 +61,19 @@ export class StepRunner {
     }
   }
 
-  run<T>(steps: Steps<T>, signal?: AbortSignal, onGrowth?: OnGrowth): Promise<T> {
+  run<T>(steps: Steps<T>, signal?: AbortSignal): Promise<T> {
     return new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
-      this.#tasks.push({ steps, resolve, reject, signal, onGrowth });
+      this.#tasks.push({ steps, resolve, reject, signal });
       if (!this.#isWorking) void this.#work();
     });
   }
 
-  /** Runs a computation of one step. Unlike with `run`, clients may queue any number of them. */
-  runShort<T>(step: Steps<T>, client: QueueKey, signal: AbortSignal | undefined): Promise<T> {
+  /** Runs a computation of one step. Unlike with `run`, callers may queue any number of them. */
+  runShort<T>(step: Steps<T>, signal: AbortSignal | undefined): Promise<T> {
     return new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
-      this.#shortTasks.add(client, { steps: step, resolve, reject, signal, onGrowth: undefined });
+      this.#shortTasks.add(IN_ORDER, { steps: step, resolve, reject, signal });
       if (!this.#isWorking) void this.#work();
     });
   }
@@ -122,7 +119,7 @@ export class StepRunner {
 
   #advance(task: Task | undefined, untilMs: number): void {
     if (!task) return;
-    const { steps, signal, onGrowth } = task;
+    const { steps, signal } = task;
     const refusal = this.#refusal ?? (signal?.aborted && abortError(signal, 'rejected'));
     if (refusal) {
       abandon(task, refusal);
@@ -130,13 +127,7 @@ export class StepRunner {
     }
     try {
       let step = steps.next();
-      let bytes = 0;
-      while (!step.done) {
-        bytes += step.value ?? 0;
-        if (this.#options.now() >= untilMs) break;
-        step = steps.next();
-      }
-      if (bytes > 0) onGrowth?.(bytes);
+      while (!step.done && this.#options.now() < untilMs) step = steps.next();
       if (step.done) task.resolve(step.value);
       else this.#tasks.push(task);
     } catch (error) {

@@ -7,8 +7,7 @@ import type { Bytes } from '../base/bytes.ts';
 import { keyAfter } from '../model/range.ts';
 import type { TableReader } from './table.ts';
 
-/** Yields the bytes of memory that the answer has taken since the last `yield`, or nothing if it has taken none. */
-export type Steps<T> = Generator<number | undefined, T, undefined>;
+export type Steps<T> = Generator<undefined, T, undefined>;
 
 /** Work between two yields: a fraction of a millisecond. */
 export const STEP_RECORDS = 1_024;
@@ -66,29 +65,15 @@ export function* scanInSteps(
   }
 }
 
-/** Runs steps that add to `items`, and yields the memory that the new ones take. */
-export function* countGrowth<T>(
-  items: readonly T[],
-  bytesOf: (item: T) => number,
-  steps: Steps<void>,
-): Steps<void> {
-  let counted = 0;
-  for (const _ of steps) {
-    let bytes = 0;
-    for (; counted < items.length; counted++) bytes += bytesOf(items[counted]!);
-    yield bytes;
-  }
-}
-
 /** Runs steps, and calls `onStep` at each `yield`. */
 export function* countSteps<T>(steps: Steps<T>, onStep: () => void): Steps<T> {
   let result: T;
   const run = function* (): Steps<void> {
     result = yield* steps;
   };
-  for (const bytes of run()) {
+  for (const _ of run()) {
     onStep();
-    yield bytes;
+    yield;
   }
   return result!;
 }

@@ -59,7 +59,7 @@ export interface Table extends TableReader {
 export interface Store {
   /** The table with all durable commits, and nothing else. */
   readonly committed: TableReader;
-  /** Changes whenever `committed` shows something new. No two stores of a process have the same value. */
+  /** Changes whenever `committed` shows something new. */
   readonly dataVersion: number;
   /** Throws if `committed` may be out of date. Reading `committed` does the same. */
   ensureReadable(): void;
@@ -84,14 +84,4 @@ export interface Store {
   /** The disk is full, and the reserved space is only enough for deletes and compaction. */
   readonly isDiskFull?: boolean;
   close(): Promise<void>;
-}
-
-let lastDataVersion = 0;
-
-/**
- * The next `Store.dataVersion`. One counter serves all stores, so that a cache also notices when its store is replaced.
- */
-export function nextDataVersion(): number {
-  lastDataVersion++;
-  return lastDataVersion;
 }

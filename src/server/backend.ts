@@ -17,6 +17,7 @@ import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.t
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
 import { rpcError } from '../wire/messages/status.ts';
 import { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
+import { Scheduler } from '../wire/net/limits/scheduler.ts';
 import { Authorizer, type Requirement, requiredAccess } from './access/authorizer.ts';
 import { LeaseAccess } from './access/lease-access.ts';
 import { LeaseOwners } from './access/lease-owners.ts';
@@ -27,10 +28,9 @@ import type { AuthTokens } from './access/tokens.ts';
 import { NO_ACCESS_CONTROL } from './access/users.ts';
 import { AdminLog } from './admin-log.ts';
 import type { Call } from './call.ts';
+import { Admission } from './limits/admission.ts';
 import { Reads, type ScheduledEngine } from './limits/reads.ts';
-import { RemoteCalls } from './limits/remote-calls.ts';
 import { UserLeases } from './limits/user-leases.ts';
-import { WriteMemory } from './limits/write-memory.ts';
 import { detectForcedRelease, mayForceRelease } from './locks/forced-releases.ts';
 import { SealKeys } from './sealing/keys.ts';
 import { Shutdown } from './shutdown.ts';
@@ -95,14 +95,14 @@ export class Backend {
   readonly userLeases: UserLeases;
   readonly leaseOwners: LeaseOwners;
   readonly leaseAccess: LeaseAccess;
-  readonly remoteCalls: RemoteCalls;
+  readonly scheduler: Scheduler;
+  readonly admission: Admission;
   readonly logins: LoginThrottle;
   readonly passwords: PasswordHasher;
   readonly sealKeys: SealKeys;
   readonly adminLog: AdminLog;
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
-  readonly writeMemory: WriteMemory;
   readonly reads: Reads;
   /** Ends the long-lived calls at the start of a shutdown. */
   readonly shutdown: Shutdown = new Shutdown();
@@ -126,8 +126,8 @@ export class Backend {
       () => (options.trusted ? NO_ACCESS_CONTROL : access.state),
       (lease) => this.leaseOwners.known(lease),
     );
-    this.clientMemory = new ClientMemoryBudget(options.clientMemoryBytesMax, options.clock);
-    this.writeMemory = new WriteMemory(this.clientMemory.connectionBytesMax);
+    this.clientMemory = new ClientMemoryBudget(options.clientMemoryBytesMax);
+    this.scheduler = new Scheduler(options.clock);
     this.logins = new LoginThrottle(options.clock);
     this.passwords = new PasswordHasher(options.passwordCost);
     this.tenants = new Tenants(options.engine, options.clock, options.tenantLimits);
@@ -135,21 +135,18 @@ export class Backend {
     // A change of permissions is acknowledged only after the writes that were authorized before it have finished.
     access.onChange(() => this.tenants.writes.settled());
     const { engine, clock, log = () => {} } = options;
-    this.remoteCalls = new RemoteCalls(engine);
+    this.admission = new Admission(engine, this.scheduler);
     this.leaseAccess = new LeaseAccess({
       engine,
       access,
       authorizer: this.authorizer,
       owners: this.leaseOwners,
-      remoteCalls: this.remoteCalls,
+      admission: this.admission,
       view: (call) => this.#view(call),
     });
     this.reads = new Reads({
       engine,
-      remoteCalls: this.remoteCalls,
-      clock,
-      budget: this.clientMemory,
-      writeMemory: this.writeMemory,
+      admission: this.admission,
       tenants: this.tenants,
       authorizer: this.authorizer,
       view: (call) => this.#view(call),
@@ -204,9 +201,7 @@ export class Backend {
     requirements: readonly Requirement[],
   ): boolean {
     if (!this.authorizer.isAuthorized(call.identity, requirements)) return false;
-    if (view === this.#view(call)) return true;
-    const tenant = this.authorizer.tenantOf(call.identity);
-    return tenant !== undefined && view === this.tenants.withoutQuotas(tenant);
+    return view === this.#view(call);
   }
 
   /**
@@ -254,14 +249,10 @@ export class Backend {
 
   /** The name of the caller's authority. Each tenant has its own, because two tenants may use the same lock name. */
   authorityName(call: Call): Promise<string> {
-    return readOrCreateAuthorityName({ engine: this.#view(call), random: systemRandom });
-  }
-
-  /** Returns the options for a write. A tenant's write stops waiting for its turn when the call ends. */
-  writeOptions(call: Call): CallOptions {
-    const client = call.queueKey;
-    const hasTenant = this.authorizer.tenantOf(call.identity) !== undefined;
-    return hasTenant ? { client, signal: call.signal } : { client };
+    const engine = this.#view(call);
+    return this.admission.cheap(call, () =>
+      readOrCreateAuthorityName({ engine, random: systemRandom }),
+    );
   }
 
   /**
@@ -320,7 +311,7 @@ export class Backend {
       const { requirements } = requiredAccess(request, this.engine.capabilities.operationsMax);
       this.authorizeAgain(call, view, requirements);
     };
-    return this.reads.txn(view, request, call, { client: call.queueKey, authorize });
+    return this.reads.txn(view, request, call, { authorize });
   }
 
   async #authorizedTxn(request: TxnRequest, call: Call): Promise<TxnResult> {
@@ -330,7 +321,7 @@ export class Backend {
     const view = this.authorizedView(call, requirements, leases);
     for (const lease of leases) await this.leaseAccess.authorize(lease, 'write', call);
     const authorize = (): void => throwIfLeft(call);
-    const result = await view.txn(request, { ...this.writeOptions(call), authorize });
+    const result = await view.txn(request, { authorize });
     const release = mayForceRelease(request) ? detectForcedRelease(request, result) : undefined;
     if (release) this.adminLog.about(call)('info', 'forced release', release);
     return result;

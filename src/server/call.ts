@@ -14,6 +14,8 @@ export interface Call {
   readonly connection: object;
   /** Identifies the client in queues, where clients take turns. */
   readonly queueKey: QueueKey;
+  /** Records that the connection has renewed a lease. */
+  onRenewal?(): void;
   /** IP address of the client; empty for a Unix socket. */
   readonly address: string;
   /** Sets the memory that is counted for the response. Call this before the response is created. */

@@ -1,4 +1,5 @@
 /** Serves the handlers of the services by gRPC. */
+
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
@@ -6,6 +7,7 @@ import type { QueueKey } from '../base/collections/round-robin.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { FAILED_PRECONDITION, plainRpcError } from '../wire/messages/status.ts';
+import { setRenewing } from '../wire/net/limits/client-group.ts';
 import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/server/grpc-server.ts';
 import type { Identity } from './access/authorizer.ts';
 import type { Call } from './call.ts';
@@ -60,7 +62,7 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
     if (handler.kind === 'unary') {
       const run = (request: unknown, call: UnaryCall) =>
         handler.run(request as never, createCall(call));
-      server.unary(handler.method, run, handler.cacheVersion);
+      server.unary(handler.method, run);
     } else if (handler.runOnFrames) {
       const { runOnFrames } = handler;
       server.stream(handler.method, (call) => runOnFrames(call, startStream(call)));
@@ -110,6 +112,10 @@ class GrpcCall implements Call, Credentials {
 
   countAnswerBytes(bytes: number): void {
     this.#call.countAnswerBytes(bytes);
+  }
+
+  onRenewal(): void {
+    setRenewing(this.socket);
   }
 
   whenAnswersRead(): Promise<void> | undefined {

@@ -1,23 +1,20 @@
-/** A queued request is authorized again when it starts. A refused request does not delay other tenants. */
+/** A queued request is authorized again when it starts. */
+
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
 import type { EmbeddedEngine } from '../engine/embedded.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { turn } from '../testing/waiting.ts';
 import { decode, encode } from '../wire/messages/codec.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
-import {
-  ElectionService,
-  KVService,
-  LeaseService,
-  LockService,
-  WatchService,
-} from '../wire/messages/methods.ts';
+import { ElectionService, KVService, LeaseService, LockService } from '../wire/messages/methods.ts';
 import { StoredAuthTokens } from './access/stored-tokens.ts';
 import * as users from './access/users.ts';
 import { Backend } from './backend.ts';
 import type { Call } from './call.ts';
+import { SLOTS } from './limits/admission.ts';
 import { Readiness } from './services/health.ts';
 import { services } from './services/index.ts';
 
@@ -25,7 +22,7 @@ const KEY = utf8('k');
 const LEADER = { name: KEY, key: utf8('k/7'), rev: 1, lease: 7n };
 const REQUESTS = [
   ['a put', KVService.Put, { key: KEY, value: KEY }],
-  ['a range', KVService.Range, { key: KEY }],
+  ['a long range', KVService.Range, { key: KEY, rangeEnd: utf8('l'), revision: 1 }],
   ['a lease', LeaseService.LeaseGrant, { ID: 9n, TTL: 60 }],
   ['an unlock', LockService.Unlock, { key: LEADER.key }],
   ['a proclamation', ElectionService.Proclaim, { leader: LEADER, value: KEY }],
@@ -46,7 +43,7 @@ beforeEach(async () => {
   backend = await Backend.open({ engine, clock, ...options });
   await backend.access.change((before) => {
     let state = before;
-    for (const name of ['root', 'ann', 'acme/eve', 'other/tom']) {
+    for (const name of ['root', 'acme/eve']) {
       state = users.grantRole(users.addUser(state, { name }), name, 'root');
     }
     return users.enable(state);
@@ -58,7 +55,7 @@ afterEach(async () => {
   await engine.close();
 });
 
-function send(user: string, method: Method, request: object): Promise<unknown> {
+async function send(user: string, method: Method, request: object): Promise<unknown> {
   const found = services(backend, new Readiness()).get(method.path)!;
   const call = {
     identity: { user },
@@ -71,52 +68,32 @@ function send(user: string, method: Method, request: object): Promise<unknown> {
     queueKey: { group: user, member: {} },
   };
   const decoded = decode(method.request, encode(method.request, request)) as never;
-  const run = async (): Promise<unknown> => {
-    if (found.kind === 'unary') return found.run(decoded, call as unknown as Call);
-    const only = (async function* () {
-      yield decoded;
-    })();
-    for await (const first of found.run(only, call as unknown as Call)) return first;
-    return undefined;
-  };
-  return run();
+  return await found.run(decoded, call as unknown as Call);
 }
 
-/** Lets time pass until the answer is there. */
-async function settled(answer: Promise<unknown>): Promise<unknown> {
-  let isPending = true;
-  const result = answer
-    .catch((error: Error) => error.message)
-    .finally(() => {
-      isPending = false;
-    });
-  while (isPending) await pass(50);
-  return result;
-}
-
-async function pass(ms: number): Promise<void> {
-  for (let at = 0; at <= ms; at += 50) {
-    for (let i = 0; i < 5; i++) await turn();
-    if (at < ms) clock.advance(50);
-  }
+/** Makes the user's next calls wait until the returned function is called. */
+function fillSlots(group: string): () => void {
+  const { promise, resolve } = deferred<void>();
+  const call = { queueKey: { group, member: {} }, signal: new AbortController().signal } as Call;
+  void backend.admission.cheap(call, () => promise, SLOTS.embedded.cheap);
+  void backend.admission.costly(call, () => promise);
+  return resolve;
 }
 
 test.each(REQUESTS)(
   '%s that waits is refused when its user is deleted',
   async (_, method, request) => {
-    // With a second tenant active, the large put uses up the share of Eve's tenant, so her next request waits.
-    await send('other/tom', KVService.Put, { key: KEY });
-    await send('acme/eve', KVService.Put, { key: KEY, value: new Uint8Array(300_000) });
+    const free = fillSlots('acme/eve');
     const ended: string[] = [];
     const response = send('acme/eve', method, request).then(
       () => ended.push('answered'),
       (error: Error) => ended.push(error.message),
     );
-    await pass(0);
+    await turn();
     expect(ended).toEqual([]);
     await backend.access.change((state) => users.deleteUser(state, 'acme/eve'));
     const { revision } = (await engine.status()).header;
-    while (ended.length === 0) await pass(50);
+    free();
     await response;
     expect(ended).toEqual([expect.stringContaining('invalid auth token')]);
     expect((await engine.status()).header.revision).toBe(revision);
@@ -133,44 +110,18 @@ const CLAIMS = [
 test.each(CLAIMS)(
   '%s that waits for its turn gets no claim when its user loses the role',
   async (_, method, lease) => {
-    await settled(send('acme/eve', LeaseService.LeaseGrant, { ID: 7n, TTL: 600 }));
-    await send('other/tom', KVService.Put, { key: KEY });
-    await settled(send('acme/eve', KVService.Put, { key: KEY, value: new Uint8Array(1_000_000) }));
+    await send('acme/eve', LeaseService.LeaseGrant, { ID: 7n, TTL: 600 });
+    // Otherwise the lookup of the lease would wait, and not the claim.
+    backend.leaseAccess.authorize = async () => {};
+    const free = fillSlots('acme/eve');
     const answer = send('acme/eve', method, { name: KEY, lease });
-    await pass(0);
+    await turn();
     await backend.access.change((state) => users.revokeRole(state, 'acme/eve', 'root'));
     const { revision } = (await engine.status()).header;
-    expect(await settled(answer)).toContain('permission denied');
+    free();
+    await expect(answer).rejects.toThrow('permission denied');
     const { kvs } = await engine.range({ key: Uint8Array.of(0), end: Uint8Array.of(0) });
     expect(kvs.filter((kv) => text(kv.key).includes('/k/k/'))).toEqual([]);
     if (lease !== 0n) expect((await engine.status()).header.revision).toBe(revision);
-  },
-);
-
-const FURTHER_REQUESTS = [
-  ['a lock without a lease', LockService.Lock, { name: KEY }],
-  ['an observer', ElectionService.Observe, { name: KEY }],
-  ['a watch', WatchService.Watch, { createRequest: { key: KEY } }],
-] as const;
-
-test.each([...REQUESTS, ...FURTHER_REQUESTS])(
-  '%s of a user without permission does not slow down the only active tenant',
-  async (_, method, request) => {
-    await backend.access.change((state) => users.addUser(state, { name: 'bob' }));
-    await send('acme/eve', KVService.Put, { key: KEY });
-    const refused = (await settled(send('bob', method, request))) as { cancelReason?: string };
-    expect(refused.cancelReason ?? refused).toContain('permission denied');
-    const value = new Uint8Array(300_000);
-    const putTwice = async (): Promise<number> => {
-      let answered = 0;
-      const put = () => send('acme/eve', KVService.Put, { key: KEY, value }).then(() => answered++);
-      void Promise.all([put(), put()]).catch(() => {});
-      for (let i = 0; i < 100 && answered < 2; i++) await turn();
-      return answered;
-    };
-    expect(await putTwice()).toBe(2);
-    // Control: a second active tenant does slow it down.
-    await send('ann', KVService.Put, { key: KEY });
-    expect(await putTwice()).toBe(0);
   },
 );

@@ -24,7 +24,7 @@ import {
   WatchService,
 } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
-import { FORWARDED_CALLS_MAX, REMOTE_CALLS_MAX } from './limits/remote-calls.ts';
+import { SLOTS } from './limits/admission.ts';
 import { type RunningServer, serve } from './serve.ts';
 
 let etcd: Etcd;
@@ -69,7 +69,7 @@ test('a server that is a guest of its directory passes a limited number of reads
     return await range(...given).finally(() => running--);
   };
   await times(40, () => client.unary(KVService.Range, { key: utf8('k') }));
-  expect(most).toBeLessThan(FORWARDED_CALLS_MAX + 5);
+  expect(most).toBeLessThan(SLOTS.forwarded.cheap + 5);
 });
 
 test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {
@@ -121,7 +121,7 @@ function slowed(engine: Engine): { readonly engine: Engine; most: number; delay:
 }
 
 describe('a user has a limited number of requests in flight to a remote engine', () => {
-  const CALLS = 8 * REMOTE_CALLS_MAX;
+  const CALLS = 8 * SLOTS.remote.cheap;
   const attemptKey = (lease: number): Uint8Array =>
     utf8(`.holdfast/attempt/${lease.toString(16)}/0`);
   const compare = (i: number) =>
@@ -155,13 +155,13 @@ describe('a user has a limited number of requests in flight to a remote engine',
       refusedCall(client, method, request(i + 1)),
     );
     const ended = Promise.allSettled(calls);
-    await eventually(() => remote.most >= REMOTE_CALLS_MAX, 'the first requests');
+    await eventually(() => remote.most >= SLOTS.remote.cheap, 'the first requests');
     isFull.resolve();
     await ended;
     remote.delay = () => undefined;
     // A lock without a lease needs the most requests: its grant checks two earlier leases while other calls write their
     // claims.
-    expect(remote.most).toBeLessThan(4.1 * REMOTE_CALLS_MAX);
+    expect(remote.most).toBeLessThan(4.1 * SLOTS.remote.cheap);
   });
 });
 
@@ -182,14 +182,14 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
       return answer.promise.then(() => leaseInfo(id));
     };
     const flood = times(500, () => client.unary(LeaseService.LeaseTimeToLive, { ID }));
-    await eventually(() => begun >= REMOTE_CALLS_MAX, 'the first calls');
+    await eventually(() => begun >= SLOTS.remote.cheap, 'the first calls');
     const renewals = client.stream(LeaseService.LeaseKeepAlive);
     renewals.send({ ID });
     renewals.halfClose();
     const ttls: number[] = [];
     for await (const { TTL } of renewals.responses()) ttls.push(TTL);
     expect(ttls).toEqual([60]);
-    expect(begun).toBe(REMOTE_CALLS_MAX);
+    expect(begun).toBe(SLOTS.remote.cheap);
     answer.resolve();
     expect(await flood).toHaveLength(500);
   });
@@ -210,7 +210,7 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
       call.halfClose();
       for await (const _ of call.responses());
     });
-    expect(most).toBeLessThan(REMOTE_CALLS_MAX + 5);
+    expect(most).toBeLessThan(SLOTS.remote.cheap + 5);
   });
 
   test('refuses a transaction that reads the same key again and again', async () => {

@@ -64,8 +64,6 @@ export interface ServeOptions extends ServiceOptions {
   readonly messageBytesMax?: number;
   readonly maxConnections?: number | undefined;
   readonly maxConnectionsPerAddress?: number | undefined;
-  /** How long the event loop polls for the next request instead of sleeping. */
-  readonly busyPollMs?: number | undefined;
   readonly clock?: Clock;
   /** Creates a span for each call; see `holdfast/opentelemetry`. */
   readonly tracer?: Tracer | undefined;
@@ -258,7 +256,7 @@ class Running implements RunningServer {
   }
 
   async #listen(grpc: GrpcServer): Promise<Http2Server> {
-    const { listen: address, tls, maxConnectionsPerAddress, busyPollMs, silent } = this.#options;
+    const { listen: address, tls, maxConnectionsPerAddress, silent } = this.#options;
     const { maxConnections = DEFAULT_CONNECTIONS, probes } = this.#options;
     const countTraffic = registerTrafficMetrics(this.metrics);
     try {
@@ -273,8 +271,8 @@ class Running implements RunningServer {
         ...(maxConnectionsPerAddress && { maxConnectionsPerAddress }),
         needsLogin: () => !this.backend.authorizer.isAccessControlOff,
         detached: silent === true,
-        busyPollMs: busyPollMs ?? 0,
         budget: this.backend.clientMemory,
+        scheduler: this.backend.scheduler,
         clock: this.#clock,
         accept: (session) => {
           countTraffic(session.socket);
@@ -295,7 +293,9 @@ class Running implements RunningServer {
 
   async #listenForProbes(server: HttpServer, options: ProbesOptions): Promise<number> {
     try {
-      return await listenForProbes(server, options, this.#clock, (error) => this.#fault(error));
+      return await listenForProbes(server, options, this.backend.scheduler, (error) =>
+        this.#fault(error),
+      );
     } catch (error) {
       await this.#http2?.close();
       throw error;
@@ -355,6 +355,7 @@ class Running implements RunningServer {
       handlers,
       callers: this.#callers,
       budget: this.backend.clientMemory,
+      scheduler: this.backend.scheduler,
       messageBytesMax,
       operationsMax: this.#options.engine.capabilities.operationsMax,
       refuseCertificateUsers: () =>

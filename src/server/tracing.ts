@@ -40,8 +40,6 @@ function finish(span: Span, failure?: { readonly error: unknown }): void {
 function tracedUnary(handler: UnaryHandler, tracer: Tracer): UnaryHandler {
   return {
     ...handler,
-    // A response from the cache would have no span.
-    cacheVersion: undefined,
     async run(request, call) {
       const span = begin(tracer, handler.method, call);
       try {

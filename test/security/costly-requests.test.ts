@@ -2,9 +2,11 @@
  * Requests of a few megabytes that encode millions of objects must be refused before the objects
  * are created.
  */
+
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
-import type { Engine, ScheduleRead } from '../../src/engine/contract.ts';
+import { ManualClock } from '../../src/base/clock.ts';
+import type { Engine } from '../../src/engine/contract.ts';
 import type { EmbeddedEngine } from '../../src/engine/embedded.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 
@@ -76,12 +78,9 @@ describe('a transaction of many ranges', () => {
   beforeEach(async () => {
     memory = await openMemoryEngine();
     const txn: Engine['txn'] = (request, call) => {
-      begun++;
-      const scheduleRead: ScheduleRead = (read) => {
-        waited++;
-        return call!.scheduleRead!(read);
-      };
-      return memory.txn(request, call?.scheduleRead ? { ...call, scheduleRead } : call);
+      if (call?.onlyIfCheap) begun++;
+      else waited++;
+      return memory.txn(request, call);
     };
     fixture = await (await ServerFixture.open({ engine: { ...memory, txn } })).withAccessControl();
     [begun, waited] = [0, 0];
@@ -120,11 +119,13 @@ describe('a transaction of many ranges', () => {
 test('of thousands of small requests on one stream, few are handled in one turn of the event loop', async () => {
   const memory = await openMemoryEngine();
   const { id } = await memory.grantLease({ ttlMs: 60_000 });
+  const clock = new ManualClock();
   let handled = 0;
   let inThisTurn = 0;
   let most = 0;
   const count = (): void => {
     handled++;
+    clock.skip(0.05);
     most = Math.max(most, ++inThisTurn);
   };
   const engine = {
@@ -147,7 +148,7 @@ test('of thousands of small requests on one stream, few are handled in one turn 
     if (!isOver) setImmediate(turn);
   };
   turn();
-  const server = await serve({ engine, listen: { port: 0 } });
+  const server = await serve({ engine, clock, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   try {
     const stream = client.stream(LeaseService.LeaseKeepAlive, {

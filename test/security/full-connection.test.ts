@@ -62,12 +62,11 @@ function open({ path }: Method): ClientHttp2Stream {
 
 /** Reads all keys twice, of which the client reads nothing. */
 async function fill(): Promise<void> {
-  const { revision } = (await store.status()).header;
-  for (const request of [ALL, { ...ALL, revision, limit: 5 }]) {
+  for (const request of [{ ...ALL, limit: 5 }, ALL]) {
     open(KVService.Range).end(encodeFramed(KVService.Range.request, request));
   }
   const { clientMemory } = server.backend;
-  const isFull = (): boolean => clientMemory.heldBytes > clientMemory.connectionBytesMax;
+  const isFull = (): boolean => clientMemory.heldBytes > 0.75 * clientMemory.bytesMax;
   await eventually(isFull, 'a full connection');
 }
 

@@ -15,7 +15,7 @@ test.each([1, 3_000])(
       engine.txn({ success: [{ type: 'put', key: utf8(key), lease: id }] });
     let beforeList = async (): Promise<unknown> => undefined;
     const leaseInfo: Engine['leaseInfo'] = async (lease, options) => {
-      if (options?.scheduleRead) await beforeList();
+      if (options?.onlyIfCheap) await beforeList();
       return await engine.leaseInfo(lease, options);
     };
     await using fixture = await (

@@ -92,21 +92,6 @@ describe('a client that does not finish', () => {
     expect(closed()).toBeLessThan(ATTACKERS);
   });
 
-  test.each(Object.entries(BEGUN))('%s does not slow down long reads', async (_what, begin) => {
-    // A pause between two reads would not end, because this clock stands still.
-    fixture = await ServerFixture.open({ clock: new ManualClock(), clientMemoryBytesMax: 8 * MIB });
-    const client = fixture.client();
-    for (let i = 0; i < 6; i++) {
-      await client.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(100_000) });
-    }
-    const { clientMemory } = fixture.server.backend;
-    for (let i = 0; i < 3; i++) begin();
-    await eventually(() => clientMemory.isUnderPressure, 'the memory to be used');
-    for (let i = 0; i < 3; i++) {
-      await client.unary(KVService.Range, { key: utf8('k'), rangeEnd: utf8('l') });
-    }
-  });
-
   test.each(Object.entries(BEGUN))('%s loses it after a minute', async (_what, begin) => {
     const clock = new ManualClock();
     fixture = await ServerFixture.open({ clock });

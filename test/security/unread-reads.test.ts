@@ -5,7 +5,7 @@
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { afterEach, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
-import type { Engine, ScheduleRead } from '../../src/engine/contract.ts';
+import type { Engine } from '../../src/engine/contract.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
 import { eventually } from '../../src/testing/waiting.ts';
@@ -49,17 +49,8 @@ async function counting(
       return memory.range(request, call);
     },
     txn: (request, call) => {
-      const scheduleRead: ScheduleRead = (read) =>
-        call!.scheduleRead!((onGrowth) => {
-          begun++;
-          return read(onGrowth);
-        });
-      // An engine elsewhere gets the transaction when it has its turn.
-      if (isElsewhere && request.success?.[0]?.type === 'range') begun++;
-      return memory.txn(
-        request,
-        isElsewhere ? { signal: call?.signal } : { ...call, scheduleRead },
-      );
+      if (!call?.onlyIfCheap && request.success?.[0]?.type === 'range') begun++;
+      return memory.txn(request, call);
     },
   };
   return { engine, begun: () => begun };

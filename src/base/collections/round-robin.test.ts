@@ -18,22 +18,12 @@ test('groups are served in turn, and so are the members of a group', () => {
   expect(queue.isEmpty).toBe(true);
 });
 
-test('a member that is removed takes its items along, also when its group has another name by then', () => {
-  const queue = new RoundRobin<string>();
-  queue.add({ group: 'network', member: a }, 'a1');
-  queue.add({ group: 'user', member: a }, 'a2');
-  queue.add({ group: 'user', member: b }, 'b1');
-  expect(queue.remove(a)).toEqual(['a1', 'a2']);
-  expect(queue.remove(a)).toEqual([]);
-  expect(rest(queue)).toEqual(['b1']);
-});
-
 test('the items of a member stay in order, however many there are', () => {
   const queue = new RoundRobin<number>();
   const items = Array.from({ length: 10_000 }, (_, i) => i);
   for (const item of items) queue.add({ group: '', member: a }, item);
-  const served = items.slice(0, 7_000).map(() => queue.next());
-  expect([...served, ...queue.remove(a)]).toEqual(items);
+  const served = items.map(() => queue.next());
+  expect(served).toEqual(items);
 });
 
 test('an item that is dropped takes no turn, wherever it stands, and only once', () => {

@@ -27,7 +27,7 @@ export interface Entry<Item> {
 /** A division, a group or a member that has items. */
 interface Branch {
   readonly name: unknown;
-  parent: Parent;
+  readonly parent: Parent;
 }
 
 interface Parent {
@@ -45,31 +45,8 @@ export class RoundRobin<Item> {
   readonly #members = new Map<unknown, MemberQueue<Item>>();
   readonly #root: Parent = { branches: new Map() };
 
-  /** For each paused group: the parent that holds its branch meanwhile. */
-  #paused: Map<string, Parent> | undefined;
-
-  /** Whether `next` has nothing to return. Paused groups may still have items. */
   get isEmpty(): boolean {
     return this.#root.branches.size === 0;
-  }
-
-  /**
-   * `next` skips the items of the group, including those added later, until the returned function is called. The group
-   * must not be paused already.
-   */
-  pause({ divisions = [], group }: QueueKey): () => void {
-    const aside: Parent = { branches: new Map() };
-    const name = `group ${group}`;
-    this.#paused ??= new Map();
-    this.#paused.set(group, aside);
-    const parent = this.#find(divisions);
-    const branch = parent?.branches.get(name);
-    if (branch) move(branch, aside);
-    return () => {
-      this.#paused!.delete(group);
-      const present = aside.branches.get(name);
-      if (present) move(present, createPath(this.#root, divisions));
-    };
   }
 
   add(key: QueueKey, item: Item): Entry<Item> {
@@ -82,8 +59,17 @@ export class RoundRobin<Item> {
   }
 
   next(): Item | undefined {
-    if (this.isEmpty) return undefined;
-    let branch = takeTurn(this.#root);
+    return this.isEmpty ? undefined : this.#takeFrom(this.#root);
+  }
+
+  /** Takes the next item of one group, without changing which group is next. */
+  nextOfGroup(key: QueueKey): Item | undefined {
+    const group = this.#find(pathOf(key));
+    return group && this.#takeFrom(group);
+  }
+
+  #takeFrom(parent: Parent): Item {
+    let branch = takeTurn(parent);
     while (isParent(branch)) branch = takeTurn(branch);
     const entry = (branch as MemberQueue<Item>).first!;
     this.drop(entry);
@@ -98,20 +84,9 @@ export class RoundRobin<Item> {
     if (!queue.first) this.#leave(queue);
   }
 
-  /** Removes the items of a member, and returns them. */
-  remove(member: object): readonly Item[] {
-    const queue = this.#members.get(member);
-    const items: Item[] = [];
-    while (queue?.first) {
-      items.push(queue.first.item);
-      this.drop(queue.first);
-    }
-    return items;
-  }
-
-  #enter({ divisions = [], group, member }: QueueKey): MemberQueue<Item> {
-    const aside = this.#paused?.get(group);
-    const parent = createPath(aside ?? this.#root, [...(aside ? [] : divisions), `group ${group}`]);
+  #enter(key: QueueKey): MemberQueue<Item> {
+    const { member } = key;
+    const parent = createPath(this.#root, pathOf(key));
     const queue = { name: member, parent, first: undefined, last: undefined };
     parent.branches.set(member, queue);
     this.#members.set(member, queue);
@@ -149,10 +124,8 @@ function detach(first: Branch): void {
   }
 }
 
-function move(branch: Branch, parent: Parent): void {
-  detach(branch);
-  branch.parent = parent;
-  parent.branches.set(branch.name, branch);
+function pathOf({ divisions = [], group }: QueueKey): string[] {
+  return [...divisions, `group ${group}`];
 }
 
 function isParent(branch: Branch): branch is Branch & Parent {
@@ -179,14 +152,4 @@ function unlink<Item>(entry: Entry<Item>, queue: MemberQueue<Item>): void {
   entry.queue = undefined;
   entry.previous = undefined;
   entry.next = undefined;
-}
-
-/** Serves queues in turn. Rotates `queues`, so that the next call starts with the following queue. */
-export function nextOfAll<Item>(queues: RoundRobin<Item>[]): Item | undefined {
-  for (const queue of [...queues]) {
-    queues.push(queues.shift()!);
-    const item = queue.next();
-    if (item !== undefined) return item;
-  }
-  return undefined;
 }

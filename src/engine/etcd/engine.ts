@@ -4,6 +4,7 @@
  * The operations of the contract are those of etcd, so most of this code converts requests and answers. It
  * adds the era (`era/history.ts`), failover, and watches that survive their connection.
  */
+
 import { abortable } from '../../base/abort.ts';
 import { compareBytes } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
@@ -56,6 +57,7 @@ import type {
   Operator,
   Status,
   TxnOptions,
+  WatchOptions,
 } from '../contract.ts';
 import type { Footprint } from './batch/footprint.ts';
 import { nestTxns, unnestResults } from './batch/nested-txns.ts';
@@ -212,10 +214,10 @@ export class EtcdEngine implements Engine {
     }
   }
 
-  watch(request: WatchRequest, { signal, client }: CallOptions = {}): Watch {
+  watch(request: WatchRequest, { signal, group }: WatchOptions = {}): Watch {
     const refusal = this.#refusal(signal) ?? refusalOfWatch(request);
     if (refusal) return refusedWatch(refusal);
-    return this.#watches.open(request, client?.group).queue.failOnAbort(signal);
+    return this.#watches.open(request, group).queue.failOnAbort(signal);
   }
 
   /** Requests a progress notification for all watches, with one request for each stream. */

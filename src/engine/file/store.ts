@@ -10,13 +10,7 @@ import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { decodeState, STATE_KEY } from '../../mvcc/layout.ts';
-import {
-  nextDataVersion,
-  type Snapshot,
-  type Store,
-  type Table,
-  type TableReader,
-} from '../../mvcc/table.ts';
+import type { Snapshot, Store, Table, TableReader } from '../../mvcc/table.ts';
 import { storeStoppedError } from '../../mvcc/write/committer.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
@@ -92,7 +86,7 @@ export class FileStore implements Store {
   #checkpointedBytes: number;
   /** While the table uses more memory than this, commits wait for the next chunk of the checkpoint. */
   #usedBytesMax = Number.POSITIVE_INFINITY;
-  #dataVersion = nextDataVersion();
+  #dataVersion = 0;
   #failure: HoldfastError | undefined;
   #isClosingSoon = false;
   #closing: Promise<void> | undefined;
@@ -354,7 +348,7 @@ export class FileStore implements Store {
     this.#inFlight = undefined;
     this.#spareBuffer ??= batch.reusable;
     batch.before.release();
-    this.#dataVersion = nextDataVersion();
+    this.#dataVersion++;
     for (const commit of batch.commits) commit.resolve();
     this.#acknowledged = this.#options.journal.position;
     this.#scheduleEraFileUpdate();

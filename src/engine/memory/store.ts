@@ -1,17 +1,11 @@
 /** A store in memory. Its engine passes the same conformance suite as the others. */
 import { engineClosed } from '../../model/errors.ts';
-import {
-  nextDataVersion,
-  type Snapshot,
-  type Store,
-  type Table,
-  type TableReader,
-} from '../../mvcc/table.ts';
+import type { Snapshot, Store, Table, TableReader } from '../../mvcc/table.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 
 export class MemoryStore implements Store {
   readonly #table = new OrderedTable();
-  #dataVersion = nextDataVersion();
+  #dataVersion = 0;
   #closed = false;
 
   get committed(): TableReader {
@@ -20,7 +14,7 @@ export class MemoryStore implements Store {
 
   async commit<T>(work: (table: Table) => T): Promise<T> {
     if (this.#closed) throw engineClosed();
-    this.#dataVersion = nextDataVersion();
+    this.#dataVersion++;
     const result = work(this.#table);
     this.#table.defragment();
     return result;

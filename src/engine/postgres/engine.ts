@@ -265,8 +265,8 @@ export class PostgresEngine implements Engine {
   }
 
   async #write(json: Json, call: CallOptions = {}, bytes = 0): Promise<Reply<ItemAnswer>> {
-    const { signal, client } = call;
-    const options = { signal, bytes, group: client?.group, isUrgent: json.o === 'alive' };
+    const { signal } = call;
+    const options = { signal, bytes, isUrgent: json.o === 'alive' };
     return accept(await this.#writes.submit<ItemAnswer>(json, options), json);
   }
 

@@ -23,7 +23,7 @@ test('no timer is left when all requests are answered, so that the process can e
   expect(clock.nextAlarmAt()).toBeUndefined();
 });
 
-test('requests that the database did not get to are sent again, and groups take turns', async () => {
+test('requests that the database did not get to are sent again, renewals first', async () => {
   const ran: unknown[] = [];
   const ask = async (_: string, { items }: { items: { name: string }[] }) => {
     ran.push(items[0]!.name);
@@ -38,11 +38,10 @@ test('requests that the database did not get to are sent again, and groups take 
     concurrency: 1,
   });
   const names = ['a1', 'a2', 'a3', 'b1', 'b2', 'renewal'];
-  const submit = (name: string) =>
-    batcher.submit({ name }, { group: name[0], isUrgent: name === 'renewal' });
+  const submit = (name: string) => batcher.submit({ name }, { isUrgent: name === 'renewal' });
   const replies = await Promise.all(names.map(submit));
   expect(replies.map(({ answer }) => answer)).toEqual(names.map((name) => ({ name })));
-  expect(ran).toEqual(['renewal', 'a1', 'b1', 'a2', 'b2', 'a3']);
+  expect(ran).toEqual(['renewal', 'a1', 'a2', 'a3', 'b1', 'b2']);
 });
 
 type Ask = (procedure: string, body: { items: { name: string }[] }) => Promise<unknown>;

@@ -42,8 +42,6 @@ export interface SubmitOptions {
   readonly blind?: boolean;
   /** The request is sent ahead of the queued ones. */
   readonly isUrgent?: boolean;
-  /** The requests of different groups take turns. */
-  readonly group?: string | undefined;
 }
 
 interface Item {
@@ -51,7 +49,6 @@ interface Item {
   readonly blind: boolean;
   readonly bytes: number;
   readonly isUrgent: boolean;
-  readonly group: string | undefined;
   readonly deadlineMs: number;
   settle(result: Reply<unknown> | HoldfastError): void;
   /** The request is a write that was sent, and may have been applied. */
@@ -82,7 +79,7 @@ export class RequestBatcher {
   }
 
   submit<T>(json: Json, options: SubmitOptions = {}): Promise<Reply<T>> {
-    const { signal, bytes = 0, blind = false, isUrgent = false, group } = options;
+    const { signal, bytes = 0, blind = false, isUrgent = false } = options;
     return new Promise((resolve, reject) => {
       if (this.#closed) return reject(this.#closed);
       if (signal?.aborted) return reject(abortError(signal, 'rejected'));
@@ -93,7 +90,6 @@ export class RequestBatcher {
         blind,
         bytes,
         isUrgent,
-        group,
         mayBeApplied: false,
         settled: false,
         deadlineMs: this.#options.clock.now() + this.#options.callTimeoutMs,
@@ -165,7 +161,7 @@ export class RequestBatcher {
   }
 
   #take(): readonly Item[] {
-    this.#queue = inTurns(this.#queue.filter((item) => !item.settled));
+    this.#queue = urgentFirst(this.#queue.filter((item) => !item.settled));
     const [first] = this.#queue;
     let bytes = 0;
     let count = 0;
@@ -260,23 +256,8 @@ export class RequestBatcher {
   }
 }
 
-/** Urgent requests first, then the first request of each group, then the second of each, and so on. */
-function inTurns(items: Item[]): Item[] {
-  if (items.every(({ group, isUrgent }) => !isUrgent && group === items[0]!.group)) return items;
-  const urgent: Item[] = [];
-  const turns: Item[][] = [];
-  const counts = new Map<string | undefined, number>();
-  for (const item of items) {
-    if (item.isUrgent) {
-      urgent.push(item);
-      continue;
-    }
-    const turn = counts.get(item.group) ?? 0;
-    counts.set(item.group, turn + 1);
-    turns[turn] ??= [];
-    turns[turn].push(item);
-  }
-  return [urgent, ...turns].flat();
+function urgentFirst(items: Item[]): Item[] {
+  return items.sort((a, b) => Number(b.isUrgent) - Number(a.isUrgent));
 }
 
 function outcomeOf(item: Item): 'rejected' | 'unknown' {

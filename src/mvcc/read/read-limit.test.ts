@@ -2,12 +2,12 @@
 import { describe, expect, it } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
+import { TOO_COSTLY } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { OrderedTable } from '../../engine/table/ordered-table.ts';
 import type { Compare, Operation, RangeRequest, TxnRequest } from '../../model/transaction.ts';
 import { FRESH_STATE } from '../layout.ts';
 import type { Steps } from '../steps.ts';
-import { LARGE_READ } from '../write/commit-reads.ts';
 import { Writer } from '../write/writer.ts';
 import { readRange } from './read.ts';
 import { readTxn } from './read-txn.ts';
@@ -91,8 +91,8 @@ it('a transaction cannot compare a large range by value again and again', () => 
   const [short, long] = [new Uint8Array(10), new Uint8Array(999_999)].map(compare);
   expect(() => steps(table, { compare: new Array(4).fill(long) })).toThrow('read them in parts');
   expect(steps(table, { compare: new Array(4).fill(short) })).toBeGreaterThan(1);
-  expect(writer.txn({ compare: [short!] }, false).succeeded).toBe(true);
-  expect(() => writer.txn({ compare: [long!] }, false)).toThrow(LARGE_READ);
+  expect(writer.txn({ compare: [short!] }, true).succeeded).toBe(true);
+  expect(() => writer.txn({ compare: [long!] }, true)).toThrow(TOO_COSTLY);
 });
 
 it.each<[string, Partial<RangeRequest>]>([
@@ -100,19 +100,19 @@ it.each<[string, Partial<RangeRequest>]>([
   ['sorted by value', { limit: 1, sortTarget: 'value', keysOnly: true }],
   ['filtered', { limit: 39, minModRevision: 1 }],
   ['sorted, with one result', { limit: 1, sortTarget: 'create' }],
-])('a write that reads few large values must wait for its turn: %s', (_what, options) => {
+])('a write that reads few large values is costly: %s', (_what, options) => {
   const { table, writer } = store();
   const before = contents(table);
   const range = { ...read('large/', 'm'), ...options } as Operation;
   const request = { success: [put('new'), put('small/1'), range] };
-  expect(() => writer.txn(request, false)).toThrow(LARGE_READ);
+  expect(() => writer.txn(request, true)).toThrow(TOO_COSTLY);
   expect(contents(table)).toEqual(before);
   expect(writer.txn(request).succeeded).toBe(true);
 });
 
 it('a write that looks for the oldest of 2,000 claims does not wait for a turn', () => {
   const oldest = { ...read('small/', 't'), limit: 1, sortTarget: 'create' } as Operation;
-  expect(store().writer.txn({ success: [put('small/new'), oldest] }, false).unfinished).toEqual([]);
+  expect(store().writer.txn({ success: [put('small/new'), oldest] }, true).unfinished).toEqual([]);
 });
 
 it('many short ranges are read in steps, as a long one', () => {

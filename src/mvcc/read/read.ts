@@ -21,7 +21,6 @@ import {
   valueOfRecord,
 } from '../layout.ts';
 import {
-  countGrowth,
   STEP_BYTES,
   STEP_RECORDS,
   type StepOptions,
@@ -123,8 +122,7 @@ function* readByKey(table: TableReader, request: RangeRequest, range: Interval):
     if (!more) kvs.push(decode(stored, record, keysOnly));
     return !more;
   };
-  const steps = visitPassing(table, request, range, add, { reverse: sortOrder === 'descend' });
-  yield* countGrowth(kvs, bytesOfPair, steps);
+  yield* visitPassing(table, request, range, add, { reverse: sortOrder === 'descend' });
   return { kvs, more };
 }
 
@@ -164,8 +162,7 @@ function* readByNumber(table: TableReader, request: RangeRequest, range: Interva
     return true;
   };
   const readsOnlyHeader = cuts && limit <= SMALL_PAGE;
-  const steps = visitPassing(table, request, range, add, { readsOnlyHeader });
-  yield* cuts ? steps : countGrowth(all, bytesOfPair, steps);
+  yield* visitPassing(table, request, range, add, { readsOnlyHeader });
   const page = firstOf(yield* sortInSteps(all, order), limit, passing);
   return cuts && !keysOnly ? { ...page, kvs: yield* readValues(table, page.kvs) } : page;
 }
@@ -175,7 +172,7 @@ function* readValues(table: TableReader, keys: readonly KeyValue[]): Steps<KeyVa
   let bytes = 0;
   for (const { key } of keys) {
     if (bytes > STEP_BYTES) {
-      yield bytes;
+      yield;
       bytes = 0;
     }
     const kv = decodeVersion(key, table.get(liveKey(key), true)!);
@@ -200,18 +197,11 @@ function* readByValue(table: TableReader, request: RangeRequest, range: Interval
     if (isWanted) all.push(decode(stored, record));
     return true;
   };
-  const steps = visitPassing(table, request, range, add);
-  if (!keepsOnlyBest(request)) yield* countGrowth(all, bytesOfPair, steps);
-  else {
-    let heldBytes = 0;
-    for (const _ of steps) {
-      const bytes = all.reduce((sum, kv) => sum + bytesOfPair(kv), 0);
-      yield Math.max(0, bytes - heldBytes);
-      heldBytes = Math.max(heldBytes, bytes);
-      if (all.length < 2 * limit + SMALL_PAGE) continue;
-      all = (yield* sortInSteps(all, order, workOf)).slice(0, limit);
-      last = all[limit - 1]!.value;
-    }
+  for (const _ of visitPassing(table, request, range, add)) {
+    yield;
+    if (!keepsOnlyBest(request) || all.length < 2 * limit + SMALL_PAGE) continue;
+    all = (yield* sortInSteps(all, order, workOf)).slice(0, limit);
+    last = all[limit - 1]!.value;
   }
   const page = firstOf(yield* sortInSteps(all, order, workOf), limit, passing);
   return keysOnly ? { ...page, kvs: yield* withoutValues(page.kvs) } : page;

@@ -3,8 +3,7 @@
  * in slices, so that no amount of data blocks the event loop.
  */
 import type { Bytes } from '../../base/bytes.ts';
-import type { QueueKey } from '../../base/collections/round-robin.ts';
-import type { CallOptions, ScheduleRead, StoreHash } from '../../engine/contract.ts';
+import { type CallOptions, type StoreHash, TOO_COSTLY } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { LeaseKeysRequest } from '../../model/lease.ts';
 import { interval, isSingle, prefixRange } from '../../model/range.ts';
@@ -33,40 +32,24 @@ import {
   type State,
 } from '../layout.ts';
 import type { StepRunner } from '../step-runner.ts';
-import { countGrowth, STEP_HEADERS, type Steps, scanInSteps, tryInOneStep } from '../steps.ts';
+import { STEP_HEADERS, type Steps, scanInSteps, tryInOneStep } from '../steps.ts';
 import type { Store, TableReader } from '../table.ts';
 import { type PastTables, versionAt } from './past.ts';
 import { checkedRevisionInTxn, readKey, readRange, readRevision } from './read.ts';
-import { PAIR_BYTES } from './read-limit.ts';
 import { readTxn } from './read-txn.ts';
 
-/** The most concurrent listings of a lease's keys. A small request can ask for a long list. */
-const KEY_LISTS_MAX = 2;
-const UNKNOWN_CLIENT: QueueKey = { group: 'unknown client', member: {} };
+/** The most concurrent long reads of earlier revisions. Each may take memory for all changes since its revision. */
+const PAST_READS_MAX = 2;
 const EVERY_KEY = prefixRange(new Uint8Array(0));
 
 /** A read of one view of the table. */
 type Read<T> = (table: TableReader, state: State) => Steps<T>;
 
-/** For callers that do not schedule long reads. */
-const AT_ONCE: ScheduleRead = (read) => read(() => {});
-
-/**
- * Combines a concurrency limit with the caller's own scheduling (`scheduleRead`). That applies first, so that
- * a read that waits for it does not occupy a slot of the limit.
- */
-export function withinLimit(
-  limit: ConcurrencyLimit,
-  { scheduleRead = AT_ONCE, signal }: CallOptions,
-): ScheduleRead {
-  return (read) => scheduleRead((onGrowth) => limit.run(() => read(onGrowth), signal));
-}
-
 export class Reader {
   readonly #store: Store;
   readonly #runner: StepRunner;
   readonly #past: PastTables;
-  readonly #keyLists = new ConcurrencyLimit(KEY_LISTS_MAX);
+  readonly #pastReads = new ConcurrencyLimit(PAST_READS_MAX);
   #state: State;
   #dataVersion: number;
 
@@ -78,26 +61,22 @@ export class Reader {
     this.#dataVersion = store.dataVersion;
   }
 
-  /**
-   * Returns `undefined` if the answer would take longer than a fraction of a millisecond, or if other reads
-   * have used up the time before the next turn of the event loop.
-   */
+  /** Returns `undefined` if the answer would take longer than a fraction of a millisecond. */
   rangeSync(request: RangeRequest): RangeResult | undefined {
     const { committed } = this.#store;
     const state = this.#stateOf(committed);
     if (isSingle(request) && !request.revision) {
       return answerOf(state, readKey(request, committed.get(liveKey(request.key), true)));
     }
-    const revision = readRevision(request, state);
-    if (!isSingle(request) && this.#isLong(request, revision, state)) return undefined;
-    const steps = this.#range(committed, state, request);
-    // Counting takes microseconds.
-    const result = request.countOnly ? tryInOneStep(steps) : this.#runner.runSync(steps);
+    if (this.#isLong(request, state)) return undefined;
+    const result = tryInOneStep(this.#range(committed, state, request));
     return result && answerOf(state, result.value);
   }
 
   /** Whether a range cannot be read in one step, so that an attempt would waste the time of others. */
-  #isLong(request: RangeRequest, revision: Revision, state: State): boolean {
+  #isLong(request: RangeRequest, state: State): boolean {
+    const revision = readRevision(request, state);
+    if (isSingle(request)) return false;
     // A rollback to an earlier revision takes long, even if the range has few keys.
     if (revision < state.revision) return !this.#past.has(revision);
     const { start, end } = interval(request);
@@ -105,13 +84,17 @@ export class Reader {
     return keysVisited(request, count) > STEP_HEADERS;
   }
 
-  /** For requests that `rangeSync` does not answer. */
-  rangeInSlices(request: RangeRequest, call: CallOptions): Promise<RangeResult> {
-    return this.#runInSlices((table, state) => this.#answer(table, state, request), call);
+  async range(request: RangeRequest, call: CallOptions): Promise<RangeResult> {
+    const isPast = Boolean(request.revision);
+    if (isSingle(request) && !isPast) return this.rangeSync(request)!;
+    const read: Read<RangeResult> = (table, state) => this.#answer(table, state, request);
+    const isLong = this.#isLong(request, this.#stateOf(this.#store.committed));
+    return isLong ? this.#runInSlices(read, call, isPast) : this.#run(read, call, isPast);
   }
 
-  txn(request: TxnRequest, call: CallOptions): Promise<TxnResult> {
-    return this.#run((table, state) => this.#readTxn(table, state, request), call);
+  /** `isPast`: a range of the transaction names a revision. */
+  txn(request: TxnRequest, call: CallOptions, isPast: boolean): Promise<TxnResult> {
+    return this.#run((table, state) => this.#readTxn(table, state, request), call, isPast);
   }
 
   leaseKeys(id: LeaseId, call: CallOptions & LeaseKeysRequest): Promise<Bytes[]> {
@@ -121,28 +104,26 @@ export class Reader {
       for (const range of firstIn ?? [EVERY_KEY]) {
         const { start, end } = interval(range);
         const last = end ? attachmentKey(id, end) : attachmentEnd(id);
-        const steps = scanInSteps(table, attachmentKey(id, start), last, (stored) => {
+        yield* scanInSteps(table, attachmentKey(id, start), last, (stored) => {
           keys.push(keyOfAttachment(stored));
           return !firstIn;
         });
-        yield* countGrowth(keys, (key) => PAIR_BYTES + key.length, steps);
       }
       return keys;
     };
-    return this.#run(read, { ...call, scheduleRead: withinLimit(this.#keyLists, call) });
+    return this.#run(read, call, false);
   }
 
   hash(revision: Revision, call: CallOptions): Promise<StoreHash> {
-    return this.#run((table, state) => this.#hash(table, state, revision), call);
+    return this.#run((table, state) => this.#hash(table, state, revision), call, revision > 0);
   }
 
-  async #run<T>(read: Read<T>, call: CallOptions): Promise<T> {
-    const { signal, client = UNKNOWN_CLIENT } = call;
+  async #run<T>(read: Read<T>, call: CallOptions, isPast: boolean): Promise<T> {
     // A short read is never queued among long reads, even if it cannot run immediately.
     const short = this.#runner.isBusy
-      ? await this.#runner.runShort(this.#tryFirstStep(read, call), client, signal)
+      ? await this.#runner.runShort(this.#tryFirstStep(read, call), call.signal)
       : this.#runner.runSync(this.#onCommitted(read));
-    return short ? short.value : this.#runInSlices(read, call);
+    return short ? short.value : this.#runInSlices(read, call, isPast);
   }
 
   #onCommitted<T>(read: Read<T>): Steps<T> {
@@ -157,8 +138,10 @@ export class Reader {
   }
 
   /** All long reads begin here, except those of transactions that write. */
-  #runInSlices<T>(read: Read<T>, { scheduleRead = AT_ONCE, signal }: CallOptions): Promise<T> {
-    return scheduleRead((onGrowth) => this.#runner.run(this.#onSnapshot(read), signal, onGrowth));
+  #runInSlices<T>(read: Read<T>, call: CallOptions, isPast: boolean): Promise<T> {
+    if (call.onlyIfCheap) throw TOO_COSTLY;
+    const run = (): Promise<T> => this.#runner.run(this.#onSnapshot(read), call.signal);
+    return isPast ? this.#pastReads.run(run, call.signal) : run();
   }
 
   *#onSnapshot<T>(read: Read<T>): Steps<T> {

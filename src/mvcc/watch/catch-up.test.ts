@@ -277,13 +277,12 @@ test('the watches of one group of clients do not wait for those of another group
   const { engine } = await withHistory(slowClock());
   const request = { key: utf8('busy/'), end: utf8('busy0'), startRevision: REVISIONS - 900 };
   let delivered = 0;
-  const client = (group: string) => ({ client: { group, member: {} } });
   const greedy = Array.from({ length: 300 }, async () => {
-    await engine.watch(request, client('greedy'))[Symbol.asyncIterator]().next();
+    await engine.watch(request, { group: 'greedy' })[Symbol.asyncIterator]().next();
     delivered++;
   });
   await nextTurn();
-  const own = engine.watch({ ...request, startRevision: REVISIONS }, client('other'));
+  const own = engine.watch({ ...request, startRevision: REVISIONS }, { group: 'other' });
   await own[Symbol.asyncIterator]().next();
   expect(delivered).toBe(0);
   await Promise.all(greedy);

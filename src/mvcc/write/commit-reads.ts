@@ -3,13 +3,15 @@
  * while all other requests wait. Long ranges are read after it, from a snapshot.
  *
  * Two limits apply to the bytes that a request reads:
- * - Above `STEP_BYTES`, it is a large read. It is undone, and runs again when `CallOptions.scheduleRead` lets it.
+ * - Above `STEP_BYTES`, it is costly. With `CallOptions.onlyIfCheap` it is undone and refused.
  *   The same holds for each read that names a revision or needs more than one step.
  * - Above the `ReadLimit`, it is refused. The largest range of the request does not count.
  *
  * The bytes are counted while reading, because a client could defeat an estimate with sort options and filters.
  */
+
 import type { Bytes } from '../../base/bytes.ts';
+import { TOO_COSTLY } from '../../engine/contract.ts';
 import { interval, isSingle } from '../../model/range.ts';
 import {
   keysVisited,
@@ -24,9 +26,6 @@ import { bytesOfPair, PAIR_BYTES, ReadLimit, VISIT_BYTES } from '../read/read-li
 import { STEP_BYTES, type Steps, tryInOneStep } from '../steps.ts';
 import type { Snapshot, Table, TableReader } from '../table.ts';
 
-/** Thrown for a transaction that reads so much that it must be scheduled through `scheduleRead` first. */
-export const LARGE_READ: Error = new Error('a large read must be scheduled through scheduleRead');
-
 /** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;
 /** Extra bytes charged for each key that is read while other requests wait. Limits such reads to about 60,000 keys. */
@@ -40,8 +39,8 @@ const PAST_READ_BYTES_MIN = 16 * 1024 * 1024;
 export class CommitReads {
   readonly #table: Table;
   readonly #limit = new ReadLimit();
-  /** Bytes left before the current request counts as a large read. */
-  #bytesUntilLarge = 0;
+  /** Bytes left before the current request is too costly. */
+  #cheapBytesLeft = 0;
   /** Measures the last long read, which has not been charged to the limit yet. */
   #measureLastLongRead: (() => number) | undefined;
   /** The results of reads that name a revision. They are started before the first write of the transaction. */
@@ -54,8 +53,8 @@ export class CommitReads {
   }
 
   /** Starts the next request. */
-  begin(allowsLargeRead: boolean): void {
-    this.#bytesUntilLarge = allowsLargeRead ? Number.POSITIVE_INFINITY : STEP_BYTES;
+  begin(onlyIfCheap: boolean): void {
+    this.#cheapBytesLeft = onlyIfCheap ? STEP_BYTES : Number.POSITIVE_INFINITY;
     this.#limit.reset();
     this.#measureLastLongRead = undefined;
     // Most requests use neither, and resetting them would allocate memory for each request.
@@ -63,10 +62,10 @@ export class CommitReads {
     if (this.unfinished.length > 0) this.unfinished = [];
   }
 
-  /** Counts bytes that the current request has read. Throws `LARGE_READ` if they are too many. */
+  /** Counts bytes that the current request has read. Throws `TOO_COSTLY` if they are too many. */
   charge(bytes: number): void {
-    this.#bytesUntilLarge -= bytes;
-    if (this.#bytesUntilLarge < 0) throw LARGE_READ;
+    this.#cheapBytesLeft -= bytes;
+    if (this.#cheapBytesLeft < 0) throw TOO_COSTLY;
   }
 
   /** Cancels the long reads of a refused request. */
@@ -102,7 +101,7 @@ export class CommitReads {
   }
 
   #readLater(request: RangeOperation, isPast: boolean): RangeOperationResult {
-    if (Number.isFinite(this.#bytesUntilLarge)) throw LARGE_READ;
+    if (Number.isFinite(this.#cheapBytesLeft)) throw TOO_COSTLY;
     const result: RangeOperationResult = { type: 'range', kvs: [], more: false, count: 0 };
     const steps = readLater(this.#table.snapshot(), request, isPast, result);
     if (steps.next().done) return result;

@@ -40,7 +40,7 @@ test.each([true, false])(
       sinceTurn = 0;
     };
     const committer = open(false, {
-      clock: { now: () => nowMs, wakeAt: () => () => {} },
+      clock: { now: () => nowMs },
       yieldToEventLoop,
     });
     const work = (): void => {
@@ -56,19 +56,6 @@ test.each([true, false])(
     expect(longest).toBe(5);
   },
 );
-
-test('a client with many requests does not delay those of another', async () => {
-  const committer = open(true);
-  const order: string[] = [];
-  const write = (name: string, group: string, member: object): Promise<unknown> =>
-    committer.submit(() => order.push(name), { client: { group, member } });
-  const busy = {};
-  const writes = Array.from({ length: 100 }, () => write('busy', 'a', busy));
-  await writes[0];
-  await Promise.all([...writes, write('other', 'b', {}), write('other', 'a', {})]);
-  expect(order.lastIndexOf('other')).toBeLessThan(10);
-  expect(order).toHaveLength(102);
-});
 
 test('after a fault, requests that were not evaluated are known to have had no effect', async () => {
   const committer = open(false);
@@ -112,54 +99,3 @@ test('requests that are cancelled in a queue leave it, and need no rounds', asyn
   expect(rounds).toBeLessThan(10);
   expect(await Promise.all(outcomes)).toContain('rejected');
 });
-
-/** Submits requests that take `ms` on the clock, and records their order. */
-function openTimed() {
-  const clock = new ManualClock();
-  const committer = open(false, { clock });
-  const order: string[] = [];
-  const members = { ann: {}, ben: {} };
-  const write = (group: 'ann' | 'ben', name: string, ms = 0): Promise<unknown> => {
-    const work = (): void => {
-      order.push(name);
-      clock.skip(ms);
-    };
-    // Clients on a Unix socket have a group without a name.
-    const client = { group: group === 'ann' ? '' : group, member: members[group] };
-    return committer.submit(work, { client });
-  };
-  return { clock, committer, order, write };
-}
-
-test('after its second slow request a group pauses for the same time, and keeps its order', async () => {
-  const { clock, committer, order, write } = openTimed();
-  await write('ann', 'single', 100);
-  order.length = 0;
-  const [slow, second] = [write('ann', 'slow', 100), write('ann', 'second')];
-  await slow;
-  const third = write('ann', 'third');
-  clock.advance(99);
-  await write('ben', 'other');
-  await committer.submit(() => {});
-  await turn();
-  expect(order).toEqual(['slow', 'other']);
-  clock.advance(1);
-  await Promise.all([second, third]);
-  expect(order).toEqual(['slow', 'other', 'second', 'third']);
-});
-
-test.each(['before', 'after'])(
-  'a store that closes %s a slow request refuses the others of this group',
-  async (when) => {
-    const { clock, committer, order, write } = openTimed();
-    await write('ann', 'single', 100);
-    order.length = 0;
-    const slow = write('ann', 'slow', 100);
-    const others = Promise.allSettled([write('ann', 'second'), write('ben', 'other')]);
-    if (when === 'after') await slow;
-    committer.stopAccepting(new HoldfastError('closed', 'closed'));
-    await committer.settled();
-    expect(await others).toMatchObject([{ reason: { outcome: 'rejected' } }, { value: undefined }]);
-    expect([order, clock.pending]).toEqual([['slow', 'other'], 0]);
-  },
-);

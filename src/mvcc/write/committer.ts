@@ -1,10 +1,6 @@
 /**
  * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one round
- * durable, the next one is evaluated on the resulting state. If a round cannot take all requests, clients are served
- * round-robin, so that one client with many requests does not delay the others.
- *
- * A request is slow if it takes `SLOW_MS` or longer; single puts are not timed. If one slow request soon follows another,
- * its client group is paused for as long as it took. This keeps the event loop free for other groups.
+ * durable, the next one is evaluated on the resulting state.
  *
  * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals also wait for the
  * commit, because they may depend on a change that is not durable yet. If a round fails, the outcome of its
@@ -13,7 +9,6 @@
 
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
-import { type Entry, type QueueKey, RoundRobin } from '../../base/collections/round-robin.ts';
 import type { CallOptions } from '../../engine/contract.ts';
 import { abortError, errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Revision } from '../../model/transaction.ts';
@@ -28,26 +23,14 @@ const TURN_MS = 4;
 const ROUND_REQUESTS_MAX = 4_096;
 /** The clock is read only once per this many single puts, because reading it is a noticeable part of their cost. */
 const PUTS_PER_CLOCK_READ = 8;
-/** A request that takes this long causes a pause of its group, of at most `PAUSE_MS_MAX`. */
-const SLOW_MS = 10;
-const PAUSE_MS_MAX = 250;
-/** A single slow request may be a garbage collection. Two within this time, from any groups, cause a pause. */
-const REPEATED_WITHIN_MS = 1_000;
-
-/** The queue key for requests without a client. They share one queue, so they stay in order. */
-const NO_CLIENT: QueueKey = { group: 'own work', member: {} };
 
 interface Pending {
-  readonly queueKey: QueueKey;
   readonly authorize: CallOptions['authorize'];
   readonly work: (writer: Writer) => unknown;
   readonly isSinglePut: boolean;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: HoldfastError) => void;
-  /** Its place in the backlog. */
-  entry: Entry<Pending> | undefined;
   isStarted: boolean;
-  isCancelled: boolean;
   /** The answer, which is sent when the commit is durable: a value, or an `error`. */
   value: unknown;
   error: HoldfastError | undefined;
@@ -66,7 +49,7 @@ export interface CommitterOptions {
   readonly revisionMin?: Revision;
   readonly leases: LeaseRegister;
   readonly requestBytesMax?: number;
-  readonly clock: Pick<Clock, 'now' | 'wakeAt'>;
+  readonly clock: Pick<Clock, 'now'>;
   /** Resolves after the event loop has run. */
   readonly yieldToEventLoop: () => Promise<void>;
   /** Called at the start of each round, before its requests are evaluated. */
@@ -84,14 +67,7 @@ export class Committer {
   readonly #limit: ChangeLimit;
   /** The state after the last evaluated round, which may not be durable yet. */
   #state: State;
-  /** The requests since the last round. */
-  #arrived: Pending[] = [];
-  /** The requests that earlier rounds could not take. */
-  readonly #backlog = new RoundRobin<Pending>();
-  /** For each paused group, a function that ends its pause. */
-  readonly #pauses = new Map<string, () => void>();
-  /** Groups whose remaining requests are refused, because they would delay the closing of the store. */
-  readonly #refusedGroups = new Set<string>();
+  readonly #queue = new Set<Pending>();
   /** A scheduled round that has not taken its requests yet. */
   #scheduledRound: Promise<void> | undefined;
   #latestRound: Promise<void> = Promise.resolve();
@@ -99,7 +75,6 @@ export class Committer {
   #turnEndMs: number | undefined;
   #refusal: HoldfastError | undefined;
   #failed = false;
-  #lastSlowEndMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: CommitterOptions) {
     this.#options = options;
@@ -114,7 +89,7 @@ export class Committer {
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,
-    { signal, client = NO_CLIENT, authorize }: CallOptions = {},
+    { signal, authorize }: CallOptions = {},
     isSinglePut = false,
   ): Promise<T> {
     if (this.#refusal) return Promise.reject(this.#refusal);
@@ -124,20 +99,17 @@ export class Committer {
     const answer = new Promise<T>((yes, reject) => {
       const resolve = yes as (value: unknown) => void;
       pending = {
-        queueKey: client,
         authorize,
         work,
         isSinglePut,
         resolve,
         reject,
-        entry: undefined,
         isStarted: false,
-        isCancelled: false,
         value: undefined,
         error: undefined,
       };
     });
-    this.#arrived.push(pending);
+    this.#queue.add(pending);
     this.#scheduleRound();
     return signal ? this.#cancellable(pending, answer, signal) : answer;
   }
@@ -148,19 +120,14 @@ export class Committer {
     await this.#latestRound;
   }
 
-  /** Refuses new requests. Queued requests still run, except those of groups that are or become paused. */
+  /** Refuses new requests. Queued requests still run. */
   stopAccepting(error: HoldfastError): void {
     this.#refusal ??= error;
-    for (const [group, endPause] of this.#pauses) {
-      this.#refusedGroups.add(group);
-      endPause();
-    }
   }
 
   async #cancellable<T>(pending: Pending, answer: Promise<T>, signal: AbortSignal): Promise<T> {
     const forget = onAbort(signal, () => {
-      pending.isCancelled = true;
-      if (pending.entry) this.#backlog.drop(pending.entry);
+      this.#queue.delete(pending);
       pending.reject(abortError(signal, pending.isStarted ? 'unknown' : 'rejected'));
     });
     return await answer.finally(forget);
@@ -208,68 +175,16 @@ export class Committer {
     const state = isBehind ? { ...this.#state, revision: revisionMin } : this.#state;
     const writer = new Writer(table, state, leases, this.#limit);
     this.#options.onRoundStart?.(writer);
-    this.#take(writer, taken);
-    if (!this.#backlog.isEmpty) this.#scheduleRound();
+    for (const pending of this.#queue) {
+      if (!this.#hasRoom(taken)) break;
+      this.#queue.delete(pending);
+      runRequest(pending, writer, taken);
+    }
+    if (this.#queue.size > 0) this.#scheduleRound();
     if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));
     this.#state = writer.state;
     const { revisions, afterCommit } = writer;
     return { state: writer.state, revisions, afterCommit };
-  }
-
-  /** Evaluates as many requests as fit into one round. The rest go to the backlog. */
-  #take(writer: Writer, taken: Pending[]): void {
-    const arrived = this.#arrived;
-    const backlog = this.#backlog;
-    this.#arrived = [];
-    let next = 0;
-    try {
-      // Usually there is no backlog, and nothing has to be sorted by client.
-      while (this.#canBypassBacklog && next < arrived.length && this.#hasRoom(taken)) {
-        this.#runAndThrottle(arrived[next++]!, writer, taken);
-      }
-    } finally {
-      for (const pending of arrived.slice(next)) {
-        if (!pending.isCancelled) pending.entry = backlog.add(pending.queueKey, pending);
-      }
-    }
-    while (!backlog.isEmpty && this.#hasRoom(taken))
-      this.#runAndThrottle(backlog.next()!, writer, taken);
-  }
-
-  get #canBypassBacklog(): boolean {
-    return this.#backlog.isEmpty && this.#pauses.size === 0;
-  }
-
-  #runAndThrottle(pending: Pending, writer: Writer, taken: Pending[]): void {
-    const { queueKey, isSinglePut } = pending;
-    if (this.#refusal && this.#refusedGroups.has(queueKey.group)) pending.reject(this.#refusal);
-    else if (isSinglePut || queueKey === NO_CLIENT) runRequest(pending, writer, taken);
-    else {
-      const { clock } = this.#options;
-      const sinceMs = clock.now();
-      runRequest(pending, writer, taken);
-      const ms = clock.now() - sinceMs;
-      if (ms < SLOW_MS) return;
-      const isRepeated = sinceMs - this.#lastSlowEndMs < REPEATED_WITHIN_MS;
-      this.#lastSlowEndMs = sinceMs + ms;
-      if (isRepeated) this.#pause(queueKey, Math.min(ms, PAUSE_MS_MAX));
-    }
-  }
-
-  #pause(queueKey: QueueKey, ms: number): void {
-    if (this.#refusal) return void this.#refusedGroups.add(queueKey.group);
-    // The group can be paused already: a connection that has just logged in is still queued under its old group.
-    if (this.#pauses.has(queueKey.group)) return;
-    const { clock } = this.#options;
-    const resume = this.#backlog.pause(queueKey);
-    const end = (): void => {
-      cancelTimer();
-      this.#pauses.delete(queueKey.group);
-      resume();
-      if (!this.#backlog.isEmpty && !this.#failed) this.#scheduleRound();
-    };
-    const cancelTimer = clock.wakeAt(clock.now() + ms, end);
-    this.#pauses.set(queueKey.group, end);
   }
 
   #hasRoom(taken: readonly Pending[]): boolean {
@@ -293,25 +208,15 @@ export class Committer {
     const failure = storeStoppedError(cause);
     const refusal = withOutcome(failure, 'rejected');
     const lost = withOutcome(failure, 'unknown');
-    const waiting = this.#arrived;
     const isFirst = !this.#failed;
     this.#failed = true;
-    this.#arrived = [];
-    for (const endPause of this.#pauses.values()) endPause();
-    while (!this.#backlog.isEmpty) waiting.push(this.#backlog.next()!);
     this.#scheduledRound = undefined;
     this.#refusal = refusal;
     for (const pending of taken) pending.reject(lost);
-    for (const pending of waiting) pending.reject(refusal);
+    for (const pending of this.#queue) pending.reject(refusal);
+    this.#queue.clear();
     if (isFirst) this.#options.onFailure(refusal);
   }
-}
-
-/** Lets an urgent request skip the backlog of its client group, by queueing it under another group name. */
-export function aheadOfBacklog(options: CallOptions): CallOptions {
-  const { client } = options;
-  if (!client) return options;
-  return { ...options, client: { ...client, group: `ahead of ${client.group}`, member: {} } };
 }
 
 /** The error of a store that has stopped. An exception other than a HoldfastError is a fault in the software. */
@@ -331,7 +236,6 @@ export function storeStoppedError(error: unknown): HoldfastError {
  */
 function runRequest(pending: Pending, writer: Writer, taken: Pending[]): void {
   taken.push(pending);
-  if (pending.isCancelled) return;
   pending.isStarted = true;
   try {
     pending.authorize?.(writer);

@@ -67,6 +67,9 @@ const COMPARED_KEYS_MAX = 10_000;
 /** The most bytes of values that these comparisons may read (about 5 ms). */
 const COMPARED_BYTES_MAX = 16 * 1024 * 1024;
 
+/** A byte that a request writes without having sent it costs as much as this many bytes that it reads. */
+const WRITE_COST = 16;
+
 /** A compared record up to this size is copied. */
 const COPIED_BYTES_MAX = 1_024;
 
@@ -174,11 +177,11 @@ export class Writer implements LeaseKeys {
     this.#revision++;
   }
 
-  /** If the transaction reads much and `allowsLargeRead` is false, throws `LARGE_READ` and changes nothing. */
-  txn(request: TxnRequest, allowsLargeRead = true): Evaluated {
+  /** See `CallOptions.onlyIfCheap`. */
+  txn(request: TxnRequest, onlyIfCheap = false): Evaluated {
     this.#comparedKeys = 0;
     this.#comparedBytes = 0;
-    this.#reads.begin(allowsLargeRead);
+    this.#reads.begin(onlyIfCheap);
     const branch = this.#chooseBranch(request);
     const results = this.#runOrUndo(branch);
     const { unfinished } = this.#reads;
@@ -316,6 +319,7 @@ export class Writer implements LeaseKeys {
   #checkDelete(request: DeleteOperation): void {
     if (isSingle(request)) {
       const entry = this.#lookUp(request.key);
+      this.#reads.charge(entry.record?.length ?? 0);
       this.#limit.count(entry.stored, entry.record);
       this.#pendingDeletes.push(entry);
       return;
@@ -323,6 +327,7 @@ export class Writer implements LeaseKeys {
     const range = interval(request);
     if (isEmptyInterval(range)) return;
     const count = (stored: Bytes, record: Bytes): boolean => {
+      this.#reads.charge(WRITE_COST * writtenBytes(stored, record));
       this.#limit.count(stored, record);
       return true;
     };
@@ -339,6 +344,7 @@ export class Writer implements LeaseKeys {
       );
     }
     const value = put.ignoreValue ? valueOfRecord(record!) : put.value;
+    this.#reads.charge((record?.length ?? 0) * (put.ignoreValue ? WRITE_COST : 1));
     this.#limit.count(stored, record, value?.length);
   }
 

@@ -10,7 +10,9 @@ const collect = runInNewContext('gc') as () => void;
 test('a login that is cancelled while it waits does not stay in memory', async () => {
   const queue = new HashQueue();
   const enter = (connection: object, { signal }: AbortController): Promise<unknown> =>
-    queue.enter({ name: 'ann', address: '192.0.2.1', connection, signal }).catch(() => {});
+    queue
+      .run({ name: 'ann', address: '192.0.2.1', connection, signal }, () => new Promise(() => {}))
+      .catch(() => {});
   // None of them leaves, so all others wait for ever.
   for (let i = 0; i < 10; i++) void enter({}, new AbortController());
   const cancelled = Array.from({ length: 10 }, () => {

@@ -5,9 +5,7 @@
  * such networks, and logins from other networks. In each queue, sites take turns, and so do the
  * connections of a site.
  */
-import { abortable } from '../../base/abort.ts';
-import { nextOfAll, RoundRobin } from '../../base/collections/round-robin.ts';
-import { type Deferred, deferred } from '../../base/deferred.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { networkOf, siteOf } from '../../wire/net/limits/network.ts';
 
 /** The most hashes that are submitted to the thread at the same time. */
@@ -25,39 +23,16 @@ export interface Login {
   readonly hasEarlierToken?: boolean;
 }
 
-interface Waiting extends Deferred<void> {
-  hasTurn: boolean;
-}
-
 export class HashQueue {
-  readonly #users = new RoundRobin<Waiting>();
-  readonly #knownNetworks = new RoundRobin<Waiting>();
-  readonly #otherNetworks = new RoundRobin<Waiting>();
-  /** Rotated so that the queue to serve next is first. */
-  readonly #queues = [this.#users, this.#knownNetworks, this.#otherNetworks];
+  readonly #limit = new ConcurrencyLimit(HASHES_AT_ONCE);
   /** The networks, and the pairs of network and user, that had a successful login. Oldest first. */
   readonly #successful = new Set<string>();
-  #running = 0;
 
-  /** Resolves when the password may be hashed. Call `leave` afterwards. */
-  async enter(login: Login): Promise<void> {
-    const { address, connection, signal } = login;
-    const waiting: Waiting = { ...deferred<void>(), hasTurn: false };
-    const queue = this.#queueOf(login);
-    const entry = queue.add({ group: siteOf(address), member: connection }, waiting);
-    this.#serve();
-    try {
-      await abortable(waiting.promise, signal);
-    } catch (error) {
-      if (waiting.hasTurn) this.leave();
-      else queue.drop(entry);
-      throw error;
-    }
-  }
-
-  leave(): void {
-    this.#running--;
-    this.#serve();
+  /** Calls `hash` when it is the login's turn. */
+  run<T>(login: Login, hash: () => Promise<T>): Promise<T> {
+    const { address, connection: member, signal } = login;
+    const key = { divisions: [this.#queueOf(login)], group: siteOf(address), member };
+    return this.#limit.run(hash, signal, key);
   }
 
   succeeded(login: Login): void {
@@ -71,20 +46,10 @@ export class HashQueue {
     }
   }
 
-  #serve(): void {
-    while (this.#running < HASHES_AT_ONCE) {
-      const waiting = nextOfAll(this.#queues);
-      if (!waiting) return;
-      waiting.hasTurn = true;
-      this.#running++;
-      waiting.resolve();
-    }
-  }
-
-  #queueOf(login: Login): RoundRobin<Waiting> {
-    if (login.hasEarlierToken || this.#successful.has(userOf(login))) return this.#users;
+  #queueOf(login: Login): string {
+    if (login.hasEarlierToken || this.#successful.has(userOf(login))) return 'known users';
     const isKnown = this.#successful.has(networkOf(login.address));
-    return isKnown ? this.#knownNetworks : this.#otherNetworks;
+    return isKnown ? 'known networks' : 'other networks';
   }
 }
 

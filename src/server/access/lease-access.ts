@@ -14,7 +14,7 @@ import type { LeaseId } from '../../model/transaction.ts';
 import { forcedReleaseKey } from '../../recipes/authority/keys.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import type { Call } from '../call.ts';
-import type { RemoteCalls } from '../limits/remote-calls.ts';
+import type { Admission } from '../limits/admission.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
 import { leaseNotFound } from '../tenants/tenants.ts';
 import { type Authorizer, type Requirement, rangesAfterAttempts } from './authorizer.ts';
@@ -39,7 +39,7 @@ export interface LeaseAccessOptions {
   readonly access: AccessStore;
   readonly authorizer: Authorizer;
   readonly owners: LeaseOwners;
-  readonly remoteCalls: RemoteCalls;
+  readonly admission: Admission;
   /** Returns the engine as the caller sees it. */
   readonly view: (call: Call) => Engine;
 }
@@ -58,11 +58,11 @@ export class LeaseAccess {
    * learns that it needs a new session.
    */
   loadLeaseOwners(call: Call, requirements: readonly Requirement[]): Promise<void> | undefined {
-    const { authorizer, engine, remoteCalls, view } = this.#options;
+    const { authorizer, engine, admission, view } = this.#options;
     const leases = authorizer.leasesToLookUp(call.identity, requirements);
     if (leases.length === 0) return undefined;
     if (leases.length > engine.capabilities.operationsMax) throw rpcError('permissionDenied');
-    return remoteCalls.run('lookup of a lease', call, async () => {
+    return admission.cheap(call, async () => {
       for (const id of leases) {
         await this.#lookUpAndAuthorize(id, 'show', call);
         if (authorizer.owns(call.identity, id)) continue;
@@ -77,13 +77,12 @@ export class LeaseAccess {
    * caller must have that right for all of its keys. Only operators can use a lease of another tenant.
    */
   async authorize(id: LeaseId, use: LeaseUse, call: Call): Promise<void> {
-    const { authorizer, remoteCalls } = this.#options;
+    const { authorizer, admission } = this.#options;
     authorizer.requireUser(call.identity);
     if (authorizer.isAccessControlOff || authorizer.isOperator(call.identity)) return;
     const lookUp = (): Promise<void> => this.#lookUpAndAuthorize(id, use, call);
-    // The renewal of a known lease reads nothing, and must not wait behind other lookups.
-    const isKnownRenewal = use === 'renew' && authorizer.owns(call.identity, id);
-    await (isKnownRenewal ? lookUp() : remoteCalls.run('lookup of a lease', call, lookUp));
+    // A renewal has its slot already.
+    await (use === 'renew' ? lookUp() : admission.cheap(call, lookUp));
   }
 
   /** Authorizes the list of keys that a caller is about to receive. Keys may have been attached since `authorize`. */
@@ -185,7 +184,7 @@ export class LeaseAccess {
     const wanted: LeaseKeysRequest = { keys: true, firstIn: ranges };
     try {
       // A remote engine returns all keys of the lease, so concurrent requests share the list.
-      const { keys = [] } = await (this.#options.remoteCalls.isRemote
+      const { keys = [] } = await (this.#options.admission.isRemote
         ? this.#leaseReads.get(JSON.stringify([String(id), tenant]), () =>
             engine.leaseInfo(id, { keys: true }),
           )

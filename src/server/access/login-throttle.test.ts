@@ -1,5 +1,4 @@
 import { type AddressInfo, createServer } from 'node:net';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
@@ -201,22 +200,6 @@ describe('guessing a password', () => {
     expect((await Promise.all(burst)).every((right) => right)).toBe(true);
     expect(most).toBe(FREE_FAILURES);
     expect(throttle.size).toBe(0);
-  });
-
-  test('at most one login begins in each turn of the event loop', async () => {
-    const { throttle } = new Guessing();
-    let begun = 0;
-    const wave = Array.from({ length: 50 }, (_, i) =>
-      throttle.attempt({ ...ann, name: `user-${i}` }, async () => {
-        begun++;
-        return true;
-      }),
-    );
-    for (let turns = 1; turns <= 10; turns++) {
-      await nextTurn();
-      expect(begun).toBeLessThanOrEqual(turns + 1);
-    }
-    await Promise.all(wave);
   });
 
   test.each([

@@ -16,11 +16,10 @@
  * Networks take turns, and so do the connections of a network, so that none delays the others.
  */
 import { createHash } from 'node:crypto';
-import { abortable, endOf } from '../../base/abort.ts';
+import { abortable } from '../../base/abort.ts';
 import { type Clock, inBackground, sleep } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { networkOf } from '../../wire/net/limits/network.ts';
-import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import { HashQueue, type Login } from './hash-queue.ts';
 
 /** Wrong passwords before the first pause, because people mistype. */
@@ -50,8 +49,6 @@ export interface Attempt extends Login {
 
 export class LoginThrottle {
   readonly #clock: Clock;
-  /** Starts or finishes one login in each turn of the event loop. */
-  readonly #timeSlicer: TimeSlicer;
   readonly #hashes = new HashQueue();
   readonly #entriesMax: number;
   /**
@@ -63,7 +60,6 @@ export class LoginThrottle {
 
   constructor(clock: Clock, entriesMax: number = ENTRIES_MAX) {
     this.#clock = inBackground(clock);
-    this.#timeSlicer = new TimeSlicer(clock);
     this.#entriesMax = entriesMax;
   }
 
@@ -77,9 +73,7 @@ export class LoginThrottle {
    * while it waits, `matches` is not called.
    */
   async attempt(login: Attempt, matches: () => Promise<boolean>): Promise<boolean> {
-    const { isUser, address, connection, signal } = login;
-    const queueKey = { group: networkOf(address), member: connection };
-    await this.#timeSlicer.turn(queueKey, endOf(login));
+    const { isUser, connection, signal } = login;
     signal.throwIfAborted();
     const key = keyOf(login);
     const entries = isUser ? this.#users : this.#unknownNames;
@@ -87,9 +81,8 @@ export class LoginThrottle {
     await enter(entry, login);
     let isPauseDue = false;
     try {
-      await this.#hashes.enter(login);
-      const right = await matches().finally(() => this.#hashes.leave());
-      await this.#timeSlicer.turn(queueKey, endOf(login));
+      signal.throwIfAborted();
+      const right = await this.#hashes.run(login, matches);
       if (right) this.#hashes.succeeded(login);
       else {
         entry.guessing.add(connection);

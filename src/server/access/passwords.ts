@@ -1,11 +1,11 @@
 /**
  * Hashes passwords with scrypt and a salt.
  *
- * A separate thread with low priority computes the hashes. libuv's thread pool also syncs the
+ * A separate thread computes the hashes. libuv's thread pool also syncs the
  * store's files, so many logins there would delay every durable write. If the user does not exist, the
  * thread only sleeps, for as long as a hash usually takes. So timing does not reveal which users exist.
  */
-import { randomBytes, timingSafeEqual } from 'node:crypto';
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { Worker } from 'node:worker_threads';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -19,6 +19,8 @@ export const PASSWORD_COST = 16_384;
 /** Hashes that may wait for the thread. Further logins are refused. */
 const WAITING_MAX = 1_000;
 
+/** With more verified passwords than this, all are forgotten. */
+const VERIFIED_MAX = 10_000;
 /** The longest sleep for a user that does not exist. */
 const SLEEP_MS_MAX = 1_000;
 
@@ -29,12 +31,7 @@ const SLEEP_MS_MAX = 1_000;
  */
 const HASHER = `
 const { scryptSync } = require('node:crypto');
-const { readlinkSync } = require('node:fs');
-const { setPriority } = require('node:os');
 const { parentPort } = require('node:worker_threads');
-try {
-  setPriority(Number(readlinkSync('/proc/thread-self').split('/').pop()), 10);
-} catch {}
 const never = new Int32Array(new SharedArrayBuffer(4));
 let times = [];
 parentPort.on('message', ({ password, salt, cost, isUnknown }) => {
@@ -62,6 +59,9 @@ export class PasswordHasher {
   #worker: Worker | undefined;
   /** In the order in which the thread returns the hashes. */
   readonly #waiting: Deferred<Uint8Array>[] = [];
+  /** Digests of right passwords. Hundreds of replicas log in together, and would time out waiting for a hash each. */
+  readonly #verified = new Set<string>();
+  readonly #digestKey = randomBytes(32);
 
   constructor(cost: number = PASSWORD_COST) {
     this.#cost = cost;
@@ -80,13 +80,20 @@ export class PasswordHasher {
       await this.#derive({ password, salt: randomBytes(16), cost: this.#cost, isUnknown: true });
       return false;
     }
+    const digest = createHmac('sha256', this.#digestKey)
+      .update(`${hash} ${password}`)
+      .digest('hex');
+    if (this.#verified.has(digest)) return true;
     const [, salt = '', key = '', cost] = hash.split('$');
     const expected = Buffer.from(key, 'base64');
     const request = { password, salt: Buffer.from(salt, 'base64'), cost: Number(cost) };
     const actual = await this.#derive(request);
     // scrypt pads a short password with zero bytes, so it cannot tell `secret` from `secret\0`.
     if (password.endsWith('\0')) return false;
-    return expected.length === actual.length && timingSafeEqual(expected, actual);
+    if (expected.length !== actual.length || !timingSafeEqual(expected, actual)) return false;
+    if (this.#verified.size >= VERIFIED_MAX) this.#verified.clear();
+    this.#verified.add(digest);
+    return true;
   }
 
   async close(): Promise<void> {

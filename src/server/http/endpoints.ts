@@ -2,13 +2,14 @@
  * Routes plain HTTP requests: health, version, metrics, seal keys, the console, and the JSON
  * gateway.
  */
+
 import { isIP } from 'node:net';
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Metrics } from '../../base/metrics.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
-import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
+import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
 import type { Backend } from '../backend.ts';
 import { consolePages } from '../console.ts';
 import type { StoreMetrics } from '../metrics/store.ts';
@@ -16,7 +17,7 @@ import { sealKeysPage } from '../sealing/page.ts';
 import type { Readiness } from '../services/health.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
-import { type Gateway, queueKeyOf } from './gateway.ts';
+import type { Gateway } from './gateway.ts';
 
 export interface EndpointOptions {
   readonly clock: Clock;
@@ -86,7 +87,6 @@ export class Endpoints {
   readonly #options: EndpointOptions;
   readonly #pages: ReadonlyMap<string, MakePage>;
   readonly #probes: ReadonlyMap<string, MakePage>;
-  readonly #timeSlicer: TimeSlicer;
   /** The number of requests for pages so far. */
   #requests = 0;
   /** The newest response for each path and query. */
@@ -94,7 +94,6 @@ export class Endpoints {
 
   constructor(options: EndpointOptions) {
     this.#options = options;
-    this.#timeSlicer = new TimeSlicer(options.clock);
     const live: MakePage = () => this.#checkStatus('live');
     this.#probes = new Map<string, MakePage>([
       ['/health', (excluded) => this.#health(excluded)],
@@ -140,7 +139,7 @@ export class Endpoints {
    */
   async #waitForTurn(exchange: Exchange): Promise<number> {
     const number = ++this.#requests;
-    await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+    await this.#options.backend.scheduler.turn(queueKeyOf(exchange.socket), exchange);
     return number;
   }
 

@@ -28,8 +28,6 @@ export interface Exchange extends Ending {
   countRequestBytes(bytes: number): boolean;
   /** Sets the memory that is counted for the response. */
   countAnswerBytes(bytes: number): void;
-  /** Waits before the next part of the body may be read. `bytes` is the size of the last part. */
-  turn(bytes: number): Promise<void>;
 
   readonly headSent: boolean;
   /** Whether nothing can be sent any more. */

@@ -1,8 +1,10 @@
 /** A few bytes can complete many requests to the JSON gateway, and decoding all at once would stop the server. */
+
 import { once } from 'node:events';
 import { type ClientRequest, request } from 'node:http';
 import { setTimeout as pause } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { serve } from '../serve.ts';
@@ -27,14 +29,20 @@ test.each([
   async ({ path, body, method }) => {
     const engine = await openMemoryEngine();
     onTestFinished(() => engine.close());
+    const clock = new ManualClock();
     let [calls, inThisTurn, most] = [0, 0, 0];
     const counted = (...args: [never, never]): unknown => {
       calls++;
+      clock.skip(0.5);
       if (inThisTurn++ === 0) setImmediate(() => (inThisTurn = 0));
       most = Math.max(most, inThisTurn);
       return engine[method](...args);
     };
-    const server = await serve({ engine: { ...engine, [method]: counted }, listen: { port: 0 } });
+    const server = await serve({
+      engine: { ...engine, [method]: counted },
+      clock,
+      listen: { port: 0 },
+    });
     onTestFinished(() => server.close());
     const requests = beginRequests(server.url + path);
     await pause(200);

@@ -4,10 +4,10 @@
  * Messages are converted by their descriptors, and the handlers are those of gRPC. So the gateway
  * covers all methods, with the same permissions and limits.
  */
+
 import { STATUS_CODES } from 'node:http';
 import { linkAbort } from '../../base/abort.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
-import type { QueueKey } from '../../base/collections/round-robin.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Expiring } from '../../wire/grpc/deadlines.ts';
 import { parseTimeout } from '../../wire/grpc/timeout.ts';
@@ -28,9 +28,9 @@ import { decodeJsonBytes, JsonObjectSplitter } from '../../wire/messages/json-te
 import { isLong, memoryOfLists } from '../../wire/messages/parts.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import { DeadlineTimer } from '../../wire/net/deadline-timer.ts';
-import { groupOf, queueKeyIn } from '../../wire/net/limits/client-group.ts';
+import { inputKeyOf, queueKeyOf, setRenewing } from '../../wire/net/limits/client-group.ts';
 import type { ClientMemoryBudget } from '../../wire/net/limits/client-memory-budget.ts';
-import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
+import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../../wire/net/server/grpc-server-call.ts';
 import { STREAM_FIELDS_MAX } from '../../wire/net/server/grpc-server-stream.ts';
 import type { Call } from '../call.ts';
@@ -42,6 +42,7 @@ export interface GatewayOptions {
   readonly clock: Clock;
   readonly handlers: ReadonlyMap<string, Handler>;
   readonly callers: Callers;
+  readonly scheduler: Scheduler;
   readonly budget: ClientMemoryBudget;
   readonly messageBytesMax: number;
   readonly operationsMax: number;
@@ -68,12 +69,10 @@ const [RESULT_START, RESULT_END] = ['{"result":', '}\n'];
 
 export class Gateway {
   readonly #options: GatewayOptions;
-  readonly #timeSlicer: TimeSlicer;
   readonly #deadlines: DeadlineTimer;
 
   constructor(options: GatewayOptions) {
     this.#options = options;
-    this.#timeSlicer = new TimeSlicer(options.clock);
     // The timer may outlast its calls, and must not keep the process running.
     this.#deadlines = new DeadlineTimer(inBackground(options.clock), EXPIRED_PER_TURN);
   }
@@ -119,13 +118,19 @@ export class Gateway {
       signal: end.signal,
       address,
       connection: socket,
-      queueKey: queueKeyOf(exchange),
+      queueKey: queueKeyOf(socket),
+      onRenewal: () => setRenewing(socket),
       certificate: certificateName(tls),
       countAnswerBytes: (bytes) =>
         exchange.countAnswerBytes(this.#options.budget.cappedAnswerBytes(bytes)),
       countBytesUntilEnd: (bytes) => exchange.countRequestBytes(bytes),
       header: (name) => exchange.header(name),
     };
+  }
+
+  /** A connection has one call at a time, so all its work counts as input. */
+  #turn(exchange: Exchange): Promise<void> {
+    return this.#options.scheduler.turn(inputKeyOf(exchange.socket), exchange);
   }
 
   async #unary(handler: UnaryHandler, exchange: Exchange, call: Call): Promise<void> {
@@ -145,12 +150,11 @@ export class Gateway {
    * Returns the last piece.
    */
   async #writeLong(exchange: Exchange, { response }: Method, message: object): Promise<string> {
-    const queueKey = queueKeyOf(exchange);
     let piece = '';
     for (const part of toJsonParts(response, message)) {
       piece += part;
       if (piece.length < PIECE_LENGTH) continue;
-      await this.#timeSlicer.turn(queueKey, exchange);
+      await this.#turn(exchange);
       if (exchange.isOver) return '';
       await exchange.write(piece);
       piece = '';
@@ -161,7 +165,7 @@ export class Gateway {
   /** Reads the single request of a call. Returns undefined if the client has left. */
   async #request(method: Method, exchange: Exchange, call: Call): Promise<object | undefined> {
     const body = await this.#body(exchange, call);
-    await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+    await this.#turn(exchange);
     // The deadline may have passed during the wait for the turn.
     if (exchange.header(TIMEOUT_HEADER) !== undefined) call.signal.throwIfAborted();
     return exchange.isOver ? undefined : this.#decode(method, body, call);
@@ -179,7 +183,6 @@ export class Gateway {
         }
         if (gathered.length > SHORT_REQUEST_BYTES) this.#options.callers.requireUser(call.identity);
         if (!exchange.countRequestBytes(part.length)) throw rpcError('tooManyRequests');
-        await exchange.turn(part.length);
       }
     } finally {
       // Only the arrival is limited. The call itself may wait for a lock.
@@ -247,7 +250,7 @@ export class Gateway {
         if (part.length > SHORT_REQUEST_BYTES) {
           held += part.length;
           if (!exchange.countRequestBytes(part.length)) throw rpcError('tooManyRequests');
-          await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+          await this.#turn(exchange);
           if (exchange.isOver) return;
         }
         for (const text of objects.feed(part)) {
@@ -258,7 +261,7 @@ export class Gateway {
           // Count before waiting, because the budget is updated when the input has been processed.
           exchange.countRequestBytes(takenBytes - held);
           held = takenBytes;
-          await this.#timeSlicer.turn(queueKeyOf(exchange), exchange);
+          await this.#turn(exchange);
           if (exchange.isOver) return;
           yield this.#decode(method, text, call);
         }
@@ -273,7 +276,6 @@ export class Gateway {
         if (objects.bytesSinceObject > SHORT_REQUEST_BYTES) {
           this.#options.callers.requireUser(call.identity);
         }
-        await exchange.turn(part.length);
       }
       objects.end();
     } finally {
@@ -303,11 +305,6 @@ function hasManyValues(text: string): boolean {
   const starts = /[,[{]/g;
   for (let count = 0; count <= ANONYMOUS_VALUES_MAX; count++) if (!starts.test(text)) return false;
   return true;
-}
-
-/** Identifies the connection in queues for turns of the event loop. */
-export function queueKeyOf({ socket }: Exchange): QueueKey {
-  return queueKeyIn(groupOf(socket), socket);
 }
 
 interface Deadline {

@@ -10,8 +10,8 @@ import type {
   ClientMemoryBudget,
   CountedConnection,
 } from '../../wire/net/limits/client-memory-budget.ts';
-import { FULL_READ_BYTES, READ_AHEAD_BYTES } from '../../wire/net/read-into.ts';
 import { REQUEST_MS } from '../../wire/net/server/grpc-server-call.ts';
+import { FULL_READ_BYTES } from '../../wire/net/socket-driver.ts';
 import type { Shutdown } from '../shutdown.ts';
 import type { Endpoints } from './endpoints.ts';
 import { type Exchange, type Fields, page, respond } from './exchange.ts';
@@ -20,6 +20,8 @@ import { type Exchange, type Fields, page, respond } from './exchange.ts';
 const EXCHANGE_BYTES = 8_192;
 /** Estimated memory of the name or value of a header, without its characters. */
 const HEADER_TEXT_BYTES = 40;
+/** Node.js reads this much beyond what its reader has taken. */
+const READ_AHEAD_BYTES = 2 * FULL_READ_BYTES;
 /** Pipelined requests that may wait for earlier responses. With more, the connection is closed. */
 const PIPELINED_MAX = 8;
 
@@ -68,11 +70,7 @@ class Http1Connection implements CountedConnection {
     if (this.#socket.destroyed) return 0;
     const mayReadAhead = this.#waiting.length > 0 || this.requestBytes >= FULL_READ_BYTES;
     const aheadBytes = mayReadAhead ? READ_AHEAD_BYTES : 0;
-    return this.requestBytes + aheadBytes + this.answerBytes;
-  }
-
-  get answerBytes(): number {
-    return this.responseBytes + this.#socket.writableLength;
+    return this.requestBytes + aheadBytes + this.responseBytes + this.#socket.writableLength;
   }
 
   /** Calls `begin` when all earlier requests have been answered. */
@@ -285,11 +283,6 @@ class Http1Exchange implements Exchange {
     connection.responseBytes += bytes - this.#answerBytes;
     this.#answerBytes = bytes;
     budget.update(connection);
-  }
-
-  turn(bytes: number): Promise<void> {
-    const { budget, connection } = this.#options;
-    return budget.waitForTurn(connection, bytes);
   }
 
   get headSent(): boolean {

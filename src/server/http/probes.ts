@@ -5,9 +5,8 @@
 import { once } from 'node:events';
 import type { Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
-import type { Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { InputScheduler } from '../../wire/net/limits/input-scheduler.ts';
+import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
 import { scheduleHttp1Input } from '../../wire/net/server/http1-input.ts';
 
 export interface ProbesOptions {
@@ -21,13 +20,12 @@ export const PROBE_CONNECTIONS_MAX = 64;
 export async function listenForProbes(
   server: Server,
   options: ProbesOptions,
-  clock: Clock,
+  scheduler: Scheduler,
   onFault: (error: unknown) => void,
 ): Promise<number> {
   const { host = '127.0.0.1', port } = options;
   limitConnections(server);
   // Otherwise one client could block the event loop with a body of tiny chunks.
-  const scheduler = new InputScheduler(clock);
   server.on('connection', (socket) => scheduleHttp1Input(socket, scheduler, onFault));
   server.listen({ host, port });
   try {

@@ -40,6 +40,7 @@ test.each([
     signal: new AbortController().signal,
     connection: {},
     queueKey,
+    countBytesUntilEnd: () => true,
   };
   const put = { type: 'put', key: KEY } as const;
   const refused = expect(
@@ -75,6 +76,7 @@ test.each([undefined, 'root'])(
       identity: { user },
       signal: leaving.signal,
       queueKey: { group: '', member: {} },
+      countBytesUntilEnd: () => true,
     };
     const writes = [
       { type: 'put', key: KEY, ignoreValue: true },
@@ -116,6 +118,7 @@ test.each([
       identity: { user },
       signal: leaving.signal,
       queueKey: { group: '', member: {} },
+      countBytesUntilEnd: () => true,
     };
     const put = { type: 'put', key: KEY, ignoreValue } as const;
     const { succeeded } = await backend.txn({ success: [put] }, call as unknown as Call);

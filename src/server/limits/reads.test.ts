@@ -1,4 +1,4 @@
-/** Tests every kind of request that can read much: its turn, its memory, and its end. */
+/** Tests every kind of request that can read much: its turn and its end. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -43,7 +43,7 @@ const LARGE_ANSWERS: readonly Kind[] = [
   ['the keys of a lease', LeaseService.LeaseTimeToLive, { ID: LEASE, keys: true }],
 ];
 
-/** Requests whose answers are short, or count an estimate from the beginning. */
+/** Further requests that take several turns of the event loop. */
 const OTHERS: readonly Kind[] = [
   ['a range at an earlier revision', KVService.Range, { ...LARGE, revision: 30 }],
   ['a checksum', MaintenanceService.Hash, {}],
@@ -100,9 +100,6 @@ afterEach(async () => {
 class Client {
   readonly queueKey = { group: '', member: {} };
   readonly gone = new AbortController();
-  /** The most memory that was counted for an answer before it was complete. */
-  heldBytes = 0;
-  onHold = (): void => {};
 
   async send([, method, request]: Kind): Promise<void> {
     const handler = services(backend, new Readiness()).get(method.path)!;
@@ -111,10 +108,7 @@ class Client {
       queueKey: this.queueKey,
       signal: this.gone.signal,
       countBytesUntilEnd: () => true,
-      countAnswerBytes: (bytes: number) => {
-        this.heldBytes = Math.max(this.heldBytes, bytes);
-        this.onHold();
-      },
+      countAnswerBytes: () => {},
     } as unknown as Call;
     const decoded = decode(method.request, encode(method.request, request)) as never;
     if (handler.kind === 'unary') await handler.run(decoded, call);
@@ -153,30 +147,6 @@ test.each([...LARGE_ANSWERS, ...OTHERS])(
     expect(kvs[0]?.version ?? 0).toBeLessThan(MANY_REQUESTS / 2);
   },
 );
-
-test.each(LARGE_ANSWERS)('%s counts its memory while it is read', async (...kind) => {
-  const client = new Client();
-  await client.send(kind);
-  expect(client.heldBytes).toBeGreaterThan(500_000);
-});
-
-test.each(LARGE_ANSWERS)('%s of ten clients is read by one after another', async (...kind) => {
-  const clients = Array.from({ length: 10 }, () => new Client());
-  const answered = new Set<Client>();
-  let most = 0;
-  const countUnfinished = (): void => {
-    const isUnfinished = (one: Client): boolean => one.heldBytes > 500_000 && !answered.has(one);
-    most = Math.max(most, clients.filter(isUnfinished).length);
-  };
-  const send = async (client: Client): Promise<void> => {
-    client.onHold = countUnfinished;
-    await client.send(kind);
-    answered.add(client);
-  };
-  await Promise.all(clients.map(send));
-  // The next read may begin a moment before the previous response has been sent.
-  expect([1, 2]).toContain(most);
-});
 
 test('a short transaction and the few keys of a lease pass long ones', async () => {
   const [busy, other] = [new Client(), new Client()];

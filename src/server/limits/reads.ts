@@ -1,16 +1,11 @@
 /**
- * The only way for a service to read large amounts of data. Each long read waits for its turn among those of other
- * clients, and is authorized again when it begins. Its memory is counted while the response grows.
- *
- * `Backend` gives services no other access: the engine that they see has none of these operations. An embedded engine
- * detects large reads itself; see `CallOptions.scheduleRead`.
+ * The only way for a service to send calls to the engine whose cost a client chooses. Each waits for its admission, and is
+ * authorized again when it begins. The engine that `Backend` shows to services has none of these operations.
  */
-import type { Clock } from '../../base/clock.ts';
+
 import { SharedReads } from '../../base/shared-reads.ts';
-import type { Engine, Operator, ScheduleRead, TxnOptions } from '../../engine/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type Engine, type Operator, TOO_COSTLY, type TxnOptions } from '../../engine/contract.ts';
 import type { LeaseInfo } from '../../model/lease.ts';
-import { isSingle } from '../../model/range.ts';
 import type { Status } from '../../model/status.ts';
 import type {
   LeaseId,
@@ -20,72 +15,37 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { countOperations } from '../../model/txn-contents.ts';
-import type { ClientMemoryBudget } from '../../wire/net/limits/client-memory-budget.ts';
+import { rpcError } from '../../wire/messages/status.ts';
+import { SHORT_REQUEST_BYTES } from '../../wire/net/server/grpc-server-call.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../call.ts';
 import type { Tenants } from '../tenants/tenants.ts';
-import { LongReads } from './long-reads.ts';
-import { countOverlaps, ONE_KEY, type ReadSize, readsSeveralKeys } from './read-size.ts';
-import type { RemoteCalls } from './remote-calls.ts';
-import { memoryOfTxn, type WriteMemory } from './write-memory.ts';
+import { type Admission, SLOTS } from './admission.ts';
+import { checkRemoteWork, countKeysAnswered, OPERATION_BYTES, weigh } from './request-size.ts';
 
 export interface ReadsOptions {
   readonly engine: Engine;
-  readonly remoteCalls: RemoteCalls;
-  readonly clock: Clock;
-  readonly budget: ClientMemoryBudget;
-  readonly writeMemory: WriteMemory;
+  readonly admission: Admission;
   readonly tenants: Tenants;
   readonly authorizer: Authorizer;
-  /** Returns the engine as the caller sees it, with the turns and limits of its tenant. */
+  /** Returns the engine as the caller sees it, with the limits of its tenant. */
   readonly view: (call: Call) => Engine;
   /** Authorizes a request again after it has waited. */
   readonly authorizeAgain: (call: Call, view: Engine, requirements: readonly Requirement[]) => void;
 }
 
-/** How many reads of a remote engine run at once. They mostly wait for the network. */
-const PARALLEL_REMOTE_READS = 8;
-/** How often a transaction may read one key of a remote engine, which has no limit for the size of an answer. */
-const REMOTE_OVERLAPS_MAX = 16;
-/**
- * Comparisons, operations and nested transactions in a request to a remote engine. Limited, because all other writes to
- * that engine wait for the request.
- */
-const REMOTE_OPERATIONS_MAX = 1_024;
-
-/** An engine whose reads take turns with those of other clients. */
+/** An engine whose calls take turns with those of other clients. */
 export type ScheduledEngine = Pick<Engine, 'capabilities' | 'range' | 'txn' | 'watch'>;
+
+type Send<T> = (onlyIfCheap?: boolean) => Promise<T>;
+type Recheck = Pick<TxnOptions, 'authorize'>;
 
 export class Reads {
   readonly #options: ReadsOptions;
-  // Reads in one queue do not wait for the slower ones in another.
-  readonly #present: LongReads;
-  /** Reads of earlier revisions, and checksums. */
-  readonly #past: LongReads;
-  /** Transactions that read much. Those that write wait for the disk. */
-  readonly #txns: LongReads;
-  /** The parts of snapshots. */
-  readonly #snapshots: LongReads;
   readonly #statusReads = new SharedReads<Status>();
 
   constructor(options: ReadsOptions) {
-    const { clock, budget, engine, authorizer, authorizeAgain } = options;
     this.#options = options;
-    const parallel = engine.synchronous ? 1 : PARALLEL_REMOTE_READS;
-    const newQueue = (answerBytesOf?: (group: string) => number): LongReads =>
-      new LongReads({
-        clock,
-        // With access control, clients without a login get no long answers.
-        hasManyUnread: () => budget.hasManyUnread({ ofUsersOnly: !authorizer.isAccessControlOff }),
-        answerBytesOf,
-        parallel,
-        authorize: (range, call, view) => authorizeAgain(call, view, [{ right: 'read', range }]),
-      });
-    // Only this queue knows the size of a response before it is read.
-    this.#present = newQueue(engine.synchronous && ((group) => budget.answerBytesOf(group)));
-    this.#past = newQueue();
-    this.#txns = newQueue();
-    this.#snapshots = newQueue();
   }
 
   /** Concurrent calls share one read of the status, because a remote engine needs several requests for it. */
@@ -93,137 +53,127 @@ export class Reads {
     return this.#statusReads.get('', () => this.#options.engine.status());
   }
 
-  /** Authorize the request first. It is authorized again if it has to wait. */
-  range(
-    request: RangeRequest,
-    call: Call,
-    signal?: AbortSignal,
-  ): RangeResult | Promise<RangeResult> {
-    const { remoteCalls } = this.#options;
-    if (!remoteCalls.isRemote || !isSingle(request)) return this.#range(request, call, signal);
-    // Limit reads of single keys here: the queues handle only longer ranges, and streams have no limit of their own.
-    const read = async (): Promise<RangeResult> => this.#range(request, call, signal);
-    return remoteCalls.run('read of a key', call, read);
+  /** Authorize the request first. Call this only in a slice of the scheduler, because a short range is read at once. */
+  range(request: RangeRequest, call: Call): RangeResult | Promise<RangeResult> {
+    const { admission, view } = this.#options;
+    if (admission.isRemote) return this.#range(request, call);
+    return (
+      view(call).synchronous?.range(request) ??
+      admission.costly(call, this.#rangeSender(request, call))
+    );
   }
 
-  #range(
-    request: RangeRequest,
-    call: Call,
-    signal?: AbortSignal,
-  ): RangeResult | Promise<RangeResult> {
-    const { authorizer, tenants, view } = this.#options;
-    const queue = request.revision ? this.#past : this.#present;
-    const tenant = authorizer.tenantOf(call.identity);
-    if (tenant === undefined) return queue.range(view(call), request, call, signal);
-    const own = tenants.withoutQuotas(tenant);
-    // Wait for the tenant's turn before entering the queue. Inside, the wait would block all clients.
-    const begin = (): RangeResult | Promise<RangeResult> => {
-      authorizer.authorize(call.identity, [{ right: 'read', range: request }]);
-      return queue.range(own, request, call, signal);
+  #range(request: RangeRequest, call: Call, signal?: AbortSignal): Promise<RangeResult> {
+    const send = this.#rangeSender(request, call, signal);
+    return this.#admit({ success: [{ type: 'range', ...request }] }, call, send, signal);
+  }
+
+  #rangeSender(request: RangeRequest, call: Call, signal = call.signal): Send<RangeResult> {
+    const view = this.#options.view(call);
+    const authorize = (): void =>
+      this.#options.authorizeAgain(call, view, [{ right: 'read', range: request }]);
+    return (onlyIfCheap) => {
+      authorize();
+      return view.range(request, { signal, authorize, onlyIfCheap });
     };
-    return tenants.range(tenant, begin, signal ?? call.signal);
   }
 
-  /** Runs a transaction on `view`. Authorize it first; `authorize` runs again if it has to wait. */
-  txn(view: Engine, request: TxnRequest, call: Call, given?: TxnOptions): Promise<TxnResult> {
-    // Without `client`, the transaction would share a queue with lease expiry and other work of the server.
-    const options = given?.client ? given : { ...given, client: call.queueKey };
-    return this.#options.writeMemory.run(options.client!.group, memoryOfTxn(request), () => {
-      // The owner of a shared directory limits the work and the size of its answers itself.
-      if (!this.#options.engine.synchronous)
-        checkRemoteWork(request, view.capabilities.operationsMax);
-      if (!readsSeveralKeys(request)) return view.txn(request, options);
-      const scheduleRead = this.#txns.schedulerFor(call, options.authorize);
-      // Avoid spreading `options`: V8 takes 0.7 µs to add a property to such a copy.
-      return view.txn(request, Object.assign({}, options, { scheduleRead }));
-    });
+  /** Runs a transaction on `view`. Authorize it first; `options.authorize` runs again after each wait. */
+  async txn(view: Engine, request: TxnRequest, call: Call, options?: Recheck): Promise<TxnResult> {
+    // The owner of a shared directory limits the work and the size of its answers itself.
+    if (!this.#options.engine.synchronous)
+      checkRemoteWork(request, view.capabilities.operationsMax);
+    const authorize = options?.authorize;
+    const send: Send<TxnResult> = (onlyIfCheap) => {
+      authorize?.();
+      // A signal would hide the outcome of a write that has begun. Quotas and clean-up need that outcome.
+      return view.txn(request, { authorize, onlyIfCheap });
+    };
+    const bytes = countOperations(request) * OPERATION_BYTES;
+    try {
+      if (!call.countBytesUntilEnd(bytes) && bytes > SHORT_REQUEST_BYTES)
+        throw rpcError('tooManyRequests');
+      return await this.#admit(request, call, send);
+    } finally {
+      call.countBytesUntilEnd(-bytes);
+    }
   }
 
   /** Describes a lease with all of its keys. Authorize the list that it returns. */
   leaseKeys(id: LeaseId, call: Call): Promise<LeaseInfo> {
+    const { admission } = this.#options;
     const view = this.#options.view(call);
-    const scheduleRead = this.#present.schedulerFor(call);
-    const wanted = { signal: call.signal, client: call.queueKey, keys: true };
-    if (this.#options.remoteCalls.isRemote) return scheduleRead(() => view.leaseInfo(id, wanted));
-    return view.leaseInfo(id, { ...wanted, scheduleRead });
+    const send: Send<LeaseInfo> = (onlyIfCheap) =>
+      view.leaseInfo(id, { signal: call.signal, keys: true, onlyIfCheap });
+    return admission.isRemote ? admission.costly(call, send) : this.#admit({}, call, send);
+  }
+
+  /** Sends a request as a cheap call if it is one, and otherwise as a costly call. */
+  async #admit<T>(
+    request: TxnRequest,
+    call: Call,
+    send: Send<T>,
+    signal?: AbortSignal,
+  ): Promise<T> {
+    const { admission } = this.#options;
+    // A remote engine answers whatever it is asked, and each key may have a value of a megabyte.
+    const keys = admission.isRemote ? countKeysAnswered(request) : 0;
+    if (keys <= SLOTS.remote.cheap) {
+      try {
+        return await admission.cheap(call, () => send(true), Math.max(keys, weigh(request)));
+      } catch (error) {
+        if (error !== TOO_COSTLY) throw error;
+      }
+    }
+    return await admission.costly(call, send, signal);
   }
 
   /** The operations for administrators, if the engine has them. */
   operator(call: Call): Operator | undefined {
-    const { authorizer, engine } = this.#options;
+    const { admission, authorizer, engine } = this.#options;
     const { operator } = engine;
     if (!operator) return undefined;
-    const { signal } = call;
-    const schedulerOf = (queue: LongReads, size?: ReadSize): ScheduleRead =>
-      queue.schedulerFor(call, () => authorizer.requireOperator(call.identity), size);
+    const costly = <T>(task: () => Promise<T>): Promise<T> =>
+      admission.costly(call, () => {
+        authorizer.requireOperator(call.identity);
+        return task();
+      });
     return {
       ...operator,
-      leases: () => schedulerOf(this.#present)(() => operator.leases()),
-      hash: (revision) =>
-        operator.hash(revision, { signal, scheduleRead: schedulerOf(this.#past) }),
-      backup: () => scheduledParts(operator.backup(), schedulerOf(this.#snapshots, ONE_KEY)),
+      leases: () => costly(() => operator.leases()),
+      hash: (revision) => costly(() => operator.hash(revision, { signal: call.signal })),
+      async *backup() {
+        const parts = operator.backup()[Symbol.asyncIterator]();
+        try {
+          for (;;) {
+            const { done, value } = await costly(() => parts.next());
+            if (done) return;
+            yield value;
+          }
+        } finally {
+          await parts.return?.();
+        }
+      },
     };
   }
 
   /** The caller's keys without the limits of its tenant, for the server's own clean-up. */
   withoutQuotas(call: Call): Pick<Engine, 'txn'> {
-    const { authorizer, remoteCalls, tenants, view } = this.#options;
+    const { admission, authorizer, tenants, view } = this.#options;
     const { queueKey } = call;
     const tenant = authorizer.tenantOf(call.identity);
     const engine = tenant === undefined ? view(call) : tenants.withoutQuotas(tenant);
-    return {
-      txn: (request) =>
-        remoteCalls.run('clean-up', { queueKey }, () => engine.txn(request, { client: queueKey })),
-    };
+    return { txn: (request) => admission.cheap({ queueKey }, () => engine.txn(request)) };
   }
 
   /** The engine as the caller sees it, for functions that read and write several times. */
   engine(call: Call): ScheduledEngine {
     const view = this.#options.view(call);
-    const read = async (request: RangeRequest, signal?: AbortSignal): Promise<RangeResult> =>
-      this.range(request, call, signal);
-    // The results are not sent. If they counted as unread while the call waits, its connection would stall.
-    const release = (): void => call.countAnswerBytes(0);
     return {
       capabilities: view.capabilities,
-      watch: (request, options) => view.watch(request, { ...options, client: call.queueKey }),
-      range: (request, options) => read(request, options?.signal).finally(release),
-      txn: (request, options) =>
-        this.#options.remoteCalls.run('write of a claim', call, async () => {
-          options?.authorize?.();
-          return this.txn(view, request, call, options).finally(release);
-        }),
+      watch: (request, options) => view.watch(request, { ...options, group: call.queueKey.group }),
+      range: (request, options) => this.#range(request, call, options?.signal),
+      txn: (request, options) => this.txn(view, request, call, options),
     };
-  }
-}
-
-/** Errors: `too-many-operations`. */
-function checkRemoteWork(request: TxnRequest, listLengthMax: number): void {
-  const operations = countOperations(request);
-  // A transaction without nesting may always fill its three lists.
-  const most = Math.max(REMOTE_OPERATIONS_MAX, 3 * listLengthMax);
-  if (operations > most) {
-    const text = `a transaction may have ${most} comparisons and operations in all its lists; send it in parts`;
-    throw new HoldfastError('too-many-operations', text);
-  }
-  if (operations > REMOTE_OVERLAPS_MAX && countOverlaps(request) > REMOTE_OVERLAPS_MAX) {
-    const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;
-    throw new HoldfastError('too-many-operations', text);
-  }
-}
-
-async function* scheduledParts<T>(
-  source: AsyncIterable<T>,
-  scheduleRead: ScheduleRead,
-): AsyncGenerator<T> {
-  const parts = source[Symbol.asyncIterator]();
-  try {
-    for (;;) {
-      const { done, value } = await scheduleRead(() => parts.next());
-      if (done) return;
-      yield value;
-    }
-  } finally {
-    await parts.return?.();
   }
 }

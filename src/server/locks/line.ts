@@ -11,8 +11,8 @@
 
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import type { CallOptions, Engine } from '../../engine/contract.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
 import type {
@@ -25,7 +25,6 @@ import type {
   TxnRequest,
 } from '../../model/transaction.ts';
 import type { ScheduledEngine } from '../limits/reads.ts';
-import { unlessAborted } from '../unless-aborted.ts';
 
 export interface Claim {
   readonly key: Bytes;
@@ -109,7 +108,7 @@ async function waitForTurn(
   const touch = { type: 'put', key, ignoreValue: true, ignoreLease: true } as const;
   const changed = await engine.txn(
     { compare: [isOwn], success: [touch] },
-    unlessAborted(abandoned, {}),
+    unlessAborted(abandoned),
   );
   if (!changed.succeeded) throw expired;
   return { ...joined, header: changed.header };
@@ -140,7 +139,7 @@ async function join(
     success: [{ ...put, lease }, owner],
     failure: [{ type: 'range', key, keysOnly: true }, takeOver, owner],
   };
-  const { header, succeeded, results } = await engine.txn(entry, unlessAborted(abandoned, {}));
+  const { header, succeeded, results } = await engine.txn(entry, unlessAborted(abandoned));
   const former = succeeded ? undefined : first(results[0]);
   const createRevision = former?.createRevision ?? header.revision;
   const oldest = first(results[succeeded ? 1 : 2]);
@@ -240,4 +239,13 @@ function oldestOf(prefix: Bytes): RangeOperation {
 
 function first(result: OperationResult | undefined): KeyValue | undefined {
   return result?.type === 'range' ? result.kvs[0] : undefined;
+}
+
+/** Drops a write if `signal` aborts before it is evaluated. The option `signal` would hide the outcome of a later abort. */
+function unlessAborted(signal: AbortSignal): CallOptions {
+  return {
+    authorize() {
+      if (signal.aborted) throw abortError(signal, 'rejected');
+    },
+  };
 }

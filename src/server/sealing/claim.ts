@@ -71,9 +71,12 @@ export async function heldClaim(
 }
 
 /** Several users may be able to write the claim, but only the owner of its lease holds the lock. */
-async function requireOwner(backend: Backend, lease: LeaseId, { identity }: Call): Promise<void> {
+async function requireOwner(backend: Backend, lease: LeaseId, call: Call): Promise<void> {
+  const { identity } = call;
   if (backend.authorizer.isAccessControlOff) return;
-  const owner = await backend.leaseOwners.find(lease, identity.user);
+  const owner = await backend.admission.cheap(call, () =>
+    backend.leaseOwners.find(lease, identity.user),
+  );
   if (owner !== undefined && owner !== identity.user) throw notHeld('another user holds the claim');
 }
 

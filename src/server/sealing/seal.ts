@@ -35,7 +35,7 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
     // This follows `heldClaim`, so that a caller without permission consumes none of its tenant's quota.
     const authority = await backend.authorityName(call);
     const validMs = await remainingLifeMs(backend, lease, call);
-    const signer = await backend.sealKeys.signer();
+    const signer = await backend.admission.cheap(call, () => backend.sealKeys.signer());
     if (header.era !== signer.era) continue;
     // The seal names the caller's tenant, so the claim must be one of that tenant.
     backend.authorizeAgain(call, view, []);
@@ -54,7 +54,9 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
 
 /** The remaining lifetime of the lease, without further renewals, up to the limit of guards. */
 async function remainingLifeMs(backend: Backend, lease: LeaseId, call: Call): Promise<number> {
-  const { remainingTtlMs } = await backend.view(call).leaseInfo(lease, { signal: call.signal });
+  const { remainingTtlMs } = await backend.admission.cheap(call, () =>
+    backend.view(call).leaseInfo(lease),
+  );
   const validMs = Math.floor(Math.min(remainingTtlMs, SEAL_LIFE_MS_MAX));
   if (validMs > 0) return validMs;
   throw new HoldfastError('lease-not-found', `lease ${leaseHex(lease)} has ended`);

@@ -23,9 +23,7 @@ export function services(backend: Backend, readiness: Readiness): ReadonlyMap<st
     ...lockAndElectionServices(backend),
     ...healthService(readiness, backend.shutdown),
     ...authorityService(backend),
-  ]
-    .map((handler) => backend.adminLog.logged(handler))
-    .map((handler) => backend.remoteCalls.limited(handler));
+  ].map((handler) => backend.adminLog.logged(handler));
   const table = new Map(handlers.map((handler) => [handler.method.path, handler]));
   for (const { path } of METHODS) {
     if (!table.has(path)) throw new Error(`no service implements ${path}`);

@@ -1,16 +1,12 @@
 /** The KV service. */
-import { endOf } from '../../base/abort.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type {
   DeleteOperation,
   KeyValue,
   PutOperation,
   RangeRequest,
   RangeResult,
-  TxnRequest,
-  TxnResult,
 } from '../../model/transaction.ts';
-import { countOperations } from '../../model/txn-contents.ts';
 import {
   deleteToModel,
   putToModel,
@@ -24,8 +20,6 @@ import type {
   RangeRequest as WireRange,
 } from '../../wire/messages/gen/rpc.ts';
 import { KVService } from '../../wire/messages/methods.ts';
-import { rpcError } from '../../wire/messages/status.ts';
-import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
@@ -36,13 +30,8 @@ type RangeResponse = ReturnType<typeof rangeResultToWire>;
 const STREAM_MESSAGE_BYTES = 1_048_576;
 /** Estimated size of a pair without its key and value. */
 const PAIR_BYTES = 512;
-/** Preparing this many operations takes about 1 ms, so larger transactions wait for their turn. */
-const OPERATIONS_AT_ONCE = 512;
-/** Estimated memory of an operation that waits. */
-const OPERATION_BYTES = 300;
 
 export function kvService(backend: Backend): Handler[] {
-  const timeSlicer = new TimeSlicer(backend.options.clock);
   const range = (request: WireRange, call: Call): RangeResponse | Promise<RangeResponse> => {
     const wanted = rangeToModel(request);
     const lookingUp = loadLeaseOwners(backend, wanted, call);
@@ -57,15 +46,12 @@ export function kvService(backend: Backend): Handler[] {
     backend.recordHeader(result.header);
     return rangeResultToWire(result, backend.memberIdentity);
   };
-  // With access control, two callers may get different responses, so none is cached.
-  const cacheVersion = () =>
-    backend.authorizer.isAccessControlOff ? backend.engine.synchronous?.dataVersion() : undefined;
   return [
-    unary(KVService.Range, range, { cacheVersion }),
+    unary(KVService.Range, range),
     unary(KVService.Put, (request, call) => put(backend, putToModel(request), call)),
     unary(KVService.DeleteRange, (request, call) => remove(backend, deleteToModel(request), call)),
     unary(KVService.Txn, (request, call) =>
-      txn(backend, txnToModel(request), call, timeSlicer).then((result) => {
+      backend.txn(txnToModel(request), call).then((result) => {
         backend.recordHeader(result.header);
         return txnResultToWire(result, backend.memberIdentity);
       }),
@@ -93,23 +79,6 @@ function authorizeRange(backend: Backend, range: RangeRequest, call: Call): void
   const { authorizer } = backend;
   if (!authorizer.isAccessControlOff)
     authorizer.authorize(call.identity, [{ right: 'read', range }]);
-}
-
-/** Starts at most one long transaction per turn of the event loop, because many clients can send them together. */
-function txn(
-  backend: Backend,
-  request: TxnRequest,
-  call: Call,
-  timeSlicer: TimeSlicer,
-): Promise<TxnResult> {
-  const operations = countOperations(request);
-  if (operations <= OPERATIONS_AT_ONCE) return backend.txn(request, call);
-  backend.authorizer.requireUser(call.identity);
-  if (!call.countBytesUntilEnd(operations * OPERATION_BYTES)) throw rpcError('tooManyRequests');
-  return timeSlicer.turn(call.queueKey, endOf(call)).then(() => {
-    if (call.signal.aborted) throw abortError(call.signal, 'rejected');
-    return backend.txn(request, call);
-  });
 }
 
 // `put` and `remove` are hot paths, and `then` creates fewer promises than `await`.

@@ -1,5 +1,7 @@
 /** The Lease service. TTLs are milliseconds in the engine and whole seconds on the wire. */
+
 import { HoldfastError } from '../../model/errors.ts';
+import type { LeaseRenewal } from '../../model/lease.ts';
 import { ttlToWire } from '../../wire/messages/convert.ts';
 import type {
   LeaseGrantRequest,
@@ -14,22 +16,15 @@ import { LeaseService } from '../../wire/messages/methods.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { LEASE_WRITE_BYTES } from '../limits/write-memory.ts';
 import { type Handler, stream, unary } from './service.ts';
 
 /** On the wire, a TTL of 0 means that the lease does not exist. */
 const TTL_SECONDS_MIN = 1;
 
 export function leaseService(backend: Backend): Handler[] {
-  const counted = <T>(call: Call, write: () => Promise<T>): Promise<T> =>
-    backend.writeMemory.run(call.queueKey.group, LEASE_WRITE_BYTES, write);
   return [
-    unary(LeaseService.LeaseGrant, (request, call) =>
-      counted(call, () => grant(backend, request, call)),
-    ),
-    unary(LeaseService.LeaseRevoke, (request, call) =>
-      counted(call, () => revoke(backend, request.ID, call)),
-    ),
+    unary(LeaseService.LeaseGrant, (request, call) => grant(backend, request, call)),
+    unary(LeaseService.LeaseRevoke, (request, call) => revoke(backend, request.ID, call)),
     unary(LeaseService.LeaseTimeToLive, (request, call) => timeToLive(backend, request, call)),
     unary(LeaseService.LeaseLeases, async (_request, call) => {
       backend.requireOperator(call);
@@ -53,7 +48,7 @@ async function grant(
   const view = backend.authorizedView(call, []);
   const ttlMs = Math.max(TTL, TTL_SECONDS_MIN) * 1_000;
   const lease = await backend.userLeases.add(call.identity.user, () =>
-    view.grantLease({ id: ID, ttlMs }, { client: call.queueKey }),
+    backend.admission.cheap(call, () => view.grantLease({ id: ID, ttlMs })),
   );
   return { header: backend.header(lease.header), ID: lease.id, TTL: ttlToWire(lease.ttlMs) };
 }
@@ -61,7 +56,7 @@ async function grant(
 async function revoke(backend: Backend, ID: bigint, call: Call): Promise<LeaseRevokeResponseInit> {
   await backend.leaseAccess.authorize(ID, 'write', call);
   const view = backend.authorizedView(call, [], [ID]);
-  const header = await view.revokeLease(ID, { client: call.queueKey });
+  const header = await backend.admission.cheap(call, () => view.revokeLease(ID));
   return { header: backend.header(header) };
 }
 
@@ -72,9 +67,10 @@ async function timeToLive(
 ): Promise<LeaseTimeToLiveResponseInit> {
   try {
     await backend.leaseAccess.authorize(ID, keys ? 'read' : 'show', call);
+    const view = backend.view(call);
     const info = await (keys
       ? backend.reads.leaseKeys(ID, call)
-      : backend.view(call).leaseInfo(ID));
+      : backend.admission.cheap(call, () => view.leaseInfo(ID)));
     if (info.keys) await backend.leaseAccess.authorizeList(ID, info.keys, call);
     return {
       header: backend.header(info.header),
@@ -122,11 +118,11 @@ function keepAliveSync(
   const renewal = backend.authorizer.isAccessControlOff
     ? backend.view(call).synchronous?.keepAlive(ID)
     : undefined;
-  return renewal && { header: backend.header(renewal.header), ID, TTL: ttlToWire(renewal.ttlMs) };
+  return renewal && renewed(backend, renewal, call);
 }
 
 function keepAlive(backend: Backend, ID: bigint, call: Call): Promise<LeaseKeepAliveResponseInit> {
-  return backend.remoteCalls.run('renewal', call, () => renew(backend, ID, call));
+  return backend.admission.renewal(call, () => renew(backend, ID, call));
 }
 
 async function renew(
@@ -137,10 +133,19 @@ async function renew(
   try {
     await backend.leaseAccess.authorize(ID, 'renew', call);
     const renewal = await backend.view(call).keepAlive(ID);
-    return { header: backend.header(renewal.header), ID, TTL: ttlToWire(renewal.ttlMs) };
+    return renewed(backend, renewal, call);
   } catch (error) {
     if (!HoldfastError.is(error, 'lease-not-found')) throw error;
     const { header } = await backend.reads.status();
     return { header: backend.header(header), ID };
   }
+}
+
+function renewed(
+  backend: Backend,
+  { header, id, ttlMs }: LeaseRenewal,
+  call: Call,
+): LeaseKeepAliveResponseInit {
+  call.onRenewal?.();
+  return { header: backend.header(header), ID: id, TTL: ttlToWire(ttlMs) };
 }

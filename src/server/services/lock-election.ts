@@ -199,7 +199,7 @@ const DEFAULT_TTL_MS = 60_000;
 /** As in etcd, a call that names no lease gets one that is never renewed. */
 async function grantDefaultLease(backend: Backend, call: Call): Promise<LeaseId> {
   const view = backend.authorizedView(call, []);
-  const grant = () => view.grantLease({ ttlMs: DEFAULT_TTL_MS }, { client: call.queueKey });
+  const grant = () => view.grantLease({ ttlMs: DEFAULT_TTL_MS });
   const add = () => backend.userLeases.add(call.identity.user, grant);
-  return (await backend.remoteCalls.run('lease of a lock', call, add)).id;
+  return (await backend.admission.cheap(call, add)).id;
 }

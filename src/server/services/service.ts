@@ -3,7 +3,6 @@
  * depend on the transport, which is gRPC or the JSON gateway.
  */
 import { invalidArgument } from '../../model/errors.ts';
-import type { ReadVersion } from '../../wire/grpc/response-cache.ts';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
 import type { Call } from '../call.ts';
@@ -13,8 +12,6 @@ export interface UnaryHandler {
   readonly method: Method;
   /** Returns the response without a promise if nothing has to be awaited. */
   run(request: never, call: Call): object | Promise<object>;
-  /** Lets responses be cached. Equal requests get equal responses while this version is unchanged. */
-  readonly cacheVersion?: ReadVersion | undefined;
 }
 
 /** For server streams, which have exactly one request, and bidirectional streams. */
@@ -45,9 +42,8 @@ export function unary<M extends Method>(
     request: RequestOf<M>,
     call: Call,
   ) => (ResponseOf<M> & object) | Promise<ResponseOf<M> & object>,
-  { cacheVersion }: Pick<UnaryHandler, 'cacheVersion'> = {},
 ): UnaryHandler {
-  return { kind: 'unary', method, run: run as UnaryHandler['run'], cacheVersion };
+  return { kind: 'unary', method, run: run as UnaryHandler['run'] };
 }
 
 export function stream<M extends Method>(

@@ -7,7 +7,6 @@
  *   - a progress response is sent when all watches of the stream have reached its revision
  */
 
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { abortable, endOf } from '../../base/abort.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
@@ -29,7 +28,7 @@ import type {
 } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
 import { rpcError, statusOf } from '../../wire/messages/status.ts';
-import { TimeSlicer } from '../../wire/net/limits/time-slicer.ts';
+import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
 import type { Backend, ServiceEngine } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -37,8 +36,6 @@ import { BatchEncoder, FramedOutlet, ObjectOutlet, type WatchOutlet } from '../w
 import { type Handler, stream } from './service.ts';
 
 const REFUSED_ID = -1;
-/** The number of watches that are closed in one turn of the event loop. */
-const CLOSED_AT_ONCE = 1_000;
 /** Estimated memory of a watch, without its keys. */
 const WATCH_BYTES = 2_560;
 /** Copies of a watch's keys in memory, here and in the engine. */
@@ -110,10 +107,10 @@ interface RunningWatch {
 /** The open streams of a server. */
 class WatchStreams {
   readonly open = new Set<WatchStream>();
-  readonly timeSlicer: TimeSlicer;
+  readonly #scheduler: Scheduler;
 
   constructor(backend: Backend) {
-    this.timeSlicer = new TimeSlicer(backend.options.clock);
+    this.#scheduler = backend.scheduler;
     backend.access.onChange(() => this.#recheck());
   }
 
@@ -125,7 +122,7 @@ class WatchStreams {
     function* steps(): Generator<void, void> {
       for (const one of streams) yield* one.recheck();
     }
-    await this.timeSlicer.run(steps(), { group: '', member: this }, () => false);
+    await this.#scheduler.run(steps(), { group: '', member: this }, () => false);
   }
 }
 
@@ -207,9 +204,10 @@ class WatchStream {
     const running = [...this.#running.values()];
     this.#running.clear();
     this.#room?.resolve();
-    for (const [i, { watch }] of running.entries()) {
+    const { scheduler } = this.#backend;
+    for (const { watch } of running) {
       await watch.close();
-      if ((i + 1) % CLOSED_AT_ONCE === 0) await nextTurn();
+      if (scheduler.isOverdue()) await scheduler.turn(this.#call.queueKey);
     }
   }
 
@@ -256,11 +254,11 @@ class WatchStream {
     view: ServiceEngine,
     range: WatchRange,
   ): Promise<{ watch: ListenableWatch; header: Header }> {
-    const { signal, queueKey: client } = this.#call;
-    return this.#backend.remoteCalls.run('start of a watch', this.#call, async () => {
+    const { signal, queueKey } = this.#call;
+    return this.#backend.admission.cheap(this.#call, async () => {
       this.#authorize(view, range);
       // Omit the signal, which would end all watches of the stream in one turn of the event loop. `close` ends them.
-      const watch = supportListener(view.watch(range, { client }));
+      const watch = supportListener(view.watch(range, { group: queueKey.group }));
       try {
         return { watch, header: await abortable(watch.created, signal) };
       } catch (error) {
@@ -376,7 +374,7 @@ class WatchStream {
     this.#isAsking = true;
     const isOver = (): boolean => this.#closed;
     const { queueKey } = this.#call;
-    await this.#streams.timeSlicer.run(
+    await this.#backend.scheduler.run(
       this.#askAllForProgress(),
       queueKey,
       isOver,
@@ -418,7 +416,7 @@ class WatchStream {
     // the revision of a stream-wide response, and would get the newer events again.
     const steps = this.#sendProgressOfEach(revision, era);
     const isOver = (): boolean => this.#closed;
-    void this.#streams.timeSlicer.run(steps, this.#call.queueKey, isOver, endOf(this.#call));
+    void this.#backend.scheduler.run(steps, this.#call.queueKey, isOver, endOf(this.#call));
   }
 
   *#sendProgressOfEach(reached: Revision, era: number): Generator<void, void> {

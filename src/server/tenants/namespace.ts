@@ -5,10 +5,10 @@
  * end, are clipped to the namespace. Revisions are those of the history that all namespaces share.
  */
 import { type Bytes, concatBytes, escapedLength, startsWith } from '../../base/bytes.ts';
-import type { CallOptions, Engine, LeaseKeys, TxnOptions } from '../../engine/contract.ts';
+import type { CallOptions, Engine, LeaseKeys } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../../model/lease.ts';
-import { isSingle, type KeyRange, prefixEnd } from '../../model/range.ts';
+import { type KeyRange, prefixEnd } from '../../model/range.ts';
 import type {
   Compare,
   KeyValue,
@@ -249,7 +249,7 @@ export function namespaced(
       try {
         const own = optionsOf(request, call);
         const kept = keepPermanentKeys(request);
-        const stored = countedTxn(engine, writes, namespace.txn(kept), own);
+        const stored = writes.add(engine.txn(namespace.txn(kept), own));
         const result = namespace.txnResult(stored);
         return kept === request ? result : result.then((answer) => joinDeletes(request, answer));
       } catch (error) {
@@ -270,7 +270,6 @@ export function namespaced(
           const result = synchronous.range(namespace.storedRange(request));
           return result && namespace.rangeResult(result);
         },
-        dataVersion: () => synchronous.dataVersion(),
         keepAlive: (id) => synchronous.keepAlive(id),
       },
     }),
@@ -278,44 +277,6 @@ export function namespaced(
     [Symbol.asyncDispose]: () => engine.close(),
     ...(operator && { operator }),
   };
-}
-
-/**
- * Runs a transaction and counts it in `writes`. An embedded engine detects large reads itself. With a remote engine the
- * size is known only from the response, so every transaction that may be a large read waits for its turn.
- */
-function countedTxn(
-  engine: Engine,
-  writes: WritesInProgress,
-  request: TxnRequest,
-  call?: TxnOptions,
-): Promise<TxnResult> {
-  if (!call?.scheduleRead) return writes.add(engine.txn(request, call));
-  const mustWait = !engine.synchronous && mayBeLargeRead(request);
-  return writes.addScheduled(call.scheduleRead, (scheduleRead) => {
-    if (!mustWait) return engine.txn(request, { ...call, scheduleRead });
-    return scheduleRead(async () => {
-      // Authorize immediately before sending, because a remote engine ignores `authorize`.
-      call.authorize?.();
-      return engine.txn(request, call);
-    });
-  });
-}
-
-/** A range whose `limit` is at most this counts as short. */
-const LONG_RANGE_KEYS = 2_048;
-/** A transaction with more ranges may be a large read even if each has one key, because a value can have a megabyte. */
-const SHORT_RANGES_MAX = 16;
-
-function mayBeLargeRead(request: TxnRequest): boolean {
-  let ranges = 0;
-  return someOperation(request, (operation) => {
-    if (operation.type !== 'range' || operation.countOnly) return false;
-    if (++ranges > SHORT_RANGES_MAX) return true;
-    if (isSingle(operation)) return false;
-    const { limit = 0 } = operation;
-    return limit === 0 || limit > LONG_RANGE_KEYS;
-  });
 }
 
 async function leaseInfo(

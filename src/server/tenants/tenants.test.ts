@@ -1,4 +1,4 @@
-import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -34,25 +34,6 @@ const everything = { key: utf8('\0'), end: utf8('\0') };
 const IS_FALSE = { key: utf8('x'), target: 'version', result: '=', value: 99 } as const;
 const keys = async (on: Engine): Promise<string[]> =>
   (await on.range(everything)).kvs.map(({ key }) => text(key));
-
-test('a tenant pays for the events that its watches get, and not for idle watches', async () => {
-  const all = tenants();
-  const [a, b] = [all.view('a'), all.view('b')];
-  await put(b, 'x');
-  const watches = Array.from({ length: 1_000 }, () => a.watch({ key: utf8('watched') }));
-  await Promise.all(watches.map(({ created }) => created));
-  clock.advance(2_000);
-  const isAnsweredAtOnce = async (key: string): Promise<boolean> => {
-    const answered = put(a, key).then(() => true);
-    const isAtOnce = await Promise.race([answered, pause(100, false)]);
-    if (!isAtOnce) clock.advance(3_000);
-    return (await answered) && isAtOnce;
-  };
-  for (let i = 0; i < 10; i++) expect(await isAnsweredAtOnce('other')).toBe(true);
-  await put(a, 'watched');
-  await Promise.all(watches.map((watch) => watch[Symbol.asyncIterator]().next()));
-  expect(await isAnsweredAtOnce('other')).toBe(false);
-});
 
 describe('keys', () => {
   test('of one tenant are invisible to another one and to users without a tenant', async () => {
@@ -416,132 +397,6 @@ describe('limits', () => {
       await expect(a.grantLease({ ttlMs: 60_000 })).rejects.toMatchObject(exhausted);
       clock.advance(1_000);
     }
-  });
-
-  test('refuse only writes beyond the allowed number at once', async () => {
-    const a = tenants({ writesInFlight: 2 }).view('a');
-    const ended = await Promise.allSettled(['x', 'y', 'z'].map((key) => put(a, key)));
-    expect(ended.map(({ status }) => status)).toEqual(['fulfilled', 'fulfilled', 'rejected']);
-    await put(a, 'z');
-  });
-});
-
-describe('the fair queue', () => {
-  const LARGE = 'x'.repeat(100_000);
-  /** Sends 50 large writes while another tenant is active. Returns the writes that finish before the next round. */
-  async function floodBeside(limits: TenantLimits): Promise<{ all: Tenants; answered: string[] }> {
-    const all = tenants(limits);
-    const [noisy, quiet] = [all.view('noisy'), all.view('quiet')];
-    const answered: string[] = [];
-    await put(quiet, 'here');
-    for (let at = 0; at < 50; at++) {
-      const key = `k${at}`;
-      put(noisy, key, LARGE).then(
-        () => answered.push(key),
-        () => {},
-      );
-    }
-    await nextTurn();
-    return { all, answered };
-  }
-
-  test('delays a tenant with many requests, not the others, and loses no request', async () => {
-    const { all, answered } = await floodBeside({});
-    expect(answered.length).toBeLessThan(10);
-    const before = answered.length;
-    const quiet = all.view('quiet');
-    const { id } = await quiet.grantLease({ ttlMs: 60_000 });
-    await quiet.keepAlive(id);
-    await put(quiet, 'mine', '', id);
-    expect(await keys(quiet)).toEqual(['here', 'mine']);
-    expect(answered).toHaveLength(before);
-    for (let round = 0; round < 150; round++) {
-      clock.advance(50);
-      await nextTurn();
-    }
-    expect(answered).toHaveLength(50);
-    await all.close();
-  });
-
-  test('delays ranges and grants like writes, but not renewals', async () => {
-    const all = tenants();
-    const [noisy, quiet] = [all.view('noisy'), all.view('quiet')];
-    const { id } = await noisy.grantLease({ ttlMs: 60_000 });
-    await put(quiet, 'here');
-    for (let at = 0; at < 50; at++) put(noisy, `k${at}`, LARGE).catch(() => {});
-    const done: string[] = [];
-    const note = (what: string) => () => done.push(what);
-    const ended = (): void => {};
-    noisy.range(everything).then(note('range'), ended);
-    noisy.grantLease({ ttlMs: 60_000 }).then(note('lease'), ended);
-    await noisy.keepAlive(id);
-    await nextTurn();
-    expect(done).toEqual([]);
-    await all.close();
-  });
-
-  test('pauses a tenant after a write that blocked the event loop, also if it was refused', async () => {
-    let evaluationMs = 0;
-    class Slow extends EngineWrapper {
-      override txn(request: TxnRequest, options: TxnOptions = {}): ReturnType<Engine['txn']> {
-        options.onEvaluated?.(evaluationMs);
-        return super.txn(request);
-      }
-    }
-    const all = new Tenants(new Slow(engine), clock);
-    const [noisy, quiet] = [all.view('noisy'), all.view('quiet')];
-    await put(quiet, 'here');
-    const missing = { type: 'put', key: utf8('missing'), ignoreValue: true } as const;
-    evaluationMs = 50;
-    const refused = noisy.txn({ success: [missing] });
-    await expect(refused).rejects.toMatchObject({ code: 'key-not-found' });
-    evaluationMs = 0;
-    let isWritten = false;
-    void put(noisy, 'x').then(() => {
-      isWritten = true;
-    });
-    await put(quiet, 'mine');
-    await nextTurn();
-    expect(isWritten).toBe(false);
-    for (let round = 0; round < 150 && !isWritten; round++) {
-      clock.advance(50);
-      await nextTurn();
-    }
-    expect(isWritten).toBe(true);
-    await all.close();
-  });
-
-  test('lets a write be authorized again after its wait, also before an engine that does not ask', async () => {
-    class Remote extends EngineWrapper {
-      override txn(request: TxnRequest): ReturnType<Engine['txn']> {
-        return super.txn(request);
-      }
-    }
-    const all = new Tenants(new Remote(engine), clock);
-    const [noisy, quiet] = [all.view('noisy'), all.view('quiet')];
-    await put(quiet, 'here');
-    for (let at = 0; at < 10; at++) put(noisy, 'k', LARGE).catch(() => {});
-    let isAllowed = true;
-    const authorize = (): void => {
-      if (!isAllowed) throw new HoldfastError('permission-denied', 'no longer');
-    };
-    const late = noisy.txn({ success: [{ type: 'put', key: utf8('late') }] }, { authorize });
-    const refused = expect(late).rejects.toMatchObject({ code: 'permission-denied' });
-    await nextTurn();
-    isAllowed = false;
-    for (let round = 0; round < 50; round++) {
-      clock.advance(50);
-      await nextTurn();
-    }
-    await refused;
-    expect(await keys(noisy)).toEqual(['k']);
-    await all.close();
-  });
-
-  test('can be turned off', async () => {
-    const { all, answered } = await floodBeside({ fairQueue: false });
-    expect(answered).toHaveLength(50);
-    await all.close();
   });
 });
 

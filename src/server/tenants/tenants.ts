@@ -10,19 +10,11 @@
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
-import type { CallOptions, Engine, TxnOptions } from '../../engine/contract.ts';
+import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
-import type {
-  Header,
-  LeaseId,
-  RangeResult,
-  TxnRequest,
-  TxnResult,
-} from '../../model/transaction.ts';
-import { flattenTxn, mayWrite } from '../../model/txn-contents.ts';
-import { unlessAborted } from '../unless-aborted.ts';
-import { FairQueue, type TenantQueue } from './fair-queue.ts';
+import type { Header, LeaseId, TxnRequest } from '../../model/transaction.ts';
+import { flattenTxn } from '../../model/txn-contents.ts';
 import { type LeaseCheck, namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
 import { Quotas, type TenantLimits } from './quotas.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
@@ -34,25 +26,16 @@ export class Tenants {
   readonly #clock: Clock;
   readonly #limits: TenantLimits;
   readonly #public: Engine;
-  readonly #fairQueue: FairQueue;
-  /** Records the activity of users without a tenant. Their requests never wait in it. */
-  readonly #publicQueue: TenantQueue;
   readonly #views = new Map<string, TenantParts>();
 
   constructor(engine: Engine, clock: Clock, limits: TenantLimits = {}) {
     this.#engine = engine;
     this.#clock = clock;
     this.#limits = limits;
-    this.#fairQueue = new FairQueue(clock);
-    this.#publicQueue = this.#fairQueue.addTenant();
-    const markActive = (): void => {
-      if (this.#views.size > 0) this.#fairQueue.markActive(this.#publicQueue);
-    };
-    this.#public = publicView(namespaced(engine, new PublicNamespace(), this.writes), markActive);
+    this.#public = namespaced(engine, new PublicNamespace(), this.writes);
   }
 
   async close(): Promise<void> {
-    this.#fairQueue.close();
     for (const { quotas } of this.#views.values()) await quotas.close();
   }
 
@@ -60,32 +43,20 @@ export class Tenants {
     return tenant === undefined ? this.#public : this.#partsOf(tenant).view;
   }
 
-  /**
-   * A view of a tenant's keys without its limits. For estimates, and for reads that have already waited for their turn.
-   */
+  /** A view of a tenant's keys without its limits. */
   withoutQuotas(tenant: string): Engine {
     return this.#partsOf(tenant).own;
-  }
-
-  /** Runs a read when it is the tenant's turn. */
-  range(
-    tenant: string,
-    read: () => RangeResult | Promise<RangeResult>,
-    signal: AbortSignal,
-  ): Promise<RangeResult> {
-    return this.#partsOf(tenant).quotas.range(async () => read(), signal);
   }
 
   #partsOf(tenant: string): TenantParts {
     const known = this.#views.get(tenant);
     if (known) return known;
     const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
-    const [engine, queue] = [this.#engine, this.#fairQueue.addTenant()];
-    const quotas = new Quotas({ engine, keys, leases, clock: this.#clock, queue }, this.#limits);
+    const engine = this.#engine;
+    const quotas = new Quotas({ engine, keys, leases, clock: this.#clock }, this.#limits);
     const ownLeases = new TenantLeases(engine, leases);
     const own = namespaced(engine, new TenantNamespace(keys), this.writes, ownLeases);
-    const markActive = (): void => this.#fairQueue.markActive(queue);
-    const view = tenantView({ own, leases: ownLeases, quotas, markActive });
+    const view = tenantView({ own, leases: ownLeases, quotas });
     const parts = { own, view, quotas };
     this.#views.set(tenant, parts);
     return parts;
@@ -103,56 +74,31 @@ function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {
   return concatBytes(Uint8Array.of(0), utf8(`t/${encodeURIComponent(tenant)}/${section}/`));
 }
 
-/**
- * The keys of users without a tenant. Each request marks them as active. Obtaining the view does not, because callers
- * that are then refused obtain it, too.
- */
-function publicView(own: Engine, markActive: () => void): Engine {
-  const marking =
-    <Args extends unknown[], Result>(run: (...args: Args) => Result) =>
-    (...args: Args): Result => {
-      markActive();
-      return run(...args);
-    };
-  const { range, txn, grantLease, keepAlive, synchronous } = own;
-  return {
-    ...own,
-    range: marking(range),
-    txn: marking(txn),
-    grantLease: marking(grantLease),
-    keepAlive: marking(keepAlive),
-    ...(synchronous && {
-      synchronous: {
-        ...synchronous,
-        range: marking(synchronous.range),
-        keepAlive: marking(synchronous.keepAlive),
-      },
-    }),
-  };
-}
-
 interface ViewOptions {
   readonly own: Engine;
   readonly leases: TenantLeases;
   readonly quotas: Quotas;
-  /** Records that the tenant is active. */
-  readonly markActive: () => void;
 }
 
-function tenantView({ own, leases, quotas, markActive }: ViewOptions): Engine {
-  const { operator: _operator, synchronous: _synchronous, ...view } = own;
+function tenantView({ own, leases, quotas }: ViewOptions): Engine {
+  const { operator: _operator, synchronous, ...view } = own;
   return {
     ...view,
-    range: (request, call) => quotas.range(() => own.range(request, call), call?.signal),
+    range: (request, call) => quotas.request(() => own.range(request, call)),
+    ...(synchronous && {
+      synchronous: {
+        range: (request) => quotas.rangeSync(() => synchronous.range(request)),
+        // Only `keepAlive` below checks that the lease is the tenant's.
+        keepAlive: () => undefined,
+      },
+    }),
     txn: async (request, call = {}) => {
       for (const lease of leasesOf(request)) await leases.require(lease, call);
-      const begin = (metering: TxnOptions): Promise<TxnResult> => {
-        const options = call.signal && mayWrite(request) ? unlessAborted(call.signal, call) : call;
+      return quotas.txn(request, () => {
         // Its permission may have been revoked while it waited.
-        options.authorize?.();
-        return own.txn(request, { ...options, ...metering });
-      };
-      return quotas.txn(request, begin, call.signal);
+        call.authorize?.();
+        return own.txn(request, call);
+      });
     },
     watch: (request, call) => quotas.watch(() => own.watch(request, call)),
     grantLease: (request, call = {}) =>
@@ -162,7 +108,6 @@ function tenantView({ own, leases, quotas, markActive }: ViewOptions): Engine {
         return { ...grant, header: await leases.add(grant.id, call) };
       }),
     keepAlive: async (id, call) => {
-      markActive();
       await leases.require(id, call);
       return own.keepAlive(id, call);
     },

@@ -25,16 +25,3 @@ test('also for those that were authorized before an earlier change', async () =>
   first.resolve();
   expect(await isPending(settled)).toBe(false);
 });
-
-test('also if another write was cancelled while it waited for its turn', async () => {
-  const writes = new WritesInProgress();
-  const running = deferred<void>();
-  void writes.add(running.promise);
-  const cancel = (): Promise<never> => Promise.reject(new Error('cancelled'));
-  const waiting = writes.addScheduled(cancel, (scheduleRead) => scheduleRead(async () => {}));
-  await expect(waiting).rejects.toThrow('cancelled');
-  const settled = writes.settled();
-  expect(await isPending(settled)).toBe(true);
-  running.resolve();
-  expect(await isPending(settled)).toBe(false);
-});

@@ -5,15 +5,17 @@
  * socket is blocked, output stays in the connection. When too much of it accumulates, the driver
  * also stops reading, so that the peer cannot request more than it reads.
  *
- * A server's connections process their input in turns; see `InputScheduler`.
+ * A server's connections process their input in turns; see `Scheduler`.
  */
 import type { Socket } from 'node:net';
 import type { Clock } from '../../base/clock.ts';
 import type { Connection } from '../http2/connection.ts';
 import { INTERNAL_ERROR } from '../http2/errors.ts';
-import type { InputScheduler, ProcessPart } from './limits/input-scheduler.ts';
-import { FULL_READ_BYTES, readInto } from './read-into.ts';
+import { inputKeyOf } from './limits/client-group.ts';
+import type { Scheduler } from './limits/scheduler.ts';
 
+/** The size of a full read, after which the socket probably has more. */
+export const FULL_READ_BYTES = 65_536;
 /** More unsent output than this stops reading while the socket is blocked. */
 const PAUSE_READING_BYTES = 1_048_576;
 const FULL_READS_MAX = 2;
@@ -47,23 +49,15 @@ export class SocketDriver {
   readonly #input: Uint8Array[] = [];
   inputBytes = 0;
   receivedAtMs: number;
-  /** Until when the present part of the input may be processed. */
-  #partEndMs = 0;
-
-  /** Whether the present part of the input has used up its time. */
-  readonly isOverdue = (): boolean => this.#clock.now() >= this.#partEndMs;
+  readonly #scheduler: Scheduler | undefined;
 
   /** Returns whether more input waits. */
-  readonly #processPart = (ms: number): boolean => {
-    this.#partEndMs = this.#clock.now() + ms;
-    do {
-      this.#processPiece();
-      if (this.#input.length > 0) continue;
-      if (this.socket.readableEnded) this.end();
-      else this.#resume();
-      return false;
-    } while (!this.isOverdue());
-    return true;
+  readonly #processNext = (): boolean => {
+    this.#processPiece();
+    if (this.#input.length > 0) return true;
+    if (this.socket.readableEnded) this.end();
+    else this.#resume();
+    return false;
   };
 
   readonly #flushLater = (): void => {
@@ -78,23 +72,21 @@ export class SocketDriver {
     connection: Connection,
     clock: Clock,
     events: SocketDriverEvents,
-    scheduler?: InputScheduler,
+    scheduler?: Scheduler,
   ) {
     this.socket = socket;
     this.connection = connection;
     this.#clock = clock;
     this.#events = events;
     this.receivedAtMs = clock.now();
-    const schedule = scheduler?.inputOf(socket);
-    const read = (chunk: Uint8Array): void => {
+    this.#scheduler = scheduler;
+    socket.on('data', ({ buffer, byteOffset, length }: Buffer) => {
+      // The `slice` of a Buffer does not copy, so a short request could keep a whole read in memory.
+      const chunk = new Uint8Array(buffer, byteOffset, length);
       this.receivedAtMs = clock.now();
-      if (schedule) this.#enqueue(chunk, schedule);
+      if (scheduler) this.#enqueue(chunk, scheduler);
       else this.#process(chunk);
-    };
-    // 'data' delivers bytes that the socket has buffered already, and all bytes where `readInto` is
-    // not available.
-    socket.on('data', read);
-    readInto(socket, read);
+    });
     socket.on('drain', () => this.#onDrain());
     socket.on('end', () => {
       if (this.#input.length === 0) this.end();
@@ -123,9 +115,9 @@ export class SocketDriver {
     process.nextTick(this.#flushLater);
   }
 
-  #enqueue(chunk: Uint8Array, schedule: (processPart: ProcessPart) => void): void {
+  #enqueue(chunk: Uint8Array, scheduler: Scheduler): void {
     this.inputBytes += chunk.length;
-    if (this.#input.push(chunk) === 1) schedule(this.#processPart);
+    if (this.#input.push(chunk) === 1) scheduler.add(inputKeyOf(this.socket), this.#processNext);
     if (this.#input.length >= FULL_READS_MAX) this.socket.pause();
     // Lets the session count the queued input in the memory budget.
     if (chunk.length >= FULL_READ_BYTES) this.#events.onTurn();
@@ -137,7 +129,7 @@ export class SocketDriver {
     if (piece.length === chunk.length) this.#input.shift();
     else this.#input[0] = chunk.subarray(PIECE_BYTES);
     this.inputBytes -= piece.length;
-    const taken = this.#process(piece, this.isOverdue);
+    const taken = this.#process(piece);
     if (taken === piece.length) return;
     if (piece.length === chunk.length) this.#input.unshift(chunk.subarray(taken));
     else this.#input[0] = chunk.subarray(taken);
@@ -145,14 +137,14 @@ export class SocketDriver {
   }
 
   /** Returns the number of bytes that it has processed. */
-  #process(chunk: Uint8Array, isOverdue?: () => boolean): number {
+  #process(chunk: Uint8Array): number {
     let taken = chunk.length;
     if (this.#ended) this.#countIgnored(chunk.length);
     const wasScheduled = this.#flushScheduled;
     // A flush follows below, so keep handlers from scheduling another.
     this.#flushScheduled = true;
     try {
-      taken = this.connection.receive(chunk, this.receivedAtMs, isOverdue);
+      taken = this.connection.receive(chunk, this.receivedAtMs, this.#scheduler?.isOverdue);
     } catch (error) {
       this.#handlerThrew(error);
     }

@@ -13,7 +13,6 @@ import { CANCEL } from '../http2/errors.ts';
 import { DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST_STREAM } from '../http2/frame.ts';
 import { encodeFramed } from '../messages/codec.ts';
 import { KVService } from '../messages/methods.ts';
-import { ClientMemoryBudget } from './limits/client-memory-budget.ts';
 import { GrpcServer } from './server/grpc-server.ts';
 import { listen, type ServerOptions } from './server/server.ts';
 
@@ -71,20 +70,6 @@ test('a call that is reset while its answer waits for flow control is collected'
   const socket = await openCalls(grpc);
   sendOnAll(socket, DATA, END_STREAM, REQUEST);
   await eventually(() => calls.length === STREAMS.length, 'all answers');
-  await expectCollectedAfterReset(socket, calls);
-});
-
-test('a call that is reset while its request waits for credit is collected', async () => {
-  const calls: WeakRef<object>[] = [];
-  const grpc = new GrpcServer({ onCallEnd: (call) => calls.push(new WeakRef(call)) });
-  grpc.unary(KVService.Range, () => ({}));
-  const clock = new ManualClock();
-  // The open streams put this budget under pressure, and its pause after the first turn never ends.
-  const socket = await openCalls(grpc, {
-    budget: new ClientMemoryBudget(2 ** 20, clock),
-  });
-  for (const at of [0, 1]) sendOnAll(socket, DATA, 0, REQUEST.subarray(at, at + 1));
-  await eventually(() => clock.pending > 0, 'the pause');
   await expectCollectedAfterReset(socket, calls);
 });
 

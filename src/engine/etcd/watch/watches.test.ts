@@ -108,7 +108,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('the watches of one group do not delay those of another', async () => {
     const engine = await behindProxy();
     const watch = (group: string, key: string): Watch =>
-      engine.watch({ key: utf8(key) }, { client: { group, member: {} } });
+      engine.watch({ key: utf8(key) }, { group });
     const many = Array.from({ length: 500 }, () => watch('busy', 'large'));
     const other = watch('other', 'small');
     await Promise.all([...many, other].map(({ created }) => created));

@@ -6,7 +6,7 @@ const socketFrom = (remoteAddress: string): Socket => ({ remoteAddress }) as Soc
 
 test('a connection belongs to its network, and after a login to its first user', () => {
   const socket = socketFrom('2001:db8:1:2::9');
-  expect(groupOf(socket)).toEqual({ name: '2001:db8:1:2', site: '2001:db8:1', isAnonymous: true });
+  expect(groupOf(socket)).toEqual({ name: '2001:db8:1:2', isAnonymous: true });
   setUser(socket, 'first');
   setUser(socket, 'second');
   expect(groupOf(socket)).toEqual({ name: 'user first', isAnonymous: false });

@@ -11,37 +11,61 @@ import { networkOf, siteOf } from './network.ts';
 export interface ClientGroup {
   readonly name: string;
   readonly isAnonymous: boolean;
-  /** Set only for anonymous groups; see `siteOf`. */
-  readonly site?: string;
 }
 
-const GROUPS = new WeakMap<Socket, ClientGroup>();
+/** A connection's group, and its places in the queues in which groups take turns. */
+interface Membership {
+  readonly group: ClientGroup;
+  readonly queueKey: QueueKey;
+  inputKey: QueueKey;
+}
 
-export function groupOf(socket: Socket): ClientGroup {
+const MEMBERSHIPS = new WeakMap<Socket, Membership>();
+/** Divisions take turns, however many groups each has. Clients without a login are a third division. */
+const USERS = ['users'];
+const RENEWALS = ['renewals'];
+
+function membershipOf(socket: Socket): Membership {
   const raw = rawSocket(socket);
-  const known = GROUPS.get(raw);
+  const known = MEMBERSHIPS.get(raw);
   if (known) return known;
   const address = raw.remoteAddress ?? '';
-  const group = { name: networkOf(address), isAnonymous: true, site: siteOf(address) };
-  GROUPS.set(raw, group);
-  return group;
+  // Sites take turns, because one client may have thousands of networks.
+  return join(raw, { name: networkOf(address), isAnonymous: true }, ['anonymous', siteOf(address)]);
+}
+
+function join(raw: Socket, group: ClientGroup, divisions: readonly string[]): Membership {
+  const newKey = (): QueueKey => ({ divisions, group: group.name, member: {} });
+  const membership = { group, queueKey: newKey(), inputKey: newKey() };
+  MEMBERSHIPS.set(raw, membership);
+  return membership;
+}
+
+export function groupOf(socket: Socket): ClientGroup {
+  return membershipOf(socket).group;
+}
+
+/** The place in queues for the calls of a connection. */
+export function queueKeyOf(socket: Socket): QueueKey {
+  return membershipOf(socket).queueKey;
+}
+
+/** The place in the scheduler for the input of a connection. Input may contain renewals, so it does not wait for calls. */
+export function inputKeyOf(socket: Socket): QueueKey {
+  return membershipOf(socket).inputKey;
 }
 
 /** Only the first user of a connection is recorded, although a proxy may send the requests of several users on it. */
 export function setUser(socket: Socket, user: string): void {
   if (!groupOf(socket).isAnonymous) return;
-  GROUPS.set(rawSocket(socket), { name: `user ${user}`, isAnonymous: false });
+  join(rawSocket(socket), { name: `user ${user}`, isAnonymous: false }, USERS);
 }
 
-/**
- * The key for fair queues, which alternate between users and anonymous clients. Anonymous clients are served
- * round-robin by site, because one client may have thousands of networks.
- */
-export function queueKeyIn(
-  { name, isAnonymous, site = name }: ClientGroup,
-  member: object,
-): QueueKey {
-  return { divisions: isAnonymous ? ['anonymous', site] : ['users'], group: name, member };
+/** Lets the input of a connection that has renewed a lease pass the connections that renew none. */
+export function setRenewing(socket: Socket): void {
+  const membership = membershipOf(socket);
+  if (membership.inputKey.divisions === RENEWALS) return;
+  membership.inputKey = { divisions: RENEWALS, group: membership.group.name, member: {} };
 }
 
 /** The TCP socket below a TLS socket: the key of a connection before and after its handshake. */

@@ -3,27 +3,13 @@
  * connections together exceed it, one connection is closed: the largest of the group that holds the most (see
  * `ClientGroup`). Groups without a login are chosen first. So a client that fills the memory loses its own requests,
  * and never those of others, however many connections it uses.
- *
- * A client could also fill and free memory at the speed of the network, which would use up a processor. So the later
- * parts of long requests are read at a limited rate, round-robin across groups.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Ending } from '../../../base/abort.ts';
-import { type Clock, sleep } from '../../../base/clock.ts';
-import { RoundRobin } from '../../../base/collections/round-robin.ts';
-import { systemClock } from '../../../base/node/system.ts';
-import { type ClientGroup, queueKeyIn } from './client-group.ts';
+import type { ClientGroup } from './client-group.ts';
 
 export interface CountedConnection {
   readonly group: ClientGroup;
   /** The memory that the server holds for this connection now. */
   readonly heldBytes: number;
-  /**
-   * The part of `heldBytes` that is held for long, such as watches. It does not slow down reading.
-   */
-  readonly lastingBytes?: number;
-  /** The part of `heldBytes` for answers that the client has not read. */
-  readonly answerBytes?: number;
   /** Closes the connection immediately. */
   evict(): void;
 }
@@ -42,75 +28,29 @@ const CONNECTION_SHARE = 0.75;
 const LASTING_SHARE = 0.5;
 /** Smaller changes are ignored, to keep short requests cheap. */
 const CHANGE_BYTES_MIN = 16_384;
-/** A connection that holds more than this reads long requests in turn with the others. */
-const READ_AT_ONCE_BYTES = 16_384;
-/** While more than this share of the budget is in use, reading is slowed down … */
-const PRESSURE_SHARE = 0.0625;
-/** … so that filling the whole budget takes at least this time. */
-const FILL_MS = 16_000;
-/** Shorter pauses are postponed until their sum reaches this length. */
-const PAUSE_MS_MIN = 0.5;
 
 /** The group and the memory of a connection at its last update. */
-type Noted = Required<Omit<CountedConnection, 'evict'>>;
+type Noted = Omit<CountedConnection, 'evict'>;
 
 interface GroupTotal {
   heldBytes: number;
-  answerBytes: number;
   readonly isAnonymous: boolean;
   readonly connections: Set<CountedConnection>;
 }
 
-/**
- * Continues to read, or lets the client send more. Returns the number of bytes that this allows.
- */
-type ReadOn = () => number;
-
 export class ClientMemoryBudget {
   readonly bytesMax: number;
-  readonly #clock: Clock;
   #total = 0;
-  #lasting = 0;
-  /** Unread answers of users, and of clients without a login. */
-  readonly #unread = { users: 0, anonymous: 0 };
   readonly #noted = new Map<CountedConnection, Noted>();
   readonly #groups = new Map<string, GroupTotal>();
-  readonly #turns = new RoundRobin<ReadOn>();
-  #isReading = false;
-  /** The pause that is owed for the bytes read since the last pause. */
-  #owedMs = 0;
 
-  constructor(bytesMax: number = DEFAULT_BYTES, clock: Clock = systemClock) {
+  constructor(bytesMax: number = DEFAULT_BYTES) {
     this.bytesMax = bytesMax;
-    this.#clock = clock;
-  }
-
-  /** What one connection may hold. */
-  get connectionBytesMax(): number {
-    return this.bytesMax * CONNECTION_SHARE;
   }
 
   /** The sum over all connections. */
   get heldBytes(): number {
     return this.#total;
-  }
-
-  /**
-   * Clients hold much memory for requests and answers, so requests should be read more slowly.
-   */
-  get isUnderPressure(): boolean {
-    return this.#total - this.#lasting >= this.bytesMax * PRESSURE_SHARE;
-  }
-
-  /** Clients leave many answers unread, so long answers should be produced more slowly. */
-  hasManyUnread({ ofUsersOnly }: { readonly ofUsersOnly: boolean }): boolean {
-    const { users, anonymous } = this.#unread;
-    return users + (ofUsersOnly ? 0 : anonymous) >= this.bytesMax * PRESSURE_SHARE;
-  }
-
-  /** The memory for answers to the connections of one group. */
-  answerBytesOf(group: string): number {
-    return this.#groups.get(group)?.answerBytes ?? 0;
   }
 
   /** How much an answer of `bytes` counts against the budget. */
@@ -120,11 +60,11 @@ export class ClientMemoryBudget {
 
   /** Whether a connection may hold `bytes` more. */
   hasRoom(connection: CountedConnection, bytes: number): boolean {
-    return connection.heldBytes + bytes <= this.connectionBytesMax;
+    return connection.heldBytes + bytes <= this.bytesMax * CONNECTION_SHARE;
   }
 
-  /** Whether a connection's watches are within their limit. */
-  allowsLasting({ lastingBytes = 0 }: CountedConnection): boolean {
+  /** Whether a connection may hold this much until its calls end, as for watches. */
+  allowsLasting(lastingBytes: number): boolean {
     return lastingBytes <= this.bytesMax * LASTING_SHARE;
   }
 
@@ -135,99 +75,37 @@ export class ClientMemoryBudget {
     const isNoticed = Math.abs(heldBytes - (before?.heldBytes ?? 0)) >= CHANGE_BYTES_MIN;
     const hasLoggedIn = before !== undefined && before.group !== connection.group;
     if (!isNoticed && !hasLoggedIn) return;
-    this.#subtract(connection);
+    this.forget(connection);
     if (heldBytes >= CHANGE_BYTES_MIN) this.#add(connection);
     while (this.#total > this.bytesMax) this.#evictOne();
   }
 
   #add(connection: CountedConnection): void {
-    const { group, heldBytes, lastingBytes = 0, answerBytes = 0 } = connection;
+    const { group, heldBytes } = connection;
     const { name, isAnonymous } = group;
-    this.#noted.set(connection, { group, heldBytes, lastingBytes, answerBytes });
+    this.#noted.set(connection, { group, heldBytes });
     this.#total += heldBytes;
-    this.#lasting += lastingBytes;
-    this.#unread[isAnonymous ? 'anonymous' : 'users'] += answerBytes;
     const total = this.#groups.get(name) ?? {
       heldBytes: 0,
-      answerBytes: 0,
       isAnonymous,
       connections: new Set(),
     };
     total.heldBytes += heldBytes;
-    total.answerBytes += answerBytes;
     total.connections.add(connection);
     this.#groups.set(name, total);
   }
 
-  #subtract(connection: CountedConnection): void {
+  /** Call this when the connection is closed. */
+  forget(connection: CountedConnection): void {
     const noted = this.#noted.get(connection);
     if (!noted) return;
     this.#noted.delete(connection);
     this.#total -= noted.heldBytes;
-    this.#lasting -= noted.lastingBytes;
-    const { name, isAnonymous } = noted.group;
-    this.#unread[isAnonymous ? 'anonymous' : 'users'] -= noted.answerBytes;
+    const { name } = noted.group;
     const total = this.#groups.get(name)!;
     total.heldBytes -= noted.heldBytes;
-    total.answerBytes -= noted.answerBytes;
     total.connections.delete(connection);
     if (total.connections.size === 0) this.#groups.delete(name);
-  }
-
-  /** Whether the connection must use `queueForCredit` to read more of its requests. */
-  readsInTurns(connection: CountedConnection): boolean {
-    return connection.heldBytes - (connection.lastingBytes ?? 0) > READ_AT_ONCE_BYTES;
-  }
-
-  /**
-   * Calls `readOn` when it is the connection's turn, or when the connection is closed. A call that ends earlier must
-   * leave the queue with the returned function. Otherwise the queue would retain memory that is no longer counted.
-   */
-  queueForCredit(connection: CountedConnection, readOn: ReadOn): () => void {
-    const entry = this.#turns.add(queueKeyIn(connection.group, connection), readOn);
-    if (!this.#isReading) void this.#read();
-    return () => this.#turns.drop(entry);
-  }
-
-  /**
-   * Resolves when the connection may read its next part, or when `call` ends. `bytes` is the size of the part before.
-   */
-  waitForTurn(connection: CountedConnection, bytes: number, call?: Ending): Promise<void> {
-    if (!this.readsInTurns(connection)) return Promise.resolve();
-    return new Promise((resolve) => {
-      const cancel = this.queueForCredit(connection, () => {
-        removeListener?.();
-        resolve();
-        return bytes;
-      });
-      const removeListener = call?.onEnd(() => {
-        cancel();
-        resolve();
-      });
-    });
-  }
-
-  /** Call this when the connection is closed. */
-  forget(connection: CountedConnection): void {
-    this.#subtract(connection);
-    for (const readOn of this.#turns.remove(connection)) readOn();
-  }
-
-  async #read(): Promise<void> {
-    this.#isReading = true;
-    await nextTurn();
-    for (let readOn = this.#turns.next(); readOn; readOn = this.#turns.next()) {
-      await this.#pauseAfterRead(readOn());
-    }
-    this.#isReading = false;
-  }
-
-  async #pauseAfterRead(bytes: number): Promise<void> {
-    this.#owedMs = this.isUnderPressure ? this.#owedMs + (bytes / this.bytesMax) * FILL_MS : 0;
-    // A timer takes at least a millisecond, so a pause after each single byte would delay all other clients.
-    if (this.#owedMs < PAUSE_MS_MIN) return await nextTurn();
-    await sleep(this.#clock, this.#owedMs);
-    this.#owedMs = 0;
   }
 
   #evictOne(): void {

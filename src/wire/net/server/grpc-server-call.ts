@@ -11,7 +11,6 @@ import { HoldfastError } from '../../../model/errors.ts';
 import type { DeadlineSlot, Expiring } from '../../grpc/deadlines.ts';
 import { MessageReader, wholeMessage } from '../../grpc/message-reader.ts';
 import { RESPONSE_HEADERS, type RequestHead, trailersOnly } from '../../grpc/request.ts';
-import type { ResponseCache } from '../../grpc/response-cache.ts';
 import { grpcError, OK_TRAILERS, statusFields } from '../../grpc/status.ts';
 import { NO_ERROR } from '../../http2/errors.ts';
 import { headerValue } from '../../http2/headers.ts';
@@ -28,7 +27,6 @@ import {
   statusOf,
   UNIMPLEMENTED,
 } from '../../messages/status.ts';
-import type { TimeSlicer } from '../limits/time-slicer.ts';
 import { sendInParts } from './send-in-parts.ts';
 import type { ServerSession } from './server-session.ts';
 
@@ -39,14 +37,12 @@ export interface UnaryRoute {
   readonly type: 'unary';
   readonly method: Method;
   readonly handle: UnaryHandler;
-  readonly cache: ResponseCache | undefined;
 }
 
 /** What a call needs from its server. */
 export interface CallOwner {
   readonly messageBytesMax: number;
   readonly fieldsMax: number | undefined;
-  readonly timeSlicer: TimeSlicer;
   /** Called when more than `SHORT_REQUEST_BYTES` of a request have arrived. Throws to refuse it. */
   onLongRequest(call: ServerCall): void;
   ended(call: ServerCall, code: number): void;
@@ -78,8 +74,6 @@ export abstract class ServerCall implements Expiring {
   startedAtMs = 0;
   #controller: AbortController | undefined = undefined;
   #isOver = false;
-  #uncredited = 0;
-  #cancelCredit: (() => void) | undefined = undefined;
   #answerBytes = 0;
   #lastingBytes = 0;
   #resumeNow: (() => void) | undefined = undefined;
@@ -186,22 +180,7 @@ export abstract class ServerCall implements Expiring {
     if (this.#isOver) return false;
     this.#lastingBytes += bytes;
     this.session.countBytesUntilEnd(bytes);
-    return this.session.budget.allowsLasting(this.session);
-  }
-
-  /**
-   * Gives credit for a long request when it is the connection's turn; see
-   * `ClientMemoryBudget.queueForCredit`.
-   */
-  protected creditInTurn(bytes: number): void {
-    this.#uncredited += bytes;
-    if (this.#uncredited > bytes) return;
-    this.#cancelCredit = this.session.budget.queueForCredit(this.session, () => {
-      const credited = this.#uncredited;
-      this.#uncredited = 0;
-      this.stream.credit(credited);
-      return credited;
-    });
+    return this.session.budget.allowsLasting(this.session.lastingBytes);
   }
 
   /** Calls `send` when the connection may send more, or when the call ends. Only one callback may wait at a time. */
@@ -253,7 +232,6 @@ export abstract class ServerCall implements Expiring {
     if (this.#answerBytes > 0) this.countAnswerBytes(0);
     if (this.#lastingBytes > 0) this.countBytesUntilEnd(-this.#lastingBytes);
     this.#isOver = true;
-    this.#cancelCredit?.();
     if (this.stream.held > 0) this.stream.credit(this.stream.held);
     this.#closeStream();
     this.owner.ended(this, code);
@@ -328,7 +306,7 @@ export class UnaryCall extends ServerCall {
   async #replyInParts(response: object): Promise<void> {
     try {
       this.countAnswerBytes(memoryOfLists(this.method.response, response));
-      await sendInParts(this, response, this.owner.timeSlicer);
+      await sendInParts(this, response);
       if (this.isOver) return;
       this.stream.sendTrailers(OK_TRAILERS);
       this.finish(OK);
@@ -353,8 +331,6 @@ export class UnaryCall extends ServerCall {
   #gather(bytes: Bytes): void {
     this.#reader ??= new MessageReader(this.owner.messageBytesMax);
     this.#hold(bytes.length);
-    if (this.stream.holdCredit) this.creditInTurn(bytes.length);
-    else if (this.session.budget.readsInTurns(this.session)) this.stream.holdCredit = true;
     const reader = this.#reader;
     reader.push(bytes);
     for (let message = reader.next(); message !== undefined; message = reader.next()) {
@@ -381,7 +357,7 @@ export class UnaryCall extends ServerCall {
   #dispatch(bytes: Bytes): void {
     this.#dispatched = true;
     // A few bytes of input can complete many long requests, whose other parts have arrived earlier.
-    const isLate = bytes === this.#message && this.session.isInputOverdue;
+    const isLate = bytes === this.#message && this.session.scheduler.isOverdue();
     if (isLate || this.session.isCongested) this.#startWhenUncongested(bytes);
     else this.#begin(bytes);
   }
@@ -401,49 +377,38 @@ export class UnaryCall extends ServerCall {
 
   #begin(bytes: Bytes): void {
     if (this.isOver) return;
-    const { method, handle, cache } = this.#route;
+    const { method, handle } = this.#route;
     try {
-      const known = cache?.find(bytes);
-      if (known) {
-        if (!this.session.hasRoom(known.length)) throw tooMuchUnfinished();
-        this.#replyFramed(known);
-        return;
-      }
       const request = decode(method.request, bytes, this.owner.fieldsMax) as never;
       this.#release();
       // The decoded request has copies of the bytes, and the handler may keep it until the call ends.
       this.countBytesUntilEnd(bytes.length);
       // Check before the handler runs. After that, the client would mistake an executed call for a refused one.
       if (!this.session.hasRoom(0)) throw tooMuchUnfinished();
-      this.#settle(handle(request, this), bytes, cache);
+      this.#settle(handle(request, this));
     } catch (error) {
       this.fail(error);
     }
   }
 
-  #settle(result: object | Promise<object>, request: Bytes, cache?: ResponseCache): void {
+  #settle(result: object | Promise<object>): void {
     if (isPromise(result)) {
       result.then(
         (response) => this.#reply(response),
         (error: unknown) => this.fail(error),
       );
-      return;
-    }
-    const answer = this.#reply(result);
-    if (answer) cache?.store(request, answer);
+    } else this.#reply(result);
   }
 
-  /** Sends the response and ends the call. Returns the encoded response if it is short. */
-  #reply(response: object): Bytes | undefined {
-    if (this.isOver) return undefined;
+  /** Sends the response and ends the call. */
+  #reply(response: object): void {
+    if (this.isOver) return;
     try {
       const framed = encodeShort(this.method.response, response);
       if (framed) this.#replyFramed(framed);
       else void this.#replyInParts(response);
-      return framed;
     } catch (error) {
       this.fail(error);
-      return undefined;
     }
   }
 }

@@ -11,7 +11,7 @@ import { decode, encodeFramed } from '../../messages/codec.ts';
 import type { Method } from '../../messages/descriptor.ts';
 import { isLong, memoryOfLists } from '../../messages/parts.ts';
 import { OK } from '../../messages/status.ts';
-import { REQUESTS_PER_TURN } from '../limits/time-slicer.ts';
+import { inputKeyOf } from '../limits/client-group.ts';
 import {
   CALL_IS_OVER,
   type CallOwner,
@@ -112,23 +112,19 @@ export class StreamCall extends ServerCall {
   }
 
   async *#iterate<Request extends object>(): AsyncGenerator<Request, void, void> {
-    const { session } = this;
+    const { scheduler, socket } = this.session;
     let isFirst = true;
     for await (const queued of this.#queue) {
       // The first request never waits for a turn, because it costs no more than a unary call.
       if (isFirst) isFirst = false;
-      else if (session.streamRequests++ >= REQUESTS_PER_TURN) {
-        await this.owner.timeSlicer.turn(session.queueKey, endOf(this));
-        session.streamRequests = 1;
-      }
+      else if (scheduler.isOverdue()) await scheduler.turn(inputKeyOf(socket), endOf(this));
       yield this.#take(queued) as Request;
     }
   }
 
   /** The next request, if it is available without waiting. In a loop over `requests`, this saves several promises. */
   nextRequestSync<Request extends object>(): Request | undefined {
-    if (this.#queue.size === 0 || this.session.streamRequests++ >= REQUESTS_PER_TURN)
-      return undefined;
+    if (this.#queue.size === 0 || this.session.scheduler.isOverdue()) return undefined;
     return this.#take(this.#queue.shift()!) as Request;
   }
 
@@ -180,9 +176,7 @@ export class StreamCall extends ServerCall {
       return;
     }
     if (this.#queuedBytes >= QUEUE_BYTES) this.#owed += bytes.length;
-    else if (this.#reader.pending > 0 && this.session.budget.readsInTurns(this.session)) {
-      this.creditInTurn(bytes.length);
-    } else this.stream.credit(bytes.length);
+    else this.stream.credit(bytes.length);
     if (end) this.onEnd();
   }
 
@@ -240,7 +234,7 @@ export class StreamCall extends ServerCall {
     if (isLong(type, response)) {
       const { answerBytes } = this;
       this.countAnswerBytes(answerBytes + memoryOfLists(type, response));
-      await sendInParts(this, response, this.owner.timeSlicer);
+      await sendInParts(this, response);
       this.countAnswerBytes(answerBytes);
     } else if (!this.send(response)) await this.drained();
     await this.room();
@@ -251,7 +245,7 @@ export class StreamCall extends ServerCall {
    * messages of other calls. Send nothing else before the promise settles.
    */
   sendPieces(pieces: Pieces): Promise<void> {
-    return sendPieces(this, pieces, this.owner.timeSlicer, PIECES_BACKLOG_BYTES);
+    return sendPieces(this, pieces, PIECES_BACKLOG_BYTES);
   }
 
   /** Sent bytes that wait for flow control. */
@@ -265,7 +259,7 @@ export class StreamCall extends ServerCall {
       await new Promise<void>((resolve) => this.whenWritable(resolve));
       // Thousands of calls may wake together. Resume them one by one, so that each sees the backlog of the earlier
       // ones.
-      await this.owner.timeSlicer.turn(this.session.queueKey, endOf(this));
+      await this.session.scheduler.turn(this.session.queueKey, endOf(this));
     }
   }
 

@@ -17,7 +17,7 @@ const REFUSED = { code: 'resource-exhausted', outcome: 'rejected' };
 async function start(options: GrpcServerOptions = {}, budgetBytes?: number) {
   const clock = new ManualClock();
   const grpc = new GrpcServer({ clock, ...options });
-  const budget = new ClientMemoryBudget(budgetBytes, clock);
+  const budget = new ClientMemoryBudget(budgetBytes);
   const server = await listen({ port: 0, clock, budget, accept: (s) => grpc.accept(s) });
   const client = new GrpcClient({ port: server.port, clock: new ManualClock() });
   onTestFinished(async () => {
@@ -93,7 +93,7 @@ describe('a connection that holds all its memory', () => {
     const started = await start({}, BUDGET_BYTES);
     const { call } = await started.idleStream();
     const { session } = call;
-    const fill = (): void => void call.countBytesUntilEnd(session.budget.connectionBytesMax);
+    const fill = (): void => void call.countBytesUntilEnd(0.75 * session.budget.bytesMax);
     return { ...started, call, fill };
   }
 
@@ -106,16 +106,6 @@ describe('a connection that holds all its memory', () => {
     expect(handle).not.toHaveBeenCalled();
     call.end();
     await client.unary(Range, keyOf(1));
-  });
-
-  test('gets no answer from the cache', async () => {
-    const { grpc, client, fill } = await startFull();
-    const handle = vi.fn(() => ({}));
-    grpc.unary(Range, handle, () => 1);
-    for (let i = 0; i < 2; i++) await client.unary(Range, keyOf(1));
-    expect(handle).toHaveBeenCalledTimes(1);
-    fill();
-    await expect(client.unary(Range, keyOf(1))).rejects.toMatchObject(REFUSED);
   });
 
   test('opens no further stream', async () => {

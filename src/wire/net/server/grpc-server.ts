@@ -24,14 +24,12 @@ import {
   readRequest,
   trailersOnly,
 } from '../../grpc/request.ts';
-import { type ReadVersion, ResponseCache } from '../../grpc/response-cache.ts';
 import { NO_ERROR } from '../../http2/errors.ts';
 import type { HeaderList } from '../../http2/headers.ts';
 import type { Stream } from '../../http2/stream.ts';
 import type { MessageType, Method } from '../../messages/descriptor.ts';
 import { UNIMPLEMENTED } from '../../messages/status.ts';
 import { DeadlineTimer } from '../deadline-timer.ts';
-import { TimeSlicer } from '../limits/time-slicer.ts';
 import {
   type CallOwner,
   ServerCall,
@@ -88,7 +86,6 @@ export class GrpcServer {
     this.#owner = {
       messageBytesMax: options.messageBytesMax ?? MESSAGE_BYTES,
       fieldsMax: options.fieldsMax,
-      timeSlicer: new TimeSlicer(this.#clock),
       onLongRequest: (call) => options.onLongRequest?.(call),
       ended: (call, code) => this.#ended(call, code),
       handlerFailed: (error) => options.onHandlerError?.(error),
@@ -100,22 +97,11 @@ export class GrpcServer {
     return this.#active;
   }
 
-  /**
-   * With a `cacheVersion`, responses that the handler returns without a promise are cached; see
-   * `ResponseCache`.
-   */
   unary<M extends Method>(
     method: M,
     handle: (request: RequestOf<M>, call: UnaryCall) => ResponseOf<M> | Promise<ResponseOf<M>>,
-    cacheVersion?: ReadVersion,
   ): void {
-    const cache = cacheVersion && new ResponseCache(cacheVersion);
-    this.#routes.set(method.path, {
-      type: 'unary',
-      method,
-      handle: handle as UnaryHandler,
-      cache,
-    });
+    this.#routes.set(method.path, { type: 'unary', method, handle: handle as UnaryHandler });
   }
 
   stream(method: Method, handle: StreamingHandler): void {

@@ -2,9 +2,8 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { systemClock } from '../../../base/node/system.ts';
 import { turn, within } from '../../../testing/waiting.ts';
-import { InputScheduler } from '../limits/input-scheduler.ts';
+import { Scheduler } from '../limits/scheduler.ts';
 import { scheduleHttp1Input } from './http1-input.ts';
 
 const HEAD = 'POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n';
@@ -20,7 +19,7 @@ beforeEach(async () => {
   // Each part takes at least a millisecond on this clock.
   faults = [];
   let nowMs = 0;
-  const scheduler = new InputScheduler({ ...systemClock, now: () => nowMs++ });
+  const scheduler = new Scheduler({ now: () => nowMs++ });
   server = createServer();
   server.on('connection', (socket) =>
     scheduleHttp1Input(socket, scheduler, (error) => faults.push(error)),

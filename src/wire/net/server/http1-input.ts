@@ -3,9 +3,10 @@
  * Otherwise `node:http` would process up to 2 MB without yielding, which takes seconds if a client sends chunks of one
  * byte.
  */
+
 import type { Socket } from 'node:net';
-import type { InputScheduler } from '../limits/input-scheduler.ts';
-import { FULL_READ_BYTES } from '../read-into.ts';
+import { inputKeyOf } from '../limits/client-group.ts';
+import type { Scheduler } from '../limits/scheduler.ts';
 
 /** Lines per part. The parsing time depends on the number of lines (headers, chunks), not on their length. */
 const PART_LINES = 512;
@@ -17,11 +18,10 @@ const NEWLINE = 0x0a;
  */
 export function scheduleHttp1Input(
   socket: Socket,
-  scheduler: InputScheduler,
+  scheduler: Scheduler,
   onFault: (error: unknown) => void,
 ): void {
   const [receive] = socket.listeners('data') as [(part: Buffer) => void];
-  const schedule = scheduler.inputOf(socket);
   let isWaiting = false;
   let isReading = false;
   const read = (): Buffer | null => {
@@ -30,12 +30,10 @@ export function scheduleHttp1Input(
     isReading = false;
     return input;
   };
-  /** The chunk that has just arrived. Set only during `schedule`, which may process it synchronously. */
+  /** The chunk that has just arrived. Set only during `scheduler.add`, which may process it synchronously. */
   let arriving: Buffer | undefined;
   const processPart = (): boolean => {
     if (socket.destroyed) return false;
-    // Defer a full read. Otherwise Node.js would read a busy socket up to 32 times in one event-loop turn.
-    if (arriving && arriving.length >= FULL_READ_BYTES) return true;
     socket.resume();
     const input = arriving ?? read();
     arriving = undefined;
@@ -63,7 +61,7 @@ export function scheduleHttp1Input(
     if (!isWaiting) {
       isWaiting = true;
       arriving = chunk;
-      schedule(processPart);
+      scheduler.add(inputKeyOf(socket), processPart);
       if (!arriving) return;
       arriving = undefined;
     }

@@ -8,24 +8,19 @@ import type { Bytes } from '../../../base/bytes.ts';
 import { framePrefix } from '../../grpc/message-reader.ts';
 import { RESPONSE_HEADERS } from '../../grpc/request.ts';
 import { type Part, splitMessage } from '../../messages/parts.ts';
-import type { TimeSlicer } from '../limits/time-slicer.ts';
 import type { ServerCall } from './grpc-server-call.ts';
 
 /** No further part is encoded while more than this waits for the peer. */
 const BACKLOG_BYTES = 1_048_576;
 
 /** Call `countAnswerBytes` first. */
-export async function sendInParts(
-  call: ServerCall,
-  message: object,
-  timeSlicer: TimeSlicer,
-): Promise<void> {
-  const { queueKey } = call.session;
+export async function sendInParts(call: ServerCall, message: object): Promise<void> {
+  const { queueKey, scheduler } = call.session;
   const cutting = splitMessage(call.method.response, message);
-  const parts = await timeSlicer.run(cutting, queueKey, () => call.isOver, endOf(call));
+  const parts = await scheduler.run(cutting, queueKey, () => call.isOver, endOf(call));
   if (!parts) return;
   const length = parts.reduce((sum, part) => sum + part.length, 0);
-  await sendPieces(call, encodeAll(parts, length), timeSlicer, BACKLOG_BYTES);
+  await sendPieces(call, encodeAll(parts, length), BACKLOG_BYTES);
 }
 
 /** Returns the last part instead of yielding it, so that the call can end while that part is unread. */
@@ -47,13 +42,12 @@ export type Pieces = Iterator<Bytes, Bytes | undefined>;
 export async function sendPieces(
   call: ServerCall,
   pieces: Pieces,
-  timeSlicer: TimeSlicer,
   backlogBytes: number,
 ): Promise<void> {
   const isOver = (): boolean => call.isOver;
   const end = endOf(call);
-  const { queueKey } = call.session;
-  while (!(await timeSlicer.run(sending(call, pieces, backlogBytes), queueKey, isOver, end))) {
+  const { queueKey, scheduler } = call.session;
+  while (!(await scheduler.run(sending(call, pieces, backlogBytes), queueKey, isOver, end))) {
     if (call.isOver) return;
     if (call.session.isBacklogged) await new Promise<void>((resolve) => call.whenWritable(resolve));
     else await call.drained();

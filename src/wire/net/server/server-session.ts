@@ -11,9 +11,15 @@ import { ENHANCE_YOUR_CALM, NO_ERROR, SETTINGS_TIMEOUT } from '../../http2/error
 import type { Limits } from '../../http2/limits.ts';
 import type { BufferPool } from '../../http2/output.ts';
 import type { Stream, StreamHandler } from '../../http2/stream.ts';
-import { type ClientGroup, groupOf, queueKeyIn, rawSocket } from '../limits/client-group.ts';
+import {
+  type ClientGroup,
+  groupOf,
+  inputKeyOf,
+  queueKeyOf,
+  rawSocket,
+} from '../limits/client-group.ts';
 import type { ClientMemoryBudget, CountedConnection } from '../limits/client-memory-budget.ts';
-import { type InputScheduler, PART_MS } from '../limits/input-scheduler.ts';
+import type { Scheduler } from '../limits/scheduler.ts';
 import { SocketDriver } from '../socket-driver.ts';
 
 export interface SessionTimes {
@@ -58,11 +64,9 @@ export interface SessionOptions {
   readonly limits: Partial<Limits>;
   readonly buffers: BufferPool;
   readonly budget: ClientMemoryBudget;
-  readonly scheduler: InputScheduler;
+  readonly scheduler: Scheduler;
   readonly clock: Clock;
   readonly times: SessionTimes;
-  /** Called after each turn of the event loop that read or wrote bytes. */
-  readonly onTurn: () => void;
   readonly onHandlerError: (error: unknown) => void;
 }
 
@@ -84,15 +88,13 @@ export class ServerSession implements CountedConnection {
   readonly socket: Socket;
   readonly connection: Connection;
   readonly budget: ClientMemoryBudget;
-  /** How many requests the stream handlers have taken since one of them last yielded to the event loop. */
-  streamRequests = 0;
+  readonly scheduler: Scheduler;
   readonly #driver: SocketDriver;
   readonly #handler: ServerStreamHandler;
   #callBytes = 0;
   #answerBytes = 0;
   #lastingBytes = 0;
   #streamsCheckedAtMs = 0;
-  readonly #scheduler: InputScheduler;
   readonly #clock: Clock;
   readonly #times: SessionTimes;
   readonly openedAtMs: number;
@@ -113,7 +115,7 @@ export class ServerSession implements CountedConnection {
 
   constructor(socket: Socket, options: SessionOptions, onGone: () => void) {
     this.socket = socket;
-    this.#scheduler = options.scheduler;
+    this.scheduler = options.scheduler;
     this.#clock = options.clock;
     this.#times = options.times;
     this.openedAtMs = options.acceptedAtMs;
@@ -126,18 +128,14 @@ export class ServerSession implements CountedConnection {
         onOutput: () => this.#driver.scheduleFlush(),
         onHandlerError: options.onHandlerError,
         onPingAck: () => this.#onPingAck(),
-        resetInTurns: (resetNext) => {
-          this.#scheduler.add(this.group, () => this.#runPart(resetNext));
-        },
+        // With less time than input, streams would arrive faster than they are reset, and would fill the memory.
+        resetInTurns: (resetNext) => this.scheduler.add(inputKeyOf(socket), resetNext),
       },
       limits: options.limits,
       buffers: options.buffers,
     });
     const events = {
-      onTurn: () => {
-        this.#onTurn();
-        options.onTurn();
-      },
+      onTurn: () => this.#onTurn(),
       onGone: () => {
         options.budget.forget(this);
         onGone();
@@ -159,11 +157,6 @@ export class ServerSession implements CountedConnection {
     return this.#driver.receivedAtMs;
   }
 
-  /** While input is processed: whether the time for it is used up. */
-  get isInputOverdue(): boolean {
-    return this.#driver.isOverdue();
-  }
-
   /** Empty for a unix socket. */
   get remoteAddress(): string {
     return rawSocket(this.socket).remoteAddress ?? '';
@@ -175,7 +168,7 @@ export class ServerSession implements CountedConnection {
 
   /** Identifies the connection in queues for long computations. */
   get queueKey(): QueueKey {
-    return queueKeyIn(this.group, this);
+    return queueKeyOf(this.socket);
   }
 
   /** The TLS socket, which has the peer's certificate; undefined without TLS. */
@@ -207,10 +200,6 @@ export class ServerSession implements CountedConnection {
 
   get lastingBytes(): number {
     return this.#lastingBytes;
-  }
-
-  get answerBytes(): number {
-    return this.connection.buffered + this.#driver.unreadBytes + this.#answerBytes;
   }
 
   /** Whether the budget allows this connection `bytes` more. */
@@ -275,8 +264,8 @@ export class ServerSession implements CountedConnection {
     }
     if (this.#isBeginning || this.#waiting.size === 0 || this.hasTooManyAnswers()) return;
     this.#isBeginning = true;
-    this.#scheduler.add(this.group, () => {
-      this.#isBeginning = this.#runPart(() => this.#beginNext());
+    this.scheduler.add(this.queueKey, () => {
+      this.#isBeginning = this.#beginNext();
       return this.#isBeginning;
     });
   }
@@ -288,17 +277,6 @@ export class ServerSession implements CountedConnection {
     this.#waiting.delete(begin);
     begin();
     return true;
-  }
-
-  /**
-   * Repeats `next` for up to `PART_MS`, and returns whether work is left. The slice must be as long as that for another
-   * connection's input. Otherwise new streams would arrive faster than the streams of closed connections are reset, and
-   * would fill the memory.
-   */
-  #runPart(next: () => boolean): boolean {
-    const untilMs = this.#clock.now() + PART_MS;
-    while (next()) if (this.#clock.now() >= untilMs) return true;
-    return false;
   }
 
   /** Refuses new streams, gives open ones at most `graceMs` to finish, and closes. */
@@ -405,7 +383,7 @@ export class ServerSession implements CountedConnection {
       this.#handler.onCheck?.(stream, now);
       return streams.length > 0;
     };
-    this.#scheduler.add(this.group, () => this.#runPart(checkNext));
+    this.scheduler.add(this.queueKey, checkNext);
   }
 
   #isStalledInFrame(now: number): boolean {

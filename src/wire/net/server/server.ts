@@ -25,14 +25,11 @@ import { systemClock } from '../../../base/node/system.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import type { Limits } from '../../http2/limits.ts';
 import { BufferPool } from '../../http2/output.ts';
-import { groupOf, queueKeyIn, rawSocket, transportOf } from '../limits/client-group.ts';
+import { inputKeyOf, rawSocket, transportOf } from '../limits/client-group.ts';
 import { ClientMemoryBudget } from '../limits/client-memory-budget.ts';
 import { ConnectionLimit } from '../limits/connection-limit.ts';
-import { waitForFirstRead } from '../limits/first-read.ts';
-import { InputScheduler } from '../limits/input-scheduler.ts';
 import { OpenConnections } from '../limits/open-connections.ts';
-import { TimeSlicer } from '../limits/time-slicer.ts';
-import { BusyPoll } from './busy-poll.ts';
+import { Scheduler } from '../limits/scheduler.ts';
 import { detectProtocol, type Protocol } from './detect-protocol.ts';
 import { scheduleHttp1Input } from './http1-input.ts';
 import {
@@ -55,8 +52,9 @@ export interface ServerOptions extends Partial<SessionTimes> {
   readonly http1?: HttpServer;
   readonly accept: (session: ServerSession) => ServerStreamHandler;
   readonly limits?: Partial<Limits>;
-  /** Shared with the HTTP/1.1 server. */
+  /** These two are shared with the handlers and the HTTP/1.1 server. */
   readonly budget?: ClientMemoryBudget;
+  readonly scheduler?: Scheduler;
   readonly maxConnections?: number;
   /** From one IPv4 address, or from one IPv6 /64 network. */
   readonly maxConnectionsPerAddress?: number;
@@ -65,8 +63,6 @@ export interface ServerOptions extends Partial<SessionTimes> {
    * `loggedIn`.
    */
   readonly needsLogin?: () => boolean;
-  /** How long the event loop polls for the next request before it sleeps; see `BusyPoll`. */
-  readonly busyPollMs?: number;
   readonly clock?: Clock;
   /** Called when a handler throws, which is a bug. The server closes the handler's connection. */
   readonly onHandlerError?: (error: unknown) => void;
@@ -96,9 +92,7 @@ export class Http2Server {
   readonly #buffers = new BufferPool();
   readonly #limit: ConnectionLimit;
   readonly #budget: ClientMemoryBudget;
-  readonly #busyPoll: BusyPoll;
-  readonly #timeSlicer: TimeSlicer;
-  readonly #scheduler: InputScheduler;
+  readonly #scheduler: Scheduler;
   /** By their TCP sockets. */
   readonly #sessions = new Map<Socket, ServerSession>();
   readonly #open = new OpenConnections(
@@ -115,9 +109,7 @@ export class Http2Server {
     this.#options = options;
     this.#clock = options.clock ?? systemClock;
     this.#times = { ...DEFAULT_TIMES, ...options };
-    this.#busyPoll = new BusyPoll(this.#clock, options.busyPollMs ?? 0);
-    this.#timeSlicer = new TimeSlicer(this.#clock);
-    this.#scheduler = new InputScheduler(this.#clock);
+    this.#scheduler = options.scheduler ?? new Scheduler(this.#clock);
     this.#budget = options.budget ?? new ClientMemoryBudget();
     this.#limit = new ConnectionLimit(
       options.maxConnections ?? DEFAULT_CONNECTIONS,
@@ -270,15 +262,14 @@ export class Http2Server {
     this.#undetected.set(socket, this.#clock.now());
     this.#open.add(socket);
     const tls = this.#tls;
-    if (tls) this.#inOwnTurn(socket, () => this.#startTls(tls, socket));
+    if (tls) this.#inTurn(socket, () => this.#startTls(tls, socket));
     else this.#detect(socket);
   }
 
   #startTls(tls: TlsServer, socket: Socket): void {
-    const transport = new TlsTransport(socket, {
-      inOwnTurn: (step) => this.#inOwnTurn(socket, step),
-      inParts: this.#scheduler.inputOf(socket),
-    });
+    const transport = new TlsTransport(socket, (step) =>
+      this.#scheduler.add(inputKeyOf(socket), step),
+    );
     tls.emit('connection', transport);
     // The TLS socket reads only from a connected socket.
     transport.emit('connect');
@@ -289,9 +280,9 @@ export class Http2Server {
     this.#open.delete(socket);
   }
 
-  /** Runs one step of connection setup per turn of the event loop, because a step may take a millisecond. */
-  #inOwnTurn(socket: Socket, step: () => void): void {
-    void this.#timeSlicer.turn(queueKeyIn(groupOf(socket), socket)).then(() => {
+  /** Schedules a step of connection setup, because a step may take a millisecond. */
+  #inTurn(socket: Socket, step: () => void): void {
+    void this.#scheduler.turn(inputKeyOf(socket)).then(() => {
       if (!socket.destroyed) step();
     });
   }
@@ -301,9 +292,7 @@ export class Http2Server {
     socket.on('error', () => {});
     detectProtocol(socket, (protocol) => {
       this.#open.detected(rawSocket(socket));
-      waitForFirstRead(socket, this.#budget, () =>
-        this.#inOwnTurn(socket, () => this.#serve(socket, protocol)),
-      );
+      this.#inTurn(socket, () => this.#serve(socket, protocol));
     });
   }
 
@@ -329,7 +318,6 @@ export class Http2Server {
         scheduler: this.#scheduler,
         clock: this.#clock,
         times: this.#times,
-        onTurn: () => this.#busyPoll.onActivity(),
         onHandlerError: this.#options.onHandlerError ?? (() => {}),
       },
       () => this.#sessions.delete(raw),

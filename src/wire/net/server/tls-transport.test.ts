@@ -7,10 +7,7 @@ import { TlsTransport } from './tls-transport.ts';
 test('after the handshake, TLS gets the bytes in pieces, each in its turn, and then their end', async () => {
   const raw = new PassThrough({ autoDestroy: false });
   const waiting: (() => boolean)[] = [];
-  const transport = new TlsTransport(raw as unknown as Socket, {
-    inOwnTurn: () => expect.unreachable(),
-    inParts: (processPart) => void waiting.push(processPart),
-  });
+  const transport = new TlsTransport(raw as unknown as Socket, (step) => void waiting.push(step));
   transport.allowHalfOpen = true;
   transport.onSecure();
   const received: Buffer[] = [];

@@ -1,11 +1,12 @@
 /**
  * Schedules the encrypted input of a TLS connection. With a plain socket, Node.js would pass the bytes of all sockets
- * to TLS in one turn of the event loop, and a step of a handshake may take milliseconds. So during the handshake each
- * part waits for a turn of its own. Afterwards the bytes take turns with other input, because key updates cost time and
+ * to TLS in one turn of the event loop, and a step of a handshake may take milliseconds. Key updates cost time, too, and
  * yield no data.
  */
+
 import { Socket } from 'node:net';
 import { EMPTY } from '../../../base/bytes.ts';
+import type { Step } from '../limits/scheduler.ts';
 import { RenegotiationFilter } from './renegotiation-filter.ts';
 
 /**
@@ -17,17 +18,10 @@ export const HANDSHAKE_BYTES_MAX = 10_240;
 /** Holds up to 150 key updates, which take about 2 ms. */
 const PIECE_BYTES = 4_096;
 
-/** How a connection shares the event loop with others. */
-export interface TlsScheduling {
-  inOwnTurn(step: () => void): void;
-  /** Calls `processPart` in turn with other input, until it returns false. */
-  inParts(processPart: () => boolean): void;
-}
-
 /** Extends `Socket`, because a `TLSSocket` keeps a reference to its underlying stream only if that is a `Socket`. */
 export class TlsTransport extends Socket {
   readonly raw: Socket;
-  readonly #scheduling: TlsScheduling;
+  readonly #schedule: (step: Step) => void;
   readonly #filter = new RenegotiationFilter();
   /** How many bytes may still arrive in the handshake. Infinite after it. */
   #allowedBytes = HANDSHAKE_BYTES_MAX;
@@ -35,10 +29,10 @@ export class TlsTransport extends Socket {
   #input: Uint8Array = EMPTY;
   #isScheduled = false;
 
-  constructor(raw: Socket, scheduling: TlsScheduling) {
+  constructor(raw: Socket, schedule: (step: Step) => void) {
     super();
     this.raw = raw;
-    this.#scheduling = scheduling;
+    this.#schedule = schedule;
     raw.on('data', (bytes) => {
       if (!this.#filter.admits(bytes)) {
         this.destroy(new Error('the client does not speak TLS, or tries to renegotiate'));
@@ -64,11 +58,12 @@ export class TlsTransport extends Socket {
       return;
     }
     this.#isScheduled = true;
-    if (this.#allowedBytes === Number.POSITIVE_INFINITY) this.#scheduling.inParts(this.#pushPiece);
-    else this.#scheduling.inOwnTurn(() => this.#continueHandshake());
+    const isSecure = this.#allowedBytes === Number.POSITIVE_INFINITY;
+    this.#schedule(isSecure ? this.#pushPiece : () => this.#continueHandshake());
   }
 
-  #continueHandshake(): void {
+  #continueHandshake(): false {
+    if (this.destroyed) return false;
     const length = Math.min(this.#input.length, this.#allowedBytes);
     this.#allowedBytes -= length;
     // If these bytes complete the handshake, the remaining input is application data.
@@ -76,6 +71,7 @@ export class TlsTransport extends Socket {
     this.#isScheduled = false;
     if (this.#allowedBytes > 0 || this.#input.length === 0) this.#continue();
     else this.destroy(new Error('the certificates of the client are too long'));
+    return false;
   }
 
   /** Returns whether it must be called again. */

@@ -14,7 +14,7 @@ import {
 } from '../../src/wire/messages/gen/rpc.ts';
 import { rawFrame } from '../../test/http2/frame-codec.ts';
 
-export interface Target {
+interface Target {
   readonly port: number;
   /** The token of a user. Without one the server refuses long requests at once. */
   readonly token: string;

@@ -4,7 +4,7 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { runInBackground } from '../support/priority.ts';
-import { Attacker } from './attacks.ts';
+import { Attacker } from './stranger-attacks.ts';
 
 const [port = '', token = ''] = process.argv.slice(2);
 const CHECK_EVERY_MS = 500;
@@ -35,7 +35,7 @@ process.on('message', (name: string) => {
   start();
   process.send?.(name);
 });
-process.send?.('ready');
+process.send?.(Object.keys(attacker.attacks));
 for (;;) {
   await pause(CHECK_EVERY_MS);
   if (REPEATED.has(attack) || attacker.connections <= initialConnections / 2) start();
