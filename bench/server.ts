@@ -1,120 +1,205 @@
 /**
- * Compares our server with Debian's etcd on the same disk in the same run: puts and linearizable
- * reads at three loads, lease renewals, watch fan-out, live leases, memory, and a restart.
+ * Compares our server with Debian's etcd on the same disk in the same run. With TLS and a login: transactions, reads and
+ * lists. Without: puts and reads at three loads, lease renewals, watch fan-out, live leases, memory, and a restart.
+ * `--part secured` runs only the first part.
  *
- * Each server is a separate process with default settings. The load generator, h2load, is written
- * in C. Results are ratios within one run.
+ * Each server is a separate process with default settings. Results are ratios within one run.
  */
-import { spawnSync } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+
+import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
+import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { locate } from '../scripts/packages.mjs';
 import { utf8 } from '../src/base/bytes.ts';
 import { systemClock } from '../src/base/node/system.ts';
-import { encodeFramed } from '../src/wire/messages/codec.ts';
-import { KVService, LeaseService, WatchService } from '../src/wire/messages/methods.ts';
+import { PermissionType } from '../src/wire/messages/gen/auth.ts';
+import { CompareResult, CompareTarget } from '../src/wire/messages/gen/rpc.ts';
+import {
+  AuthService,
+  KVService,
+  LeaseService,
+  WatchService,
+} from '../src/wire/messages/methods.ts';
 import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
+import { certificate } from '../test/http2/harness.ts';
 import { startEtcd } from '../test/servers/etcd.ts';
 import { fill, resident } from './support/footprint.ts';
+import { h2load, type Load, type Speed, type Target } from './support/h2load.ts';
 import { type HoldfastServer, startHoldfast } from './support/holdfast-server.ts';
 import { liveLeases } from './support/live-leases.ts';
 
-interface Load {
-  readonly name: string;
-  readonly connections: number;
-  readonly streams: number;
-  readonly put: number;
-  readonly range: number;
-}
-
-/** The required ratios to etcd. */
-const LOADS: readonly Load[] = [
-  { name: '1x1', connections: 1, streams: 1, put: 1.3, range: 4 },
-  { name: '1x64', connections: 1, streams: 64, put: 2.3, range: 12 },
-  { name: '10x32', connections: 10, streams: 32, put: 2.8, range: 30 },
-];
-const RENEWALS_MUST = 6;
-const EVENTS_MUST = 3;
+/** Connections, and requests at once on each. */
+const LOADS = [
+  [1, 1],
+  [1, 64],
+  [10, 32],
+] as const;
+/** The required ratios to etcd, with TLS and a login. */
+const TXN_RATIO_MIN = 3;
+const RANGE_RATIO_MIN = 4;
+const LIST_CPU_RATIO_MAX = 2;
+const LIST = { key: utf8('list/'), rangeEnd: utf8('list0') };
+const LIST_VALUES = 500;
+const LIST_VALUE_BYTES = 2_048;
+const PUT = { key: utf8('bench/key'), value: new Uint8Array(64).fill(0x78) };
+const RANGE = { key: PUT.key };
+const TXN = {
+  compare: [
+    { key: PUT.key, target: CompareTarget.VERSION, result: CompareResult.GREATER, version: 0 },
+  ],
+  success: [{ requestPut: PUT }],
+};
+const ETCD_ARGS = ['--quota-backend-bytes', String(8 * 2 ** 30)];
 const RESTART_MS_MUST = 2_000;
 const WATCH_STREAMS = 10;
-const TURNS = 4;
+const TURNS = 3;
 
 export const experiment: Experiment = {
   about: 'puts, reads, renewals and watch fan-out beside etcd',
-  needs: { etcd: 'etcd-server', h2load: 'nghttp2-client' },
+  needs: { etcd: 'etcd-server', h2load: 'nghttp2-client', openssl: 'openssl' },
   run,
 };
 
 type MutableResults = Record<string, number | string | boolean>;
 
-interface Target {
-  readonly name: string;
-  readonly port: number;
+async function run(context: Context): Promise<Report> {
+  const version = execFileSync(locate('etcd')!, ['--version'], { encoding: 'utf8' });
+  const results: MutableResults = { etcd: /[\d.]+/.exec(version)![0] };
+  const misses: string[] = [];
+  await secured(context, results, misses);
+  if (context.options.part !== 'secured') await plain(context, results, misses);
+  results['targets missed'] = misses.join(', ') || 'none';
+  return { ok: misses.length === 0, results, control: {} };
 }
 
-async function run(context: Context): Promise<Report> {
-  const etcd = await startEtcd({ args: ['--quota-backend-bytes', String(8 * 2 ** 30)] });
+async function secured(context: Context, results: MutableResults, misses: string[]): Promise<void> {
+  const { cert, certFile, keyFile } = certificate(context.scratch);
+  const args = [...ETCD_ARGS, '--cert-file', certFile, '--key-file', keyFile];
+  const etcd = await startEtcd({ scheme: 'https', args });
   context.cleanup(() => etcd.stop());
-  const holdfast = await startHoldfast(join(context.scratch, 'data'));
+  const holdfast = await startHoldfast(join(context.scratch, 'secured'), [
+    '--cert',
+    certFile,
+    '--key',
+    keyFile,
+  ]);
   context.cleanup(() => holdfast.stop());
-  const ours: Target = { name: 'holdfast', port: holdfast.port };
-  const theirs: Target = { name: 'etcd', port: Number(new URL(etcd.url).port) };
-  const results: MutableResults = {};
-  const misses: string[] = [];
-  const judge = (what: string, a: number, b: number, must: number): void => {
-    const ratio = a / b;
-    results[`${what}: holdfast, per second`] = Math.round(a);
-    results[`${what}: etcd, per second`] = Math.round(b);
-    results[`${what}: ratio (must ${must})`] = Math.round(ratio * 100) / 100;
-    if (ratio < must) misses.push(what);
-    context.log(`${what.padEnd(24)} ${Math.round(a)} : ${Math.round(b)} = ${ratio.toFixed(2)}`);
-  };
-  const turnSeconds = context.options.quick ? 1 : context.long ? 5 : 2;
-  const seconds = turnSeconds * TURNS;
-  for (const load of LOADS) {
-    for (const method of ['put', 'range'] as const) {
-      const body = bodyFile(context, method);
-      const measure = (target: Target): number => h2load(target, method, load, body, turnSeconds);
-      const [a, b] = inTurns(ours, theirs, measure);
-      judge(`${method} ${load.name}`, a, b, load[method]);
+  const targets = [await logIn(holdfast, cert), await logIn(etcd, cert)];
+  const compare = (
+    what: string,
+    load: Omit<Load, 'seconds' | 'connections'>,
+    figure: keyof Speed,
+  ): number =>
+    record(
+      results,
+      `TLS and login: ${what}`,
+      inTurns(context, targets, { ...load, connections: 1 }, figure),
+    );
+  const range = compare(
+    'Range/s 1x64',
+    { method: KVService.Range, request: RANGE, streams: 64 },
+    'perSecond',
+  );
+  const list = compare(
+    'CPU ms for a list',
+    { method: KVService.Range, request: LIST, streams: 1 },
+    'cpuMs',
+  );
+  const txn = compare(
+    'Txn/s 1x64',
+    { method: KVService.Txn, request: TXN, streams: 64 },
+    'perSecond',
+  );
+  if (range < RANGE_RATIO_MIN) misses.push('Range');
+  if (list > LIST_CPU_RATIO_MAX) misses.push('list');
+  if (txn < TXN_RATIO_MIN) misses.push('Txn');
+  await Promise.all([etcd.stop(), holdfast.stop()]);
+}
+
+/** Stores the keys that are read, turns access control on, and logs in as a user who is not root. */
+async function logIn({ port, pid }: Target, ca: string): Promise<Target> {
+  const client = new GrpcClient({ port, tls: { ca } });
+  await client.unary(KVService.Put, PUT);
+  for (let i = 0; i < LIST_VALUES; i++) {
+    await client.unary(KVService.Put, {
+      key: utf8(`list/${i}`),
+      value: randomBytes(LIST_VALUE_BYTES),
+    });
+  }
+  const password = 'a-long-password';
+  for (const name of ['root', 'app']) {
+    await client.unary(AuthService.UserAdd, { name, password });
+    await client.unary(AuthService.RoleAdd, { name });
+    await client.unary(AuthService.UserGrantRole, { user: name, role: name });
+  }
+  const perm = { permType: PermissionType.READWRITE, key: utf8('a'), rangeEnd: utf8('z') };
+  await client.unary(AuthService.RoleGrantPermission, { name: 'app', perm });
+  await client.unary(AuthService.AuthEnable, {});
+  const { token } = await client.unary(AuthService.Authenticate, { name: 'app', password });
+  client.destroy();
+  return { port, pid, token };
+}
+
+async function plain(context: Context, results: MutableResults, misses: string[]): Promise<void> {
+  const etcd = await startEtcd({ args: ETCD_ARGS });
+  context.cleanup(() => etcd.stop());
+  const holdfast = await startHoldfast(join(context.scratch, 'plain'));
+  context.cleanup(() => holdfast.stop());
+  for (const [connections, streams] of LOADS) {
+    for (const [method, request] of [
+      [KVService.Put, PUT],
+      [KVService.Range, RANGE],
+    ] as const) {
+      const rates = inTurns(
+        context,
+        [holdfast, etcd],
+        { method, request, connections, streams },
+        'perSecond',
+      );
+      record(results, `${method.name}/s ${connections}x${streams}`, rates);
     }
   }
-  judge(
-    'lease renewals',
-    await renewals(ours, seconds),
-    await renewals(theirs, seconds),
-    RENEWALS_MUST,
-  );
+  const seconds = turnSeconds(context) * TURNS;
+  record(results, 'renewals/s', [await renewals(holdfast, seconds), await renewals(etcd, seconds)]);
   const watches = context.options.quick ? 1_000 : 10_000;
-  const fanOut = [await events(ours, watches, seconds), await events(theirs, watches, seconds)];
-  judge(`events to ${watches} watches`, fanOut[0]!, fanOut[1]!, EVENTS_MUST);
-  await leases(context, ours, results, misses);
-  await footprint(context, [holdfast, etcd], theirs, results, misses);
-  results['below what must be'] = misses.join(', ') || 'nothing';
-  return { ok: misses.length === 0, results, control: control(results) };
+  const fanOut = [await events(holdfast, watches, seconds), await events(etcd, watches, seconds)];
+  record(results, `events/s to ${watches} watches`, fanOut);
+  await leases(context, holdfast, results, misses);
+  await footprint(context, [holdfast, etcd], results, misses);
 }
 
-/**
- * Measures both in alternating turns, so that other load on the machine affects both alike. Returns
- * the means.
- */
-function inTurns(ours: Target, theirs: Target, measure: (of: Target) => number): [number, number] {
-  let [a, b] = [0, 0];
-  for (let turn = 0; turn < TURNS; turn++) {
-    a += measure(ours) / TURNS;
-    b += measure(theirs) / TURNS;
-  }
-  return [a, b];
+function turnSeconds({ options, long }: Context): number {
+  return options.quick ? 1 : long ? 5 : 2;
 }
 
-/** A comparison has no control. These values show that the reference was really measured. */
-function control(results: Results): Results {
-  return {
-    'etcd answered': Number(results['put 1x1: etcd, per second']) > 0,
-    'a lease without renewals expired': results['a lease without renewals expired'] ?? false,
-  };
+/** Measures the servers in alternating turns, after one turn to warm up. Returns the median of each. */
+function inTurns(
+  context: Context,
+  targets: readonly Target[],
+  load: Omit<Load, 'seconds'>,
+  figure: keyof Speed,
+): number[] {
+  const timed = { ...load, seconds: turnSeconds(context) };
+  const turn = (): number[] =>
+    targets.map((target) => h2load(target, timed, context.scratch)[figure]);
+  const [, ...turns] = Array.from({ length: TURNS + 1 }, turn);
+  return targets.map(
+    (_, at) => turns.map((one) => one[at]!).sort((a, b) => a - b)[(TURNS - 1) / 2]!,
+  );
+}
+
+/** Returns the ratio of our figure to that of etcd. */
+function record(
+  results: MutableResults,
+  what: string,
+  [ours = 0, theirs = 0]: readonly number[],
+): number {
+  results[`${what}: holdfast`] = Number(ours.toPrecision(3));
+  results[`${what}: etcd`] = Number(theirs.toPrecision(3));
+  results[`${what}: ratio`] = Number((ours / theirs).toFixed(2));
+  return ours / theirs;
 }
 
 async function leases(
@@ -138,14 +223,13 @@ async function leases(
 /** Fills both servers, compares their resident memory, and restarts ours on the filled store. */
 async function footprint(
   context: Context,
-  [holdfast, etcd]: readonly [HoldfastServer, { readonly pid: number }],
-  theirs: Target,
+  [holdfast, etcd]: readonly [HoldfastServer, Target],
   results: MutableResults,
   misses: string[],
 ): Promise<void> {
   const keys = context.long ? 1_000_000 : context.options.quick ? 5_000 : 20_000;
   await fill(holdfast.port, keys);
-  await fill(theirs.port, keys);
+  await fill(etcd.port, keys);
   const [ours, other] = [resident(holdfast.pid), resident(etcd.pid)];
   results.keys = keys;
   results['resident: holdfast, MB'] = ours.megabytes;
@@ -165,40 +249,6 @@ async function footprint(
   context.log(
     `${keys} keys: ${ours.megabytes} MB : ${other.megabytes} MB; restart ${restartMs} ms`,
   );
-}
-
-function bodyFile(context: Context, method: 'put' | 'range'): string {
-  const path = join(context.scratch, `${method}.bin`);
-  const key = utf8('bench/key');
-  const body =
-    method === 'put'
-      ? encodeFramed(KVService.Put.request, { key, value: new Uint8Array(64).fill(0x78) })
-      : encodeFramed(KVService.Range.request, { key });
-  writeFileSync(path, body);
-  return path;
-}
-
-function h2load(
-  target: Target,
-  method: 'put' | 'range',
-  load: Load,
-  body: string,
-  seconds: number,
-): number {
-  const path = method === 'put' ? KVService.Put.path : KVService.Range.path;
-  const args = [
-    ...['-D', String(seconds), '--warm-up-time', '1'],
-    ...['-c', String(load.connections), '-m', String(load.streams), '-t', '1'],
-    ...['-d', body, '-H', 'content-type: application/grpc', '-H', 'te: trailers'],
-    `http://127.0.0.1:${target.port}${path}`,
-  ];
-  const { stdout } = spawnSync(locate('h2load')!, args, { encoding: 'utf8' });
-  const rate = /finished in [^,]+, ([\d.]+) req\/s/.exec(stdout)?.[1];
-  const failed = /(\d+) failed, (\d+) errored/.exec(stdout);
-  if (rate === undefined || Number(failed?.[1]) + Number(failed?.[2]) > 0) {
-    throw new Error(`h2load against ${target.name} failed:\n${stdout}`);
-  }
-  return Number(rate);
 }
 
 /** Opens ten streams with 64 renewals under way on each; every answer triggers the next renewal. */

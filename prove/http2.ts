@@ -23,7 +23,7 @@ const MUTANTS: readonly Mutant[] = [
     "if (increment === 0) return protocolError('WINDOW_UPDATE with an increment of 0');",
     '',
   ],
-  ['receiver.ts', 'openStreams >= limits.concurrentStreams', 'false'],
+  ['receiver.ts', 'streams.size >= limits.concurrentStreams', 'false'],
   [
     'receiver.ts',
     "if ((id & 1) === 0) return protocolError('a client opened a stream with an even id');",
@@ -47,7 +47,7 @@ const MUTANTS: readonly Mutant[] = [
   ['headers.ts', "return name === 'upgrade';", 'return false;'],
   ['headers.ts', '/^:?[!-9;-@[-~]+$/', '/./'],
   ['headers.ts', "return malformed('host and :authority differ');", ''],
-  ['headers.ts', "if (status === 101) return malformed('101 is not for HTTP/2');", ''],
+  ['headers.ts', 'status === 101', 'false'],
   ['headers.ts', 'readFields(list, [])', 'readFields(list, REQUEST_FIELDS)'],
   [
     'frame-assembler.ts',

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { systemClock } from '../../src/base/node/system.ts';
-import { freePort } from '../../test/servers/daemon.ts';
+import { accepts, freePort } from '../../test/servers/daemon.ts';
 
 export interface HoldfastServer {
   readonly port: number;
@@ -42,7 +42,7 @@ export async function startHoldfast(
     log += chunk;
   });
   const giveUpAt = performance.now() + READY_MS;
-  while (!(await ready(port))) {
+  while (!(await accepts(port))) {
     if (child.exitCode !== null || performance.now() > giveUpAt) {
       child.kill('SIGKILL');
       throw new Error(`the server did not start:\n${log}`);
@@ -56,14 +56,6 @@ function build(): void {
   if (existsSync('dist/cli/main.js') && process.env.HOLDFAST_BUILT === '1') return;
   const built = spawnSync(process.execPath, ['scripts/build.mjs'], { encoding: 'utf8' });
   if (built.status !== 0) throw new Error(`the build failed:\n${built.stdout}${built.stderr}`);
-}
-
-async function ready(port: number): Promise<boolean> {
-  try {
-    return (await fetch(`http://127.0.0.1:${port}/readyz`)).ok;
-  } catch {
-    return false;
-  }
 }
 
 function stopProcess(child: ChildProcess): Promise<void> {

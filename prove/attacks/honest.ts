@@ -22,7 +22,7 @@ const [port = '', token = ''] = process.argv.slice(2);
 const PAUSE_MS = 5;
 /** Shorter than each attack. */
 const TTL_SECONDS = 2;
-const DEADLINE = { timeoutMs: 5_000 };
+const DEADLINE = { deadlineMs: 5_000 };
 const KEY = utf8('honest');
 /** The comparison fails, so the value is never written. Stored values would distort the measured memory. */
 const LARGE_REQUEST = {
@@ -36,7 +36,7 @@ const client = new GrpcClient({ port: Number(port), metadata: [['token', token]]
 async function measure(ms: number): Promise<Measurement> {
   const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: TTL_SECONDS }, DEADLINE);
   const renewals = client.stream(LeaseService.LeaseKeepAlive, {
-    timeoutMs: ms + DEADLINE.timeoutMs,
+    deadlineMs: ms + DEADLINE.deadlineMs,
   });
   const renewed = renewals.responses()[Symbol.asyncIterator]();
   let hasLeaseEnded = false;

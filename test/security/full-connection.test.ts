@@ -62,7 +62,7 @@ function open({ path }: Method): ClientHttp2Stream {
 
 /** Reads all keys twice, of which the client reads nothing. */
 async function fill(): Promise<void> {
-  for (const request of [{ ...ALL, limit: 5 }, ALL]) {
+  for (const request of [{ ...ALL, limit: 3 }, ALL]) {
     open(KVService.Range).end(encodeFramed(KVService.Range.request, request));
   }
   const { clientMemory } = server.backend;
