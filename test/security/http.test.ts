@@ -198,8 +198,11 @@ describe('connections', () => {
     const end = ended(socket);
     socket.write(PREFACE);
     socket.write(encodeFrame({ type: 'settings', ack: false, entries: [] }));
-    // :method POST, :scheme http, :path / — all by index.
-    const block = Uint8Array.of(0x83, 0x86, 0x84);
+    // In HPACK: the method, scheme, path and content type of a call.
+    const block = Buffer.from(
+      '\x83\x86\x04\x14/etcdserverpb.KV/Put\x0f\x10\x10application/grpc',
+      'latin1',
+    );
     for (let stream = 1; stream < 40_000 && !socket.destroyed; stream += 2) {
       socket.write(rawFrame(1, 0x4, stream, block));
       socket.write(encodeFrame({ type: 'rst-stream', stream, code: 8 }));

@@ -51,6 +51,8 @@ export class DeadlineTimer {
       this.#arm();
       return;
     }
-    this.#cancel = this.#clock.wakeAt(this.#clock.now(), () => this.#expire(steps));
+    // Not a timer, which Node.js runs in the same turn if ending these calls takes a millisecond.
+    const next = setImmediate(() => this.#expire(steps));
+    this.#cancel = () => clearImmediate(next);
   }
 }
