@@ -14,9 +14,9 @@ import {
   MaintenanceService,
 } from '../wire/messages/methods.ts';
 import type { Authorizer } from './access/authorizer.ts';
-import type { Log } from './backend.ts';
 import type { Call } from './call.ts';
 import { LimitedLog } from './limited-log.ts';
+import type { Log } from './log.ts';
 import type { Handler, RequestOf } from './services/service.ts';
 
 /** Names the subject of a request. Returns undefined if the request only reads. */

@@ -19,30 +19,30 @@ import { rpcError } from '../wire/messages/status.ts';
 import { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
 import { Scheduler } from '../wire/net/limits/scheduler.ts';
 import { Authorizer, type Requirement, requiredAccess } from './access/authorizer.ts';
+import { checkedEngine } from './access/checked-engine.ts';
 import { LeaseAccess } from './access/lease-access.ts';
 import { LeaseOwners } from './access/lease-owners.ts';
 import { LoginThrottle } from './access/login-throttle.ts';
+import { AccessMonitor } from './access/monitor.ts';
 import { PasswordHasher } from './access/passwords.ts';
 import { AccessStore } from './access/store.ts';
 import type { AuthTokens } from './access/tokens.ts';
 import { NO_ACCESS_CONTROL } from './access/users.ts';
 import { AdminLog } from './admin-log.ts';
+import { Availability } from './availability.ts';
 import type { Call } from './call.ts';
 import { Admission } from './limits/admission.ts';
 import { Reads, type ScheduledEngine } from './limits/reads.ts';
 import { UserLeases } from './limits/user-leases.ts';
 import { detectForcedRelease, mayForceRelease } from './locks/forced-releases.ts';
+import type { Log } from './log.ts';
 import { SealKeys } from './sealing/keys.ts';
-import { Shutdown } from './shutdown.ts';
 import type { TenantLimits } from './tenants/quotas.ts';
 import { Tenants } from './tenants/tenants.ts';
 
 const HEALTH_KEY: Bytes = utf8('health');
 /** The record of users and roles. Clients cannot access keys that start with a zero byte. */
 const ACCESS_KEY: Bytes = utf8('\0auth');
-
-export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
-export type Log = (level: LogLevel, message: string, details?: Record<string, unknown>) => void;
 
 /** The options of a server that concern its services. */
 export interface ServiceOptions {
@@ -104,8 +104,8 @@ export class Backend {
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
   readonly reads: Reads;
-  /** Ends the long-lived calls at the start of a shutdown. */
-  readonly shutdown: Shutdown = new Shutdown();
+  readonly availability: Availability = new Availability();
+  readonly accessMonitor: AccessMonitor;
   /** The header with the highest era and revision sent so far. Responses without a header of their own use its era. */
   highestHeader: Header = { revision: 0, era: 0 };
 
@@ -130,11 +130,13 @@ export class Backend {
     this.scheduler = new Scheduler(options.clock);
     this.logins = new LoginThrottle(options.clock);
     this.passwords = new PasswordHasher(options.passwordCost);
-    this.tenants = new Tenants(options.engine, options.clock, options.tenantLimits);
+    const { engine, clock, log = () => {} } = options;
+    this.accessMonitor = new AccessMonitor({ access, availability: this.availability, clock, log });
+    const checked = engine.synchronous ? engine : checkedEngine(engine, access, this.accessMonitor);
+    this.tenants = new Tenants(checked, options.clock, options.tenantLimits);
     this.userLeases = new UserLeases(options.engine);
     // A change of permissions is acknowledged only after the writes that were authorized before it have finished.
     access.onChange(() => this.tenants.writes.settled());
-    const { engine, clock, log = () => {} } = options;
     this.admission = new Admission(engine, this.scheduler);
     this.leaseAccess = new LeaseAccess({
       engine,
@@ -281,6 +283,7 @@ export class Backend {
 
   /** Does not close the engine, which belongs to the caller of `open`. */
   async close(): Promise<void> {
+    this.accessMonitor.stop();
     await this.passwords.close();
     await this.tenants.close();
   }

@@ -15,7 +15,6 @@ import * as users from './access/users.ts';
 import { Backend } from './backend.ts';
 import type { Call } from './call.ts';
 import { SLOTS } from './limits/admission.ts';
-import { Readiness } from './services/health.ts';
 import { services } from './services/index.ts';
 
 const KEY = utf8('k');
@@ -56,7 +55,7 @@ afterEach(async () => {
 });
 
 async function send(user: string, method: Method, request: object): Promise<unknown> {
-  const found = services(backend, new Readiness()).get(method.path)!;
+  const found = services(backend).get(method.path)!;
   const call = {
     identity: { user },
     address: '',

@@ -10,7 +10,6 @@ import { StoredAuthTokens } from './access/stored-tokens.ts';
 import * as users from './access/users.ts';
 import { Backend } from './backend.ts';
 import type { Call } from './call.ts';
-import { Readiness } from './services/health.ts';
 import { services } from './services/index.ts';
 
 const LEASE = 7n;
@@ -87,12 +86,12 @@ async function grant(user: string, id = LEASE): Promise<bigint> {
 }
 
 async function revoke(user: string, ID = LEASE): Promise<unknown> {
-  const handler = services(backend, new Readiness()).get(LeaseService.LeaseRevoke.path)!;
+  const handler = services(backend).get(LeaseService.LeaseRevoke.path)!;
   return handler.run({ ID } as never, callOf(user));
 }
 
 async function listKeys(user: string, ID: bigint): Promise<unknown> {
-  const handler = services(backend, new Readiness()).get(LeaseService.LeaseTimeToLive.path)!;
+  const handler = services(backend).get(LeaseService.LeaseTimeToLive.path)!;
   return handler.run({ ID, keys: true } as never, callOf(user));
 }
 

@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../base/clock.ts';
 import { TokenBucket } from '../base/token-bucket.ts';
-import type { Log } from './backend.ts';
+import type { Log } from './log.ts';
 
 export class LimitedLog {
   readonly #log: Log;

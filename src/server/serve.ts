@@ -8,7 +8,7 @@ import type { Server as HttpServer } from 'node:http';
 import { isIP, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { TlsOptions } from 'node:tls';
-import { type Clock, inBackground, sleep } from '../base/clock.ts';
+import { type Clock, sleep } from '../base/clock.ts';
 import { Metrics } from '../base/metrics.ts';
 import { systemClock } from '../base/node/system.ts';
 import type { Tracer } from '../base/tracer.ts';
@@ -18,7 +18,7 @@ import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
 import { StoredAuthTokens } from './access/stored-tokens.ts';
 import type { AuthTokens } from './access/tokens.ts';
-import { Backend, type Log, type ServiceOptions } from './backend.ts';
+import { Backend, type ServiceOptions } from './backend.ts';
 import { type Callers, callers, certificateName } from './callers.ts';
 import { grpcServer } from './grpc.ts';
 import { Endpoints } from './http/endpoints.ts';
@@ -28,15 +28,15 @@ import { http1Server } from './http/http1.ts';
 import { listenForProbes, PROBE_CONNECTIONS_MAX, type ProbesOptions } from './http/probes.ts';
 import { LimitedLog } from './limited-log.ts';
 import { readConnectionLimit } from './limits/descriptors.ts';
+import type { Log } from './log.ts';
 import { CallMetrics } from './metrics/calls.ts';
 import { registerProcessMetrics } from './metrics/process.ts';
 import { StoreMetrics } from './metrics/store.ts';
 import { registerTrafficMetrics } from './metrics/traffic.ts';
-import { Readiness } from './services/health.ts';
 import { services } from './services/index.ts';
 import { traced } from './tracing.ts';
 
-export type { Log, LogLevel } from './backend.ts';
+export type { Log, LogLevel } from './log.ts';
 
 export interface ServeOptions extends ServiceOptions {
   readonly listen?: {
@@ -73,7 +73,6 @@ const LOOPBACK = '127.0.0.1';
 const DEFAULT_PORT = 2379;
 /** Room in a message beside the keys and values that the engine allows, as in etcd. */
 const MESSAGE_OVERHEAD_BYTES = 2 ** 19;
-const ACCESS_RELOAD_MS = 2_000;
 const CLOSE_GRACE_MS = 5_000;
 
 export interface RunningServer extends AsyncDisposable {
@@ -172,9 +171,7 @@ class Running implements RunningServer {
   readonly #options: ServeOptions;
   readonly #clock: Clock;
   readonly #log: Log;
-  readonly #readiness = new Readiness();
   readonly #callers: Callers;
-  readonly #followAbort = new AbortController();
   readonly #faultLog: LimitedLog;
   readonly #handshakeLog: LimitedLog;
   #http2: Http2Server | undefined;
@@ -210,12 +207,13 @@ class Running implements RunningServer {
 
   async start(): Promise<void> {
     const options = this.#options;
-    const handlers = traced(services(this.backend, this.#readiness), options.tracer);
+    const handlers = traced(services(this.backend), options.tracer);
     const { requestBytesMax, operationsMax } = options.engine.capabilities;
     const messageBytesMax = options.messageBytesMax ?? requestBytesMax + MESSAGE_OVERHEAD_BYTES;
     const onFault = (error: unknown): void => this.#fault(error);
     const endpoints = this.#createEndpoints(handlers, messageBytesMax);
-    const { shutdown, clientMemory: budget } = this.backend;
+    const { clientMemory: budget } = this.backend;
+    const { shutdown } = this.backend.availability;
     this.#http1 = http1Server({ endpoints, shutdown, budget, clock: this.#clock, onFault });
     const calls = new CallMetrics(this.metrics);
     const grpc = grpcServer({
@@ -250,8 +248,14 @@ class Running implements RunningServer {
       stopMeasuring();
     };
     registerServerMetrics(this.metrics, { http2: this.#http2, grpc, budget });
-    void this.#followAccess();
-    if (!options.engine.synchronous) void this.#reloadAccess();
+    if (!options.trusted)
+      this.backend.accessMonitor.start({ isRemote: !options.engine.synchronous });
+    if (options.certificateUsers && this.backend.authorizer.isAccessControlOff) {
+      this.#log(
+        'warn',
+        'access control is off, so --certificate-users has no effect: every client with a certificate may do everything',
+      );
+    }
     this.#log('info', 'serving', { url: this.url, engine: options.engine.capabilities.name });
   }
 
@@ -312,7 +316,7 @@ class Running implements RunningServer {
   }
 
   async drain(graceMs: number, delayMs = 0): Promise<void> {
-    this.#readiness.set(false);
+    this.backend.availability.announceShutdown();
     if (delayMs > 0) {
       this.#log('info', 'not ready; still serving while load balancers notice', { delayMs });
       await sleep(this.#clock, delayMs);
@@ -322,15 +326,15 @@ class Running implements RunningServer {
     await nextTurn();
     // Start draining before the calls end, so that a client that then retries must use another connection.
     const drained = this.#http2?.drain(graceMs);
-    this.backend.shutdown.begin();
+    this.backend.availability.beginShutdown();
     this.#http1?.close();
     await drained;
     await this.#end();
   }
 
   async close(): Promise<void> {
-    this.#readiness.set(false);
-    this.backend.shutdown.begin();
+    this.backend.availability.announceShutdown();
+    this.backend.availability.beginShutdown();
     this.#http1?.close();
     await this.#http2?.close();
     await this.#end();
@@ -339,7 +343,6 @@ class Running implements RunningServer {
   async #end(): Promise<void> {
     this.#probes?.close();
     this.#probes?.closeAllConnections();
-    this.#followAbort.abort();
     this.#stop();
     await this.backend.close();
   }
@@ -369,39 +372,9 @@ class Running implements RunningServer {
       gateway,
       metrics: this.metrics,
       storeMetrics: new StoreMetrics(this.metrics, this.backend),
-      readiness: this.#readiness,
       hostNames: hostNames(this.#options),
       isHostTrusted: path !== undefined || this.#options.tls !== undefined,
     });
-  }
-
-  /** Follows the changes that other servers of the engine make to users and roles. */
-  async #followAccess(): Promise<void> {
-    const { signal } = this.#followAbort;
-    while (!signal.aborted) {
-      try {
-        await this.backend.access.follow(signal);
-      } catch (error) {
-        if (signal.aborted || HoldfastError.is(error, 'closed')) return;
-        this.#log('warn', 'cannot follow changes of users and roles; trying again', {
-          reason: HoldfastError.from(error).message,
-        });
-        await sleep(this.#clock, 1_000, signal).catch(() => {});
-      }
-    }
-  }
-
-  /**
-   * Polls users and roles, because a watch on a remote engine can lag. A deleted user must not keep access for long.
-   */
-  async #reloadAccess(): Promise<void> {
-    const { signal } = this.#followAbort;
-    while (!signal.aborted) {
-      // `#followAccess` reports failures.
-      await sleep(inBackground(this.#clock), ACCESS_RELOAD_MS, signal)
-        .then(() => this.backend.access.reload())
-        .catch(() => {});
-    }
   }
 
   #fault(error: unknown): void {

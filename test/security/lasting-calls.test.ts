@@ -1,16 +1,12 @@
-/** Calls that last, and cost more than their requests: each counts in the budget with about what it takes. */
-import { once } from 'node:events';
-import { connect as connectHttp2, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { ManualClock } from '../../src/base/clock.ts';
+import { Availability } from '../../src/server/availability.ts';
 import type { Call } from '../../src/server/call.ts';
-import { healthService, Readiness } from '../../src/server/services/health.ts';
-import { Shutdown } from '../../src/server/shutdown.ts';
+import { healthService } from '../../src/server/services/health.ts';
 import { eventually } from '../../src/testing/waiting.ts';
 import { frameMessage, MessageReader } from '../../src/wire/grpc/message-reader.ts';
-import { encodeFramed } from '../../src/wire/messages/codec.ts';
 import {
   ElectionService,
   HealthService,
@@ -101,9 +97,7 @@ async function retainedBytes(keep: () => Promise<unknown>): Promise<number> {
 const LONG = 2 ** 18;
 
 test('a watch of the health keeps no name that a stranger made up', async () => {
-  const handler = healthService(new Readiness(), new Shutdown()).find(
-    ({ kind }) => kind === 'stream',
-  );
+  const handler = healthService(new Availability()).find(({ kind }) => kind === 'stream');
   if (handler?.kind !== 'stream') throw new Error('Health has a stream');
   const call = { signal: new AbortController().signal } as Call;
   async function* requests(): AsyncGenerator<never> {
@@ -156,18 +150,4 @@ test('requests that wait in a stream take about the memory that is counted for t
     return server;
   });
   expect(bytes).toBeLessThan(2 * budget.heldBytes);
-});
-
-test('a lock whose answer waits for the client to read is free again when the client gives up', async () => {
-  const session = connectHttp2(fixture.server.url, { settings: { initialWindowSize: 0 } });
-  const headers = { 'content-type': 'application/grpc', te: 'trailers' };
-  const lock = session.request({ ':method': 'POST', ':path': LockService.Lock.path, ...headers });
-  lock.on('error', () => {});
-  lock.end(encodeFramed(LockService.Lock.request, { name: NAME }));
-  await once(lock, 'response');
-  lock.close(constants.NGHTTP2_CANCEL);
-  const isFree = async (): Promise<boolean> =>
-    (await fixture.engine.operator!.leases()).length === 0;
-  await eventually(isFree, 'the end of the lock');
-  session.destroy();
 });

@@ -11,6 +11,8 @@ import { text, utf8 } from '../../src/base/bytes.ts';
 import type { EmbeddedEngine } from '../../src/engine/embedded.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
+import { prefixRange } from '../../src/model/range.ts';
+import type { KeyValue } from '../../src/model/transaction.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
 import { toJson } from '../../src/wire/messages/json.ts';
@@ -71,8 +73,10 @@ export class ServerFixture implements AsyncDisposable {
    */
   static async openWithAccessControl(options: Partial<ServeOptions> = {}): Promise<ServerFixture> {
     const engine = await openMemoryEngine();
-    accessRecord ??= await makeAccessRecord();
-    await engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value: accessRecord }] });
+    accessKeys ??= await makeAccessKeys();
+    await engine.txn({
+      success: accessKeys.map(({ key, value }) => ({ type: 'put', key, value })),
+    });
     return await ServerFixture.#serve(engine, options);
   }
 
@@ -119,13 +123,13 @@ export class ServerFixture implements AsyncDisposable {
   }
 }
 
-/** The key under which the server stores users, roles and whether access control is on. */
+/** The prefix under which the server stores users, roles and whether access control is on. */
 const ACCESS_KEY = utf8('\0auth');
-let accessRecord: Uint8Array | undefined;
+let accessKeys: readonly KeyValue[] | undefined;
 
-async function makeAccessRecord(): Promise<Uint8Array> {
+async function makeAccessKeys(): Promise<readonly KeyValue[]> {
   await using fixture = await (await ServerFixture.open()).withAccessControl();
-  return (await fixture.engine.range({ key: ACCESS_KEY })).kvs[0]!.value;
+  return (await fixture.engine.range(prefixRange(ACCESS_KEY))).kvs;
 }
 
 /** Makes a call over gRPC. Returns the error if it was refused, or undefined. */

@@ -85,6 +85,11 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
   .option('--transaction-operations <n>', '(default: 128)', wholeNumber(2))
   .option('--tenant-keys <n>', 'for each tenant', wholeNumber())
   .option('--tenant-bytes <n>', 'for each tenant', wholeNumber())
+  .option(
+    '--tenant-history <n>',
+    'bytes that each tenant may add to the history of an etcd (default: 64 MiB)',
+    wholeNumber(),
+  )
   .option('--tenant-leases <n>', 'for each tenant', wholeNumber())
   .option('--tenant-watches <n>', 'for each tenant', wholeNumber())
   .option('--tenant-requests <n>', 'per second, for each tenant', wholeNumber())
@@ -175,6 +180,7 @@ function serverOptions(settings: Values): Omit<ServeOptions, 'engine'> {
     tenantLimits: {
       keys: settings.tenantKeys,
       bytes: settings.tenantBytes,
+      historyBytes: settings.tenantHistory,
       leases: settings.tenantLeases,
       watches: settings.tenantWatches,
       requestsPerSecond: settings.tenantRequests,

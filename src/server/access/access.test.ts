@@ -350,13 +350,13 @@ describe('the access store', () => {
   test('a user for whom the record has no room is refused with the reason, and others can be deleted', async () => {
     const small = await openMemoryEngine({ clock: new ManualClock(), requestBytesMax: 1_000 });
     const store = await AccessStore.open(small, KEY);
-    await store.change((state) => users.addUser(state, { name: 'a'.repeat(800) }));
-    const add = store.change((state) => users.addUser(state, { name: 'b'.repeat(200) }));
+    await store.change((state) => users.addUser(state, { name: 'a'.repeat(400) }));
+    const add = store.change((state) => users.addUser(state, { name: 'b'.repeat(300) }));
     await expect(add).rejects.toMatchObject({
       code: 'resource-exhausted',
       message: expect.stringContaining('--request-bytes'),
     });
-    await store.change((state) => users.deleteUser(state, 'a'.repeat(800)));
+    await store.change((state) => users.deleteUser(state, 'a'.repeat(400)));
     expect(store.state.users.size).toBe(0);
     await small.close();
   });
@@ -390,10 +390,10 @@ describe('the access store', () => {
     const store = await AccessStore.open({ ...engine, range, txn }, KEY);
     for (const name of ['a', 'b', 'c']) await store.change((state) => users.addRole(state, name));
     await store.change(() => withReader());
-    const { value } = (await engine.range({ key: KEY })).kvs[0]!;
+    const { kvs } = await engine.range({ key: KEY, end: Uint8Array.of(0) });
 
     await using restored = await openMemoryEngine({ clock: new ManualClock() });
-    await restored.txn({ success: [{ type: 'put', key: KEY, value }] });
+    await restored.txn({ success: kvs.map(({ key, value }) => ({ type: 'put', key, value })) });
     current = restored;
     const other = await AccessStore.open(restored, KEY);
     await other.change((state) => users.deleteUser(state, 'ann'));

@@ -66,7 +66,7 @@ test('a server whose engine has failed is neither live nor ready', async () => {
 test('during the delay of a shutdown, the server is live, but neither ready nor healthy', async () => {
   const drained = fixture.server.drain(0, 1_000);
   expect(await get('/health')).toEqual(unhealthy('server is shutting down'));
-  expect(await get('/readyz')).toEqual([503, 'shutting down\n']);
+  expect(await get('/readyz')).toEqual([503, 'server is shutting down\n']);
   for (const path of ['/livez', '/healthz']) expect(await get(path)).toEqual([200, 'ok\n']);
   await fixture.server.close();
   clock.advance(1_000);

@@ -4,7 +4,8 @@
  */
 
 import { isIP } from 'node:net';
-import type { Clock } from '../../base/clock.ts';
+import { abortable } from '../../base/abort.ts';
+import { abortAfter, type Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Metrics } from '../../base/metrics.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -14,7 +15,6 @@ import type { Backend } from '../backend.ts';
 import { consolePages } from '../console.ts';
 import type { StoreMetrics } from '../metrics/store.ts';
 import { sealKeysPage } from '../sealing/page.ts';
-import type { Readiness } from '../services/health.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
 import type { Gateway } from './gateway.ts';
@@ -25,7 +25,6 @@ export interface EndpointOptions {
   readonly gateway: Gateway;
   readonly metrics: Metrics;
   readonly storeMetrics: StoreMetrics;
-  readonly readiness: Readiness;
   /**
    * The host names that requests may use, in addition to IP addresses. Other names are refused, because a web page can
    * make its own name resolve to this server.
@@ -77,6 +76,9 @@ class SharedPage {
   }
 }
 
+/** How long `/health` waits for an engine that is not yet known to be lost. */
+const HEALTH_MS = 2_000;
+
 /** Alarms that a health check can ignore. Other queries have no effect. */
 const EXCLUDABLE = ['NOSPACE', 'CORRUPT'];
 
@@ -94,12 +96,12 @@ export class Endpoints {
 
   constructor(options: EndpointOptions) {
     this.#options = options;
-    const live: MakePage = () => this.#checkStatus('live');
+    const live: MakePage = () => this.#live();
     this.#probes = new Map<string, MakePage>([
       ['/health', (excluded) => this.#health(excluded)],
       ['/healthz', live],
       ['/livez', live],
-      ['/readyz', () => this.#checkStatus('ready')],
+      ['/readyz', () => this.#ready()],
       ['/version', version],
       ['/metrics', () => this.#metrics()],
     ]);
@@ -198,29 +200,41 @@ export class Endpoints {
 
   /** Returns the reason why the server is not healthy, in etcd's words, or an empty string. */
   async #unhealthyReason(excluded: readonly string[]): Promise<string> {
-    const { backend, readiness } = this.#options;
-    if (!readiness.ready) return 'server is shutting down';
+    const { backend, clock } = this.#options;
+    const { unreadyReason } = backend.availability;
+    if (unreadyReason !== undefined) return unreadyReason;
+    const { signal, unlink } = abortAfter(
+      clock,
+      HEALTH_MS,
+      new Error('the engine does not answer'),
+    );
     try {
-      const { alarms } = await backend.reads.status();
+      const { alarms } = await abortable(backend.reads.status(), signal);
       if (alarms.includes('no-space') && !excluded.includes('NOSPACE')) return 'ALARM NOSPACE';
       if (alarms.includes('corrupt') && !excluded.includes('CORRUPT')) return 'ALARM CORRUPT';
-      await backend.tryRead();
+      await abortable(backend.tryRead(), signal);
       return '';
     } catch (error) {
       return `RANGE ERROR:${HoldfastError.from(error).message}`;
+    } finally {
+      unlink();
     }
   }
 
-  /** Live: the process responds and the engine has not failed. Ready: it also accepts requests. */
-  async #checkStatus(wanted: 'live' | 'ready'): Promise<Page> {
-    const { backend, readiness } = this.#options;
+  /** Fails only if a restart can help: an embedded store is then opened again, but a remote engine stays as it is. */
+  async #live(): Promise<Page> {
+    const { backend } = this.#options;
     try {
-      await backend.reads.status();
-      if (wanted === 'live' || readiness.ready) return page(200, 'text/plain', 'ok\n');
-      return page(503, 'text/plain', 'shutting down\n');
+      if (backend.engine.synchronous) await backend.reads.status();
+      return page(200, 'text/plain', 'ok\n');
     } catch (error) {
       return page(503, 'text/plain', `${HoldfastError.from(error).message}\n`);
     }
+  }
+
+  async #ready(): Promise<Page> {
+    const reason = this.#options.backend.availability.unreadyReason;
+    return reason === undefined ? this.#live() : page(503, 'text/plain', `${reason}\n`);
   }
 
   async #metrics(): Promise<Page> {

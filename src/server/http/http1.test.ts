@@ -6,7 +6,6 @@ import { ManualClock } from '../../base/clock.ts';
 import { eventually, turn, within } from '../../testing/waiting.ts';
 import { ClientMemoryBudget } from '../../wire/net/limits/client-memory-budget.ts';
 import { REQUEST_MS } from '../../wire/net/server/grpc-server-call.ts';
-import { Shutdown } from '../shutdown.ts';
 import { type Exchange, page, respond } from './exchange.ts';
 import { http1Server, LINGER_MS } from './http1.ts';
 
@@ -27,7 +26,7 @@ beforeEach(async () => {
     begun.push(exchange.target);
   };
   const onFault = (error: unknown): void => expect.fail(String(error));
-  const shutdown = new Shutdown();
+  const shutdown = new AbortController().signal;
   server = http1Server({ endpoints: { handle }, shutdown, budget, clock, onFault });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');

@@ -12,7 +12,6 @@ import type {
 } from '../../wire/net/limits/client-memory-budget.ts';
 import { REQUEST_MS } from '../../wire/net/server/grpc-server-call.ts';
 import { FULL_READ_BYTES } from '../../wire/net/socket-driver.ts';
-import type { Shutdown } from '../shutdown.ts';
 import type { Endpoints } from './endpoints.ts';
 import { type Exchange, type Fields, page, respond } from './exchange.ts';
 
@@ -104,7 +103,7 @@ class Http1Connection implements CountedConnection {
 
 export interface Http1Options {
   readonly endpoints: Pick<Endpoints, 'handle'>;
-  readonly shutdown: Shutdown;
+  readonly shutdown: AbortSignal;
   readonly budget: ClientMemoryBudget;
   readonly clock: Clock;
   readonly onFault: (error: unknown) => void;
@@ -137,7 +136,7 @@ export function http1Server(options: Http1Options): Server {
     connection.method = request.method;
     // For a pipelined request, Node.js does not clear the timeout that was set for reading the previous response.
     request.socket.setTimeout(0);
-    if (shutdown.begun) response.setHeader('connection', 'close');
+    if (shutdown.aborted) response.setHeader('connection', 'close');
     const exchange = new Http1Exchange(request, response, { budget, connection, clock });
     if (request.httpVersion === '1.1' && exchange.host === undefined) {
       respond(exchange, page(400, 'text/plain', 'the header Host is missing\n'));
@@ -158,7 +157,7 @@ export function http1Server(options: Http1Options): Server {
       connection.requestBytes -= bytes;
       connection.answered();
       // Shutdown closed the idle connections earlier; this one may have become idle only now.
-      if (shutdown.begun) setImmediate(() => server.closeIdleConnections());
+      if (shutdown.aborted) setImmediate(() => server.closeIdleConnections());
     });
     connection.inOrder(() => serve(request, response, connection), clock);
   };

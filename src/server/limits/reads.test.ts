@@ -13,7 +13,6 @@ import { KVService, LeaseService, MaintenanceService } from '../../wire/messages
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { Readiness } from '../services/health.ts';
 import { services } from '../services/index.ts';
 
 const LEASE = 7n;
@@ -102,7 +101,7 @@ class Client {
   readonly gone = new AbortController();
 
   async send([, method, request]: Kind): Promise<void> {
-    const handler = services(backend, new Readiness()).get(method.path)!;
+    const handler = services(backend).get(method.path)!;
     const call = {
       identity: {},
       queueKey: this.queueKey,

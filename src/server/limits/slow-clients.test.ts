@@ -12,7 +12,6 @@ import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { Readiness } from '../services/health.ts';
 import { services } from '../services/index.ts';
 
 const LARGE = { key: utf8('large/'), end: utf8('large0') };
@@ -110,7 +109,7 @@ test('a change that waits for earlier writes delays neither other changes nor ot
   const earlierWrites = deferred<void>();
   for (const { access } of [backend, other]) access.onChange(() => earlierWrites.promise);
 
-  const { run } = services(backend, new Readiness()).get(AuthService.UserDelete.path)!;
+  const { run } = services(backend).get(AuthService.UserDelete.path)!;
   const remove = (name: string) => run({ name } as never, callOf('root')) as Promise<object>;
   let answers = 0;
   const removed = ['ann', 'eve'].map((name) => remove(name).then(() => answers++));
@@ -129,7 +128,7 @@ test('the leases of a deleted user end while the deletion waits for earlier writ
   const { id } = await backend.authorizedView(callOf('ann'), []).grantLease({ ttlMs: 60_000 });
   const earlierWrites = deferred<void>();
   backend.access.onChange(() => earlierWrites.promise);
-  const { run } = services(backend, new Readiness()).get(AuthService.UserDelete.path)!;
+  const { run } = services(backend).get(AuthService.UserDelete.path)!;
   const removed = run({ name: 'ann' } as never, callOf('root')) as Promise<object>;
   const hasEnded = (): Promise<boolean> =>
     engine.leaseInfo(id).then(

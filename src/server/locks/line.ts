@@ -84,8 +84,8 @@ export async function claim(engine: ScheduledEngine, request: ClaimRequest): Pro
     if (joined.isFirst) return joined.claim;
     return await waitForTurn(engine, prefix, joined.claim, request);
   } catch (error) {
-    const isShutdown = request.signal.aborted && !request.abandoned.aborted;
-    if (!joined.mayBeHeld && !isShutdown) await deleteClaim(request.withoutQuotas, joined.claim);
+    const isUnavailable = request.signal.aborted && !request.abandoned.aborted;
+    if (!joined.mayBeHeld && !isUnavailable) await deleteClaim(request.withoutQuotas, joined.claim);
     throw error;
   }
 }

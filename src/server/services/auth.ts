@@ -100,7 +100,10 @@ export function authService(backend: Backend): Handler[] {
       const { name } = request;
       // An earlier call may have deleted the user and then failed.
       await revokeLeftoverLeases(call, name);
-      await commit(call, (state) => users.deleteUser(state, name));
+      await commit(call, (state) => users.deleteUser(state, name)).catch(async (error: unknown) => {
+        const isFull = HoldfastError.is(error, 'no-space');
+        if (!isFull || !(await backend.access.deleteMarker(name))) throw error;
+      });
       // Free the user's locks before the wait for earlier writes, which any user can make long.
       await backend.leaseOwners.revokeAll(name);
       await backend.access.settled();

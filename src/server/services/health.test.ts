@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
 import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { HealthService } from '../../wire/messages/methods.ts';
+import { Availability } from '../availability.ts';
 import type { Call } from '../call.ts';
-import { Shutdown } from '../shutdown.ts';
-import { healthService, Readiness } from './health.ts';
+import { healthService } from './health.ts';
 
-class CountedReadiness extends Readiness {
+class CountedAvailability extends Availability {
   listeners = 0;
 
   override onChange(listener: () => void): () => void {
@@ -23,24 +23,24 @@ async function* once(request: object): AsyncGenerator<never> {
 }
 
 test('Watch reports each change, and removes its listener when the call ends', async () => {
-  const readiness = new CountedReadiness();
-  const handler = healthService(readiness, new Shutdown()).find(({ kind }) => kind === 'stream');
+  const availability = new CountedAvailability();
+  const handler = healthService(availability).find(({ kind }) => kind === 'stream');
   if (handler?.kind !== 'stream') throw new Error('Health has a stream');
   const over = new AbortController();
   const call = { signal: over.signal } as Call;
   const responses = handler.run(once({ service: '' }), call)[Symbol.asyncIterator]();
   expect((await responses.next()).value).toEqual({ status: 1 });
   const next = responses.next();
-  readiness.set(false);
+  availability.setHasEngine(false);
   expect((await next).value).toEqual({ status: 2 });
   // A change before the client asks for the next response is reported, too.
-  readiness.set(true);
+  availability.setHasEngine(true);
   expect((await responses.next()).value).toEqual({ status: 1 });
-  expect(readiness.listeners).toBe(1);
+  expect(availability.listeners).toBe(1);
   const last = responses.next();
   over.abort(new Error('the client left'));
   await expect(last).rejects.toThrow('the client left');
-  expect(readiness.listeners).toBe(0);
+  expect(availability.listeners).toBe(0);
 });
 
 test('an unknown service is an error for Check, and a status for Watch', async () => {

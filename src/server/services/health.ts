@@ -1,5 +1,5 @@
 /** gRPC's standard health service. The empty service name stands for the whole server. */
-import { abortable } from '../../base/abort.ts';
+import { abortable, linkAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
 import {
   type HealthCheckRequest,
@@ -7,40 +7,15 @@ import {
 } from '../../wire/messages/gen/health.ts';
 import { HealthService, METHODS } from '../../wire/messages/methods.ts';
 import { NOT_FOUND, plainRpcError } from '../../wire/messages/status.ts';
-import type { Shutdown } from '../shutdown.ts';
+import type { Availability } from '../availability.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
-
-/** Whether the server accepts requests. Notifies its listeners when that changes. */
-export class Readiness {
-  #ready = true;
-  readonly #listeners = new Set<() => void>();
-
-  get ready(): boolean {
-    return this.#ready;
-  }
-
-  set(ready: boolean): void {
-    if (ready === this.#ready) return;
-    this.#ready = ready;
-    for (const listener of this.#listeners) listener();
-  }
-
-  /**
-   * Returns a function that removes the listener. With one shared promise instead, calls that have
-   * ended would stay in memory.
-   */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
-  }
-}
 
 const SERVICES = new Set(['', ...METHODS.map((method) => method.service)]);
 
-export function healthService(readiness: Readiness, shutdown: Shutdown): Handler[] {
+export function healthService(availability: Availability): Handler[] {
   const status = (isKnown: boolean): number => {
     if (!isKnown) return Serving.SERVICE_UNKNOWN;
-    return readiness.ready ? Serving.SERVING : Serving.NOT_SERVING;
+    return availability.unreadyReason === undefined ? Serving.SERVING : Serving.NOT_SERVING;
   };
   return [
     unary(HealthService.Check, async ({ service }) => {
@@ -55,9 +30,9 @@ export function healthService(readiness: Readiness, shutdown: Shutdown): Handler
     }),
     stream(HealthService.Watch, async function* (requests, call) {
       const isKnown = await namesKnownService(requests);
-      const over = shutdown.link(call.signal);
+      const over = linkAbort(call.signal, availability.shutdown);
       let change = deferred<void>();
-      const removeListener = readiness.onChange(() => change.resolve());
+      const removeListener = availability.onChange(() => change.resolve());
       try {
         for (;;) {
           change = deferred();

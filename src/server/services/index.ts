@@ -4,7 +4,8 @@ import type { Backend } from '../backend.ts';
 import { authService } from './auth.ts';
 import { authorityService } from './authority.ts';
 import { clusterService } from './cluster.ts';
-import { healthService, type Readiness } from './health.ts';
+import { failClosed } from './fail-closed.ts';
+import { healthService } from './health.ts';
 import { kvService } from './kv.ts';
 import { leaseService } from './lease.ts';
 import { lockAndElectionServices } from './lock-election.ts';
@@ -12,7 +13,7 @@ import { maintenanceService } from './maintenance.ts';
 import type { Handler } from './service.ts';
 import { watchService } from './watch.ts';
 
-export function services(backend: Backend, readiness: Readiness): ReadonlyMap<string, Handler> {
+export function services(backend: Backend): ReadonlyMap<string, Handler> {
   const handlers = [
     ...kvService(backend),
     ...watchService(backend),
@@ -21,9 +22,11 @@ export function services(backend: Backend, readiness: Readiness): ReadonlyMap<st
     ...maintenanceService(backend),
     ...authService(backend),
     ...lockAndElectionServices(backend),
-    ...healthService(readiness, backend.shutdown),
     ...authorityService(backend),
-  ].map((handler) => backend.adminLog.logged(handler));
+  ]
+    .map((handler) => backend.adminLog.logged(handler))
+    .map((handler) => failClosed(handler, backend))
+    .concat(healthService(backend.availability));
   const table = new Map(handlers.map((handler) => [handler.method.path, handler]));
   for (const { path } of METHODS) {
     if (!table.has(path)) throw new Error(`no service implements ${path}`);

@@ -92,13 +92,13 @@ async function* keepAlives(
   requests: AsyncIterable<LeaseKeepAliveRequest>,
   call: Call,
 ): AsyncGenerator<LeaseKeepAliveResponseInit> {
-  for await (const { ID } of backend.shutdown.abortableRequests(requests, call.signal)) {
+  for await (const { ID } of backend.availability.abortableRequests(requests, call.signal)) {
     yield await keepAlive(backend, ID, call);
   }
 }
 
 function framedKeepAlives(backend: Backend, frames: StreamCall, call: Call): Promise<void> {
-  return backend.shutdown.abortable(call.signal, async () => {
+  return backend.availability.abortable(call.signal, async () => {
     for await (const first of frames.requests<LeaseKeepAliveRequest>()) {
       for (let next: typeof first | undefined = first; next; next = frames.nextRequestSync()) {
         const { ID } = next;

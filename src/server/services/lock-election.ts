@@ -81,7 +81,7 @@ function electionService(backend: Backend): Handler[] {
       const allowed = backend.authorizeUntilRevoked(call, [
         { right: 'read', range: rangeOfLine(name) },
       ]);
-      const stop = backend.shutdown.link(allowed.signal);
+      const stop = backend.availability.link(allowed.signal);
       const options = { signal: stop.signal, onHeld: countHeldValues(call) };
       try {
         for await (const { header, kv } of elections.observe(view, name, options)) {
@@ -166,7 +166,7 @@ interface Claimant {
 }
 
 /**
- * Waits in line until the claim is granted. When the server shuts down, the wait ends and the claim
+ * Waits in line until the claim is granted. When the server becomes unavailable, the wait ends and the claim
  * stays: a client that calls again with the same lease, on any server, keeps its place. After
  * any other error the claim is deleted.
  */
@@ -177,7 +177,7 @@ async function waitInLine<T>(
 ): Promise<T> {
   reserveMemory(call, name);
   const allowed = backend.authorizeUntilRevoked(call, readAndWrite(rangeOfLine(name)));
-  const stop = backend.shutdown.link(allowed.signal);
+  const stop = backend.availability.link(allowed.signal);
   const claim = (id: LeaseId): Promise<T> =>
     work(id, {
       signal: stop.signal,

@@ -61,7 +61,7 @@ async function* serveObjects(
   const watches = new WatchStream(backend, call, outlet, streams);
   // Not awaited: the client may keep its side of the stream open after the end.
   watches.read(requests).catch((error: unknown) => outlet.end(error));
-  const over = backend.shutdown.link(call.signal);
+  const over = backend.availability.link(call.signal);
   abortable(new Promise(() => {}), over.signal).catch((reason: unknown) => outlet.end(reason));
   try {
     yield* outlet;
@@ -81,7 +81,7 @@ async function serveFrames(
 ): Promise<void> {
   const watches = new WatchStream(backend, call, new FramedOutlet(frames, encoder), streams);
   try {
-    await backend.shutdown.abortable(call.signal, async (over) => {
+    await backend.availability.abortable(call.signal, async (over) => {
       await watches.read(frames.requests<WatchRequest>());
       await abortable(new Promise(() => {}), over);
     });

@@ -9,10 +9,12 @@ import { relayWatch } from '../../model/watch/relay.ts';
 import type { Watch } from '../../model/watch/watch.ts';
 import { growthOf, Usage } from './usage.ts';
 
-/** Limits for each tenant. An absent limit means that there is none. */
+/** Limits for each tenant. An absent limit means that there is none, except in front of etcd. */
 export interface TenantLimits {
   readonly keys?: number | undefined;
   readonly bytes?: number | undefined;
+  /** What a tenant may add to the history of an etcd until that is compacted. Other engines compact themselves. */
+  readonly historyBytes?: number | undefined;
   readonly leases?: number | undefined;
   readonly watches?: number | undefined;
   readonly requestsPerSecond?: number | undefined;

@@ -15,6 +15,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { Header, LeaseId, TxnRequest } from '../../model/transaction.ts';
 import { flattenTxn } from '../../model/txn-contents.ts';
+import { limitHistory } from './history-limit.ts';
 import { type LeaseCheck, namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
 import { Quotas, type TenantLimits } from './quotas.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
@@ -31,7 +32,10 @@ export class Tenants {
   constructor(engine: Engine, clock: Clock, limits: TenantLimits = {}) {
     this.#engine = engine;
     this.#clock = clock;
-    this.#limits = limits;
+    this.#limits =
+      engine.capabilities.name === 'etcd'
+        ? withEtcdDefaults(limits)
+        : { ...limits, historyBytes: undefined };
     this.#public = namespaced(engine, new PublicNamespace(), this.writes);
   }
 
@@ -52,7 +56,9 @@ export class Tenants {
     const known = this.#views.get(tenant);
     if (known) return known;
     const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
-    const engine = this.#engine;
+    const { historyBytes } = this.#limits;
+    const engine =
+      historyBytes === undefined ? this.#engine : limitHistory(this.#engine, historyBytes);
     const quotas = new Quotas({ engine, keys, leases, clock: this.#clock }, this.#limits);
     const ownLeases = new TenantLeases(engine, leases);
     const own = namespaced(engine, new TenantNamespace(keys), this.writes, ownLeases);
@@ -68,6 +74,12 @@ interface TenantParts {
   readonly own: Engine;
   readonly view: Engine;
   readonly quotas: Quotas;
+}
+
+/** A full etcd stays full until an operator repairs it, so there every tenant has limits. */
+function withEtcdDefaults(limits: TenantLimits): TenantLimits {
+  const { keys = 100_000, leases = 100_000, bytes = 2 ** 26, historyBytes = 2 ** 26 } = limits;
+  return { ...limits, keys, leases, bytes, historyBytes };
 }
 
 function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {

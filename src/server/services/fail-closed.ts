@@ -1,0 +1,66 @@
+/** Refuses calls while the server cannot know the current permissions. */
+import type { Method } from '../../wire/messages/descriptor.ts';
+import { ElectionService, KVService as KV, LockService } from '../../wire/messages/methods.ts';
+import { plainRpcError, UNAVAILABLE } from '../../wire/messages/status.ts';
+import { ENGINE_LOST } from '../availability.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
+import type { Handler, StreamHandler, UnaryHandler } from './service.ts';
+
+/** `checkedEngine` covers the keys that these methods read and write, so they need no confirmation beforehand. */
+const CHECKED_BY_ENGINE = new Set<Method>([
+  KV.Range,
+  KV.Put,
+  KV.DeleteRange,
+  KV.Txn,
+  LockService.Lock,
+  ElectionService.Campaign,
+]);
+
+export function failClosed(handler: Handler, backend: Backend): Handler {
+  return handler.kind === 'unary' ? unary(handler, backend) : stream(handler, backend);
+}
+
+function unary(
+  handler: UnaryHandler,
+  { availability, accessMonitor, admission, engine }: Backend,
+): UnaryHandler {
+  const mustConfirm = !engine.synchronous && !CHECKED_BY_ENGINE.has(handler.method);
+  return {
+    ...handler,
+    run(request, call) {
+      availability.requireEngine();
+      if (!mustConfirm) return handler.run(request, call);
+      return admission
+        .cheap(call, () => accessMonitor.confirm())
+        .then(() => handler.run(request, call));
+    },
+  };
+}
+
+function stream(handler: StreamHandler, { availability }: Backend): StreamHandler {
+  const { run, runOnFrames } = handler;
+  return {
+    ...handler,
+    run(requests, call) {
+      availability.requireEngine();
+      return run(requests, call);
+    },
+    runOnFrames:
+      runOnFrames &&
+      (async (frames, call) => {
+        try {
+          availability.requireEngine();
+          await runOnFrames(frames, call);
+        } catch (error) {
+          throw error === ENGINE_LOST ? endOfStream(call) : error;
+        }
+      }),
+  };
+}
+
+/** etcd's Go client gives up its watches at "no leader". Like etcd, the server sends that only to clients that ask for it. */
+function endOfStream(call: Call): Error {
+  if (call.header('hasleader') === 'true') return ENGINE_LOST;
+  return plainRpcError(UNAVAILABLE, 'the server has lost its engine', 'unavailable');
+}
