@@ -7,19 +7,22 @@ import { utf8 } from '../src/base/bytes.ts';
 import { type Client, connect } from '../src/client.ts';
 import type { TxnRequest } from '../src/model/transaction.ts';
 import { EngineWrapper } from '../src/testing/engine-wrapper.ts';
-import { freshDirectory } from './servers/daemon.ts';
+import { freshDirectory, installed } from './servers/daemon.ts';
+import { startEtcd } from './servers/etcd.ts';
 
 const FULL = { code: 'no-space' };
 
 async function open(url: string): Promise<Client> {
-  const hf = await connect(url, { engine: { quotaBytes: 256 * 1024 }, ttl: '5m', log: () => {} });
+  const engine = url.startsWith('etcd:') ? { onWarning: () => {} } : { quotaBytes: 256 * 1024 };
+  const hf = await connect(url, { engine, ttl: '5m', log: () => {} });
   onTestFinished(() => hf.close());
   return hf;
 }
 
-/** Stores one of each thing that a call can delete, and then a value that exceeds the quota. */
-async function fill(): Promise<{ url: string; hf: Client; taken: string }> {
-  const url = freshDirectory('full');
+/** Stores one of each thing that a call can delete, and then a large value until the store is full. */
+async function fill(
+  url = freshDirectory('full'),
+): Promise<{ url: string; hf: Client; taken: string }> {
   const hf = await open(url);
   const schedule = hf.schedule('s', '0 0 1 1 *', () => {});
   await schedule.run();
@@ -28,9 +31,9 @@ async function fill(): Promise<{ url: string; hf: Client; taken: string }> {
   await hf.barrier('b').hold();
   await hf.lock('stuck').cooldown('1h');
   const taken = await (await hf.lock('taken').acquire()).detach({ ttl: '1h' });
-  await hf.engine.txn({
-    success: [{ type: 'put', key: utf8('large'), value: new Uint8Array(400_000) }],
-  });
+  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(400_000) } as const;
+  const write = () => hf.engine.txn({ success: [put] }).catch((error) => error);
+  await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);
   await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
   return { url, hf, taken };
 }
@@ -51,6 +54,19 @@ describe('a full store is emptied', () => {
     await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
     await hf.transact((at) => at.delete('large'));
     await hf.locks(['stuck', 'taken']).acquire({ wait: '10s' });
+  });
+
+  test.skipIf(!installed('etcd'))('on etcd, by its client and by a new one', async () => {
+    const etcd = await startEtcd({ args: ['--quota-backend-bytes', '2000000'] });
+    onTestFinished(() => etcd.stop());
+    const { url, hf: first, taken } = await fill(etcd.url.replace('http', 'etcd'));
+    expect(await first.once('name').release('ada')).toBe(true);
+    const hf = await open(url);
+    await hf.schedules.remove('s');
+    expect(await hf.schedules.history('s')).toEqual([]);
+    expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
+    await hf.releaseDetached(taken);
+    expect((await hf.lock('taken').inspect()).holder).toBeUndefined();
   });
 
   test('by commands', async () => {

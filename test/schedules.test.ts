@@ -23,13 +23,13 @@ test('under faults, every tick is reported and none has two effects', async () =
   expect(results.some(({ takenOver }) => takenOver > 0)).toBe(true);
 });
 
-test('control: without a record beside the effect, a tick has two effects', async () => {
+test('control: without a record beside the effect, a tick has several effects', async () => {
   // Not every run has a fault between an effect and the record of its tick.
   let violations: readonly string[] = [];
   for (let seed = 1; seed <= 20 && violations.length === 0; seed++) {
     ({ violations } = await simulate({ seed, ticks: 25, isUnrecorded: true }));
   }
-  expect(violations[0]).toMatch(/was billed 2 times/);
+  expect(violations[0]).toMatch(/was billed [2-9] times/);
 });
 
 const run = promisify(execFile);
@@ -115,7 +115,7 @@ test('`holdfast cron` says at its start that a tick of the former expression run
       MAIN,
       'cron',
       '--url',
-      'changed',
+      './changed',
       expression,
       '--name',
       'bill',

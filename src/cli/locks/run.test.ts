@@ -115,7 +115,7 @@ describe('holdfast run', () => {
       const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
       const claims = `"${process.execPath}" "${MAIN}" who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
       const waiter = `until [ -e held ]; do sleep 0.1; done; ${run} true & until [ $(${claims}) -ge 2 ]; do :; done; touch waits; wait`;
-      const env = { ...process.env, HOLDFAST_URL: 'locks' };
+      const env = { ...process.env, HOLDFAST_URL: './locks' };
       const script = `(${holder} & ${waiter}) 2>&1 | cat`;
       const { stdout } = await promisify(execFile)('sh', ['-c', script], { cwd: directory, env });
       expect(Number.parseInt(/flags:\s*(\d+)/.exec(stdout)![1]!, 8) & constants.O_NONBLOCK).toBe(0);

@@ -502,7 +502,7 @@ describe('a fenced directory', () => {
   it('leaves nothing open if it is refused', async () => {
     await (await FencedDirectory.open(root, { lock: 'r' })).close();
     const opening = FencedDirectory.open(root, { lock: 'other' });
-    await expect(opening).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(opening).rejects.toMatchObject({ code: 'invalid-argument' });
     expect(await readdir(join(root, '.holdfast/stage'))).toEqual([]);
   });
 
