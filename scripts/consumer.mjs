@@ -23,6 +23,7 @@ export function checkConsumer() {
       ['import.mjs'],
       ['require.cjs'],
       ['readme.mjs'],
+      ['loaded.mjs'],
       ['job.mjs'],
       ['console.mjs'],
       [COMMAND, 'run', 'nightly', '--url', './locks', '--', process.execPath, '-e', ''],
@@ -87,6 +88,24 @@ function writeProject(folder, entries) {
     ...names.map(([n, e]) => `const ${n} = require('${e}');`),
     ...names.map(check),
   );
+  // The hook sees imports, and the cache has what was required.
+  file(
+    'only-croner.mjs',
+    `export function resolve(name, context, next) {`,
+    `  if (/^(node:|[.]|holdfast$|croner$)/.test(name)) return next(name, context);`,
+    `  throw new Error('a lock in a directory loads ' + name);`,
+    `}`,
+  );
+  file(
+    'loaded.mjs',
+    `import { createRequire, register } from 'node:module';`,
+    `register('./only-croner.mjs', import.meta.url);`,
+    `const { connect } = await import('holdfast');`,
+    `const [owner, guest] = [await connect('./few'), await connect('./few')];`,
+    `for (const hf of [guest, owner]) await hf.lock('a').run(() => {}).then(() => hf.close());`,
+    `const [required] = Object.keys(createRequire(import.meta.url).cache);`,
+    `if (required) throw new Error('a lock in a directory loads ' + required);`,
+  );
   file(
     'job.mjs',
     `import { connect } from 'holdfast';`,
@@ -114,7 +133,7 @@ function writeProject(folder, entries) {
     `}`,
     `throw new Error('the server did not start');`,
   );
-  // Its threads run a library that the build contains as text.
+  // `witness deal` loads a dependency in a thread.
   file(
     'one.policy',
     'witness a a+8d0c2f24+BHS84Lv+579MXacjIoc0RFxdFTvGFSf4YtGMjWUwaXMz',

@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { ManualClock } from './base/clock.ts';
 import { deferred } from './base/deferred.ts';
@@ -22,11 +23,13 @@ const held = (token: bigint) => ({ lock: 'r', token });
 
 let engine: Engine;
 let metrics: HoldfastMetrics;
+let registry: Registry;
 let hf: Client;
 
 beforeEach(async () => {
   engine = await openMemoryEngine();
-  metrics = holdfastMetrics();
+  registry = new Registry();
+  metrics = holdfastMetrics(registry);
   hf = await connect(engine, { observer: metrics.observer });
 });
 
@@ -35,11 +38,8 @@ afterEach(async () => {
   await engine.close();
 });
 
-function value(series: string): number {
-  const line = metrics
-    .render()
-    .split('\n')
-    .find((text) => text.startsWith(`${series} `));
+async function value(series: string): Promise<number> {
+  const line = (await registry.metrics()).split('\n').find((text) => text.startsWith(`${series} `));
   if (line === undefined) throw new Error(`${series} is not there`);
   return Number(line.slice(series.length + 1));
 }
@@ -48,19 +48,19 @@ test('a client counts acquires, waiters and holds, without the names of locks', 
   const grant = await hf.lock('like-no-other').acquire();
   expect(await hf.lock('like-no-other').tryAcquire()).toBeUndefined();
   const waiting = hf.lock('like-no-other').acquire();
-  expect(value('holdfast_waiters')).toBe(1);
-  expect(value('holdfast_hold_seconds_count')).toBe(0);
+  expect(await value('holdfast_waiters')).toBe(1);
+  expect(await value('holdfast_hold_seconds_count')).toBe(0);
   await pause(40);
   await grant.release();
   await (await waiting).release();
-  expect(value('holdfast_waiters')).toBe(0);
-  expect(value('holdfast_acquire_total{result="acquired"}')).toBe(2);
-  expect(value('holdfast_acquire_total{result="busy"}')).toBe(1);
-  expect(value('holdfast_acquire_wait_seconds_count')).toBe(3);
-  expect(value('holdfast_acquire_wait_seconds_sum')).toBeGreaterThan(0.03);
-  expect(value('holdfast_hold_seconds_count')).toBe(2);
-  expect(value('holdfast_lost_total')).toBe(0);
-  expect(metrics.render()).not.toContain('like-no-other');
+  expect(await value('holdfast_waiters')).toBe(0);
+  expect(await value('holdfast_acquire_total{result="acquired"}')).toBe(2);
+  expect(await value('holdfast_acquire_total{result="busy"}')).toBe(1);
+  expect(await value('holdfast_acquire_wait_seconds_count')).toBe(3);
+  expect(await value('holdfast_acquire_wait_seconds_sum')).toBeGreaterThan(0.03);
+  expect(await value('holdfast_hold_seconds_count')).toBe(2);
+  expect(await value('holdfast_lost_total')).toBe(0);
+  expect(await registry.metrics()).not.toContain('like-no-other');
 });
 
 test('a lost grant is counted', async () => {
@@ -68,31 +68,33 @@ test('a lost grant is counted', async () => {
   await engine.revokeLease(session.id);
   await hf.engine.range({ key: new Uint8Array([1]) });
   await session.call(() => engine.keepAlive(session.id)).catch(() => {});
-  await eventually(() => value('holdfast_lost_total') === 1, 'the loss to be seen');
-  expect(value('holdfast_hold_seconds_count')).toBe(1);
+  await eventually(async () => (await value('holdfast_lost_total')) === 1, 'the loss to be seen');
+  expect(await value('holdfast_hold_seconds_count')).toBe(1);
 });
 
 test('a client reports its schedules and their ticks', async () => {
   const of = (labels: string): string => `{schedule="billing",${labels}}`;
-  expect(metrics.render()).not.toContain('holdfast_scheduler_up');
+  expect(await registry.metrics()).not.toMatch(/^holdfast_scheduler_up/m);
   const billing = hf.schedule('billing', '0 2 1 1 *', () => {});
-  const isUp = (): boolean => metrics.render().includes('holdfast_scheduler_up 1');
+  const isUp = async () => (await registry.metrics()).includes('holdfast_scheduler_up 1');
   await eventually(isUp, 'the first schedule');
   await billing.run();
   const done = `holdfast_schedule_ticks_total${of('result="done"')}`;
-  await eventually(() => metrics.render().includes(`${done} 1`), 'the tick');
-  expect(value(`holdfast_schedule_ticks_total${of('result="failed"')}`)).toBe(0);
-  expect(value('holdfast_schedule_late_seconds_count')).toBe(1);
-  const [lastDone, next] = ['last_success', 'next'].map((name) =>
-    value(`holdfast_schedule_${name}_timestamp_seconds{schedule="billing"}`),
+  await eventually(async () => (await registry.metrics()).includes(`${done} 1`), 'the tick');
+  expect(await value(`holdfast_schedule_ticks_total${of('result="failed"')}`)).toBe(0);
+  expect(await value('holdfast_schedule_late_seconds_count')).toBe(1);
+  const [lastDone, next] = await Promise.all(
+    ['last_success', 'next'].map((name) =>
+      value(`holdfast_schedule_${name}_timestamp_seconds{schedule="billing"}`),
+    ),
   );
   expect(next! - lastDone!).toBeGreaterThan(0);
   await hf.schedules.pause('billing');
   const paused = `holdfast_schedule_state${of('state="paused"')}`;
-  await eventually(() => value(paused) === 1, 'the pause');
-  expect(value(`holdfast_schedule_state${of('state="waiting"')}`)).toBe(0);
+  await eventually(async () => (await value(paused)) === 1, 'the pause');
+  expect(await value(`holdfast_schedule_state${of('state="waiting"')}`)).toBe(0);
   await hf.close();
-  expect(metrics.render()).not.toContain('billing');
+  expect(await registry.metrics()).not.toContain('billing');
 });
 
 test('ticks that were taken over from lost processes are counted', async () => {
@@ -105,18 +107,21 @@ test('ticks that were taken over from lost processes are counted', async () => {
   const running = billing.run();
   const { grant } = await started.promise;
   hf.schedule('billing', '0 2 1 1 *', () => {});
-  await eventually(() => metrics.render().includes('state="running"} 1'), 'the schedule');
+  await eventually(
+    async () => (await registry.metrics()).includes('state="running"} 1'),
+    'the schedule',
+  );
   const takeovers = 'holdfast_schedule_takeovers_total{schedule="billing"}';
-  expect(value(takeovers)).toBe(0);
+  expect(await value(takeovers)).toBe(0);
   await engine.revokeLease(grant.session.id);
   await running;
-  expect(value(takeovers)).toBe(1);
+  expect(await value(takeovers)).toBe(1);
   await other.close();
 });
 
 test('a scheduler that cannot reach the authority is reported, also if no tick is due', async () => {
   hf.schedule('billing', '0 2 1 1 *', () => {});
-  const isUp = (): boolean => value('holdfast_scheduler_up') === 1;
+  const isUp = async () => (await value('holdfast_scheduler_up')) === 1;
   await eventually(isUp, 'the first schedule');
   const session = await hf.session();
   const refusing = vi
@@ -124,7 +129,7 @@ test('a scheduler that cannot reach the authority is reported, also if no tick i
     .mockRejectedValue(new HoldfastError('unavailable', 'of the test'));
   await engine.revokeLease(session.id);
   await session.call(() => engine.keepAlive(session.id)).catch(() => {});
-  await eventually(() => !isUp(), 'the loss');
+  await eventually(async () => !(await isUp()), 'the loss');
   refusing.mockRestore();
   await eventually(isUp, 'another session');
 });
@@ -135,8 +140,8 @@ test('a guard counts what it admits and refuses', async () => {
   await guard.write(held(34n), 'a', 'new');
   await guard.write(held(33n), 'a', 'old').catch(() => {});
   await guard.write('nonsense', 'a', 'x').catch(() => {});
-  expect(value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
-  expect(value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);
+  expect(await value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
+  expect(await value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);
   await guard.close();
   rmSync(path, { recursive: true, force: true });
 });
@@ -180,10 +185,10 @@ test('a renewal counts as late if less than a third of the TTL was left', async 
   await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
   const grant = await client.lock('x').acquire();
   await advance(10_000);
-  expect(value('holdfast_renew_late_total')).toBe(0);
+  expect(await value('holdfast_renew_late_total')).toBe(0);
   const outage = faulty.inject(onMethod('keepAlive', failWith('unavailable')));
   await advance(20_000);
   outage.uninstall();
   await advance(8_000);
-  expect([grant.held, value('holdfast_renew_late_total')]).toEqual([true, 1]);
+  expect([grant.held, await value('holdfast_renew_late_total')]).toEqual([true, 1]);
 });

@@ -1,15 +1,15 @@
 /**
- * Metrics of clients and guards in the Prometheus text format.
+ * Metrics of clients and guards in a registry of prom-client.
  *
- *   const metrics = holdfastMetrics();
+ *   const metrics = holdfastMetrics(register);
  *   const hf = await connect('file:./locks', { observer: metrics.observer });
  *   const orders = await FencedDirectory.open('./orders', { lock: 'orders/{name}', ...metrics.guard });
- *   response.end(metrics.render());                     // at /metrics
  *
- * A program with its own metrics registry implements the hooks `Observer` and `GuardHooks` instead.
+ * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.
  */
-import { Metrics } from './base/metrics.ts';
+import type { Registry, RegistryContentType } from 'prom-client';
 import { type GuardHooks, guardMetrics } from './guard/metrics.ts';
+import { invalidArgument } from './model/errors.ts';
 import type { Observer } from './recipes/instrumentation.ts';
 import { metricsObserver } from './recipes/metrics.ts';
 
@@ -32,13 +32,14 @@ export interface HoldfastMetrics {
   readonly observer: Required<Observer>;
   /** Options for any guard. */
   readonly guard: GuardHooks;
-  /** Returns the text format, version 0.0.4. */
-  render(): string;
 }
 
-export function holdfastMetrics(): HoldfastMetrics {
-  const metrics = new Metrics();
-  const observer = metricsObserver(metrics);
-  const guard = guardMetrics(metrics);
-  return { observer, guard, render: () => metrics.render() };
+/** Call it once for a registry. Any number of clients and guards can share the result. */
+export function holdfastMetrics(registry: Registry<RegistryContentType>): HoldfastMetrics {
+  if (typeof registry?.registerMetric !== 'function') {
+    throw invalidArgument('holdfastMetrics takes a registry of prom-client, such as `register`');
+  }
+  // The metrics are the same for both formats of the page.
+  const plain = registry as Registry;
+  return { observer: metricsObserver(plain), guard: guardMetrics(plain) };
 }

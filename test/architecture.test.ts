@@ -5,7 +5,6 @@
 import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { BUNDLED } from '../scripts/bundle.mjs';
 import { missingOptional } from '../scripts/complete-lock.mjs';
 import {
   isGenerated,
@@ -377,11 +376,7 @@ describe('the architecture', () => {
 
   test('pure modules import no packages, other modules only declared ones', () => {
     const { dependencies = {}, peerDependencies = {} } = manifest;
-    const declared = [
-      ...Object.keys(dependencies),
-      ...Object.keys(peerDependencies),
-      ...Object.keys(BUNDLED),
-    ];
+    const declared = [...Object.keys(dependencies), ...Object.keys(peerDependencies)];
     expect(packageFaults(tree, declared)).toEqual([]);
   });
 

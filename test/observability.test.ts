@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { Registry } from 'prom-client';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../src/base/bytes.ts';
 import { type Client, connect } from '../src/client.ts';
@@ -116,12 +117,14 @@ beforeAll(async () => {
   watch.send({ createRequest: { key: utf8('a') } });
   await watch.responses()[Symbol.asyncIterator]().next();
   serverSeries = rendered(await (await fetch(`${server.url}/metrics`)).text());
-  const metrics = holdfastMetrics();
+  const registry = new Registry();
+  const metrics = holdfastMetrics(registry);
   hf = await connect(engine, { observer: metrics.observer });
   await hf.schedule('billing', '0 2 1 1 *', () => {}).run();
-  const hasRun = (): boolean => metrics.render().includes('holdfast_schedule_last_success');
+  const hasRun = async () =>
+    (await registry.metrics()).includes('\nholdfast_schedule_last_success');
   await eventually(hasRun, 'a tick');
-  clientSeries = rendered(metrics.render());
+  clientSeries = rendered(await registry.metrics());
 });
 
 afterAll(async () => {

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Server } from 'node:net';
-import type { HoldfastMetrics } from '../metrics.ts';
+import type { Registry } from 'prom-client';
 import { HoldfastError } from '../model/errors.ts';
 import { hostAndPort } from './address.ts';
 
@@ -24,10 +24,10 @@ export async function listenAt(
 }
 
 /** Metrics need their own port, because all paths of a guard's proxy belong to the guarded service. */
-export function metricsServer({ render }: HoldfastMetrics): HttpServer {
-  return createServer((request, response) => {
+export function metricsServer(registry: Registry): HttpServer {
+  return createServer(async (request, response) => {
     const found = request.url === '/metrics';
-    response.writeHead(found ? 200 : 404, { 'content-type': 'text/plain; version=0.0.4' });
-    response.end(found ? render() : 'see /metrics\n');
+    response.writeHead(found ? 200 : 404, { 'content-type': registry.contentType });
+    response.end(found ? await registry.metrics() : 'see /metrics\n');
   });
 }

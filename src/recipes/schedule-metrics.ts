@@ -2,8 +2,10 @@
  * Metrics of the schedules of this process. Their names are labels, because a program has a limited number of them, and
  * alerts must name the schedule.
  */
+
+import { Histogram, type Registry } from 'prom-client';
 import { onAbort } from '../base/abort.ts';
-import type { Labels, Metrics } from '../base/metrics.ts';
+import { collectors, type Labels, SECONDS_BUCKETS } from '../base/node/collectors.ts';
 import type { Observer, SchedulerEvent, SchedulerStatus, TickEnd } from './instrumentation.ts';
 
 type ScheduleStatus = SchedulerStatus['schedules'][number];
@@ -20,8 +22,9 @@ const RESULTS: readonly TickEnd['result'][] = [
 ];
 
 export function scheduleMetrics(
-  metrics: Metrics,
+  registry: Registry,
 ): Pick<Required<Observer>, 'onScheduler' | 'onTickStart' | 'onTickEnd'> {
+  const { gauge, counter } = collectors(registry);
   /** One for each client with schedules. */
   const readers = new Set<SchedulerEvent['read']>();
   const ticks = new Map<string, number>();
@@ -38,44 +41,47 @@ export function scheduleMetrics(
   const time = (schedule: string, date: Date | undefined): Sample[] =>
     date ? [[{ schedule }, date.getTime() / 1_000]] : [];
 
-  metrics.gauge(
+  gauge(
     'holdfast_scheduler_up',
     'Whether this process can start ticks. Absent if it has no schedules.',
     () => (readers.size > 0 ? Number([...readers].every((read) => read().isUp)) : undefined),
   );
-  metrics.gauge(
-    'holdfast_schedule_state',
+  gauge(
+    'holdfast_schedule_state{schedule,state}',
     'Whether a schedule is in this state.',
     samples(({ name: schedule, state: present }) =>
       STATES.map((state) => [{ schedule, state }, Number(state === present)]),
     ),
   );
-  metrics.gauge(
-    'holdfast_schedule_next_timestamp_seconds',
+  gauge(
+    'holdfast_schedule_next_timestamp_seconds{schedule}',
     'The moment of the next tick.',
     samples(({ name, next }) => time(name, next)),
   );
-  metrics.gauge(
-    'holdfast_schedule_last_success_timestamp_seconds',
+  gauge(
+    'holdfast_schedule_last_success_timestamp_seconds{schedule}',
     'When a tick last succeeded, in any process.',
     samples(({ name, lastDone }) => time(name, lastDone)),
   );
   // Every result has a series from the start, so that a rate includes the first tick.
-  metrics.observableCounter(
-    'holdfast_schedule_ticks_total',
+  counter(
+    'holdfast_schedule_ticks_total{schedule,result}',
     'Ticks whose result this process has recorded.',
     samples(({ name: schedule }) =>
       RESULTS.map((result) => [{ schedule, result }, ticks.get(idOf({ schedule, result })) ?? 0]),
     ),
   );
-  metrics.observableCounter(
-    'holdfast_schedule_takeovers_total',
+  counter(
+    'holdfast_schedule_takeovers_total{schedule}',
     'Ticks that this process has continued, because another one was lost.',
     samples(({ name: schedule }) => [[{ schedule }, takeovers.get(schedule) ?? 0]]),
   );
-  const late = metrics
-    .histogram('holdfast_schedule_late_seconds', 'Time from a due tick to its first attempt.')
-    .series({});
+  const late = new Histogram({
+    name: 'holdfast_schedule_late_seconds',
+    help: 'Time from a due tick to its first attempt.',
+    buckets: SECONDS_BUCKETS,
+    registers: [registry],
+  });
 
   return {
     onScheduler({ read, signal }) {

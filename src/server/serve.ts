@@ -9,11 +9,9 @@ import { isIP, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { TlsOptions } from 'node:tls';
 import { type Clock, sleep } from '../base/clock.ts';
-import { Metrics } from '../base/metrics.ts';
 import { systemClock } from '../base/node/system.ts';
 import type { Tracer } from '../base/tracer.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
 import { StoredAuthTokens } from './access/stored-tokens.ts';
@@ -29,10 +27,7 @@ import { listenForProbes, PROBE_CONNECTIONS_MAX, type ProbesOptions } from './ht
 import { LimitedLog } from './limited-log.ts';
 import { readConnectionLimit } from './limits/descriptors.ts';
 import type { Log } from './log.ts';
-import { CallMetrics } from './metrics/calls.ts';
-import { registerProcessMetrics } from './metrics/process.ts';
-import { StoreMetrics } from './metrics/store.ts';
-import { registerTrafficMetrics } from './metrics/traffic.ts';
+import type { ServerMetrics } from './metrics/server-metrics.ts';
 import { services } from './services/index.ts';
 import { traced } from './tracing.ts';
 
@@ -81,7 +76,8 @@ export interface RunningServer extends AsyncDisposable {
   readonly probesPort: number;
   readonly url: string;
   readonly backend: Backend;
-  readonly metrics: Metrics;
+  /** A silent server has none. */
+  readonly metrics: ServerMetrics | undefined;
   /** Serves a connection that was accepted elsewhere. */
   accept(socket: Socket): void;
   /** Uses these certificates for new connections. */
@@ -166,7 +162,7 @@ function advertisedName(url: string): string {
 
 class Running implements RunningServer {
   readonly backend: Backend;
-  readonly metrics = new Metrics();
+  metrics: ServerMetrics | undefined;
   probesPort = 0;
   readonly #options: ServeOptions;
   readonly #clock: Clock;
@@ -207,6 +203,11 @@ class Running implements RunningServer {
 
   async start(): Promise<void> {
     const options = this.#options;
+    // Each owner of a directory runs a silent server, and must not load prom-client for it.
+    if (!options.silent) {
+      const { ServerMetrics } = await import('./metrics/server-metrics.ts');
+      this.metrics = new ServerMetrics(this.backend);
+    }
     const handlers = traced(services(this.backend), options.tracer);
     const { requestBytesMax, operationsMax } = options.engine.capabilities;
     const messageBytesMax = options.messageBytesMax ?? requestBytesMax + MESSAGE_OVERHEAD_BYTES;
@@ -215,7 +216,7 @@ class Running implements RunningServer {
     const { clientMemory: budget } = this.backend;
     const { shutdown } = this.backend.availability;
     this.#http1 = http1Server({ endpoints, shutdown, budget, clock: this.#clock, onFault });
-    const calls = new CallMetrics(this.metrics);
+    const calls = this.metrics?.calls;
     const grpc = grpcServer({
       handlers,
       callers: this.#callers,
@@ -224,8 +225,8 @@ class Running implements RunningServer {
       operationsMax,
       hasRemoteEngine: options.engine.capabilities.name === 'etcd',
       onFault,
-      onStreamStart: (path) => calls.streamStarted(path),
-      onCallEnd: (path, code, took) => calls.ended(path, code, took),
+      onStreamStart: (path) => calls?.streamStarted(path),
+      onCallEnd: (path, code, took) => calls?.ended(path, code, took),
     });
     this.#http2 = await this.#listen(grpc);
     if (options.probes) {
@@ -239,15 +240,11 @@ class Running implements RunningServer {
       });
       this.probesPort = await this.#listenForProbes(this.#probes, options.probes);
     }
-    // The metrics of the process belong to the program that embeds a silent server.
-    const stopMeasuring = options.silent
-      ? () => {}
-      : registerProcessMetrics(this.metrics, this.#clock);
+    const stopMeasuring = this.metrics?.start(this.#http2, grpc);
     this.#stop = () => {
       grpc.stop();
-      stopMeasuring();
+      stopMeasuring?.();
     };
-    registerServerMetrics(this.metrics, { http2: this.#http2, grpc, budget });
     if (!options.trusted)
       this.backend.accessMonitor.start({ isRemote: !options.engine.synchronous });
     if (options.certificateUsers && this.backend.authorizer.isAccessControlOff) {
@@ -262,7 +259,6 @@ class Running implements RunningServer {
   async #listen(grpc: GrpcServer): Promise<Http2Server> {
     const { listen: address, tls, maxConnectionsPerAddress, silent } = this.#options;
     const { maxConnections = DEFAULT_CONNECTIONS, probes } = this.#options;
-    const countTraffic = registerTrafficMetrics(this.metrics);
     try {
       return await listen({
         port: DEFAULT_PORT,
@@ -279,7 +275,7 @@ class Running implements RunningServer {
         scheduler: this.backend.scheduler,
         clock: this.#clock,
         accept: (session) => {
-          countTraffic(session.socket);
+          this.metrics?.countTraffic(session.socket);
           // Cache the certificate's name now, because the log may need it after the client has left.
           certificateName(session.tls);
           this.#log('debug', 'connection accepted', { address: session.remoteAddress });
@@ -371,7 +367,6 @@ class Running implements RunningServer {
       backend: this.backend,
       gateway,
       metrics: this.metrics,
-      storeMetrics: new StoreMetrics(this.metrics, this.backend),
       hostNames: hostNames(this.#options),
       isHostTrusted: path !== undefined || this.#options.tls !== undefined,
     });
@@ -380,23 +375,6 @@ class Running implements RunningServer {
   #fault(error: unknown): void {
     this.#faultLog.write('error', 'a request failed with an internal error', { err: error });
   }
-}
-
-interface Measured {
-  readonly http2: Http2Server;
-  readonly grpc: GrpcServer;
-  readonly budget: ClientMemoryBudget;
-}
-
-function registerServerMetrics(metrics: Metrics, { http2, grpc, budget }: Measured): void {
-  metrics.gauge('holdfast_connections', 'Open connections.', () => http2.connections);
-  metrics.gauge(
-    'holdfast_client_memory_bytes',
-    'Memory of incomplete requests, unread responses, open streams and watches.',
-    () => budget.heldBytes,
-  );
-  metrics.gauge('holdfast_calls_active', 'Calls under way.', () => grpc.active);
-  metrics.gauge('etcd_server_proposals_pending', 'Calls under way.', () => grpc.active);
 }
 
 /** Explains why the server cannot listen. The most common reason is that the port is in use. */

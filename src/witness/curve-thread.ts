@@ -8,8 +8,6 @@ import type { Bytes } from '../base/bytes.ts';
 import { type Deferred, deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 
-/** A build contains the library as text that defines `curves`, so that it also works in a program of one file. */
-declare const CURVES: string | undefined;
 /** Calculations that may wait for the thread. Further ones are refused. */
 const WAITING_MAX = 1_000;
 
@@ -38,8 +36,8 @@ interface Calculations {
 
 /** Plain JavaScript as text, so that it works both from the sources and from a build. */
 const PROGRAM = `
-const { parentPort } = require('node:worker_threads');
-const { G1, G2, fields: { Fr }, shortSignatures: bls, utils } = curves.bls12_381;
+const { parentPort, workerData: library } = require('node:worker_threads');
+const { G1, G2, fields: { Fr }, shortSignatures: bls, utils } = require(library).bls12_381;
 const KEY_BYTES = 96;
 const hash = (text) => bls.hash(new TextEncoder().encode(text));
 const publicKeys = new Map();
@@ -101,8 +99,8 @@ export async function calculate<Name extends keyof Calculations>(
     throw new HoldfastError('resource-exhausted', 'too many signatures at once; try again later');
   }
   const result = deferred<unknown>();
-  waiting.push(result);
   thread ??= startThread();
+  waiting.push(result);
   // The process must not end before the answer.
   thread.ref();
   thread.postMessage({ name, input });
@@ -111,7 +109,7 @@ export async function calculate<Name extends keyof Calculations>(
 
 function startThread(): Worker {
   // Without `execArgv`, because module loaders would make this thread wait for the main thread.
-  const worker = new Worker(`${libraryText()}\n${PROGRAM}`, { eval: true, execArgv: [] });
+  const worker = new Worker(PROGRAM, { eval: true, workerData: libraryPath(), execArgv: [] });
   worker.on('message', (result: unknown) => {
     waiting.shift()?.resolve(result);
     if (waiting.length === 0) worker.unref();
@@ -126,8 +124,12 @@ function startThread(): Worker {
   return worker;
 }
 
-function libraryText(): string {
-  if (typeof CURVES === 'string') return CURVES;
-  const path = createRequire(import.meta.url).resolve('@noble/curves/bls12-381.js');
-  return `const curves = require(${JSON.stringify(path)});`;
+function libraryPath(): string {
+  try {
+    // A CommonJS bundle has no URL.
+    return createRequire(import.meta.url ?? __filename).resolve('@noble/curves/bls12-381.js');
+  } catch (cause) {
+    const text = 'threshold signatures need @noble/curves: install it beside your bundle';
+    throw new HoldfastError('unsupported', text, { cause });
+  }
 }

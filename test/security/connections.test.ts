@@ -25,8 +25,8 @@ afterEach(async () => {
   await fixture[Symbol.asyncDispose]();
 });
 
-function connectionsOf({ server }: ServerFixture): number {
-  return Number(/^holdfast_connections (\d+)/m.exec(server.metrics.render())![1]);
+async function connectionsOf({ server }: ServerFixture): Promise<number> {
+  return Number(/^holdfast_connections (\d+)/m.exec(await server.metrics!.render())![1]);
 }
 
 /** Opens a stream. Without a token it sends no message. */
@@ -81,12 +81,15 @@ async function expectRoomForUsers(occupy: () => Promise<void>): Promise<void> {
   watch.send({ createRequest: { key: utf8('a') } });
   await watch.responses()[Symbol.asyncIterator]().next();
   for (let i = 0; i < 2 * CONNECTIONS_MAX; i++) await occupy();
-  await eventually(() => connectionsOf(fixture) === CONNECTIONS_MAX, 'the server to be full');
+  await eventually(
+    async () => (await connectionsOf(fixture)) === CONNECTIONS_MAX,
+    'the server to be full',
+  );
   expect(isLost).toBe(false);
   // Another user can connect.
   await (await fixture.as('root')).unary(KVService.Range, { key: utf8('a') });
   expect(isLost).toBe(false);
-  expect(connectionsOf(fixture)).toBeLessThanOrEqual(CONNECTIONS_MAX);
+  expect(await connectionsOf(fixture)).toBeLessThanOrEqual(CONNECTIONS_MAX);
 }
 
 test.each(CASES)(

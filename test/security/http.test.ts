@@ -154,7 +154,7 @@ describe('connections', () => {
     const sockets = Array.from({ length: 5 }, () => connect(small.server.port, '127.0.0.1'));
     const ends = sockets.map(ended);
     await Promise.all([ends[0], ends[1]]);
-    expect(small.server.metrics.render()).toContain('holdfast_connections 3');
+    expect(await small.server.metrics!.render()).toContain('holdfast_connections 3');
     for (const socket of sockets) socket.destroy();
     await Promise.all(ends);
   });
@@ -174,7 +174,7 @@ describe('connections', () => {
     );
     // The last connection uses HTTP/1.1, whose timeouts belong to Node.js.
     const ends = sockets.slice(0, 3).map(ended);
-    while (!server.metrics.render().includes('holdfast_connections 4')) {
+    while (!(await server.metrics!.render()).includes('holdfast_connections 4')) {
       await nextTurn();
     }
     const over = Promise.all(ends);

@@ -254,7 +254,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await using fixture = await ServerFixture.open({ tls: own });
     const closed = connect(fixture.server.port, '127.0.0.1').end().resume();
     await once(closed, 'close');
-    await expect.poll(() => fixture.server.metrics.render()).toContain('holdfast_connections 0');
+    await expect.poll(() => fixture.server.metrics!.render()).toContain('holdfast_connections 0');
     expect(fixture.logged.join('\n')).not.toContain('handshake');
   });
 
@@ -402,7 +402,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     client.unary(KVService.Txn, { success }).catch(() => {});
     await expect.poll(async () => (await engine.range({ key })).kvs.length).toBe(0);
     client.destroy();
-    await expect.poll(() => fixture.server.metrics.render()).toContain('holdfast_connections 0');
+    await expect.poll(() => fixture.server.metrics!.render()).toContain('holdfast_connections 0');
     left.resolve();
     await expect.poll(() => fixture.logged.at(-1)).toMatch(/forced release.*"certificate":"ann"/);
   });

@@ -97,7 +97,10 @@ describe('a client that does not finish', () => {
     fixture = await ServerFixture.open({ clock });
     const attacker = begin();
     const { metrics } = fixture.server;
-    await eventually(() => metrics.render().includes('holdfast_connections 1'), 'its connection');
+    await eventually(
+      async () => (await metrics!.render()).includes('holdfast_connections 1'),
+      'its connection',
+    );
     // These requests complete only after the server has read the data of the attacker.
     for (let i = 0; i < 5; i++) await honestPut();
     clock.advance(50_000);
@@ -127,7 +130,9 @@ describe('a client that does not read', () => {
     for (let i = 0; i < 30; i++) overHttp1('/v3/kv/range', body, true);
     await Promise.all(sockets.map((socket) => once(socket, 'connect')));
     for (let i = 0; i < 5; i++) await honestPut();
-    const held = /^holdfast_client_memory_bytes (\d+)/m.exec(fixture.server.metrics.render());
+    const held = /^holdfast_client_memory_bytes (\d+)/m.exec(
+      await fixture.server.metrics!.render(),
+    );
     expect(Number(held?.[1])).toBeGreaterThan(100_000);
     expect(Number(held?.[1])).toBeLessThanOrEqual(8 * MIB);
   });

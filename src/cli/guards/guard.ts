@@ -5,6 +5,7 @@ import { existsSync } from 'node:fs';
 import type { Server } from 'node:net';
 import { unescape as decode } from 'node:querystring';
 import { InvalidArgumentError } from 'commander';
+import { Registry } from 'prom-client';
 import { toPath } from '../../base/node/directories.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { SealRule } from '../../guard/grants/guard-options.ts';
@@ -98,13 +99,14 @@ async function guardUntilSignal<V extends Values>(
   values: V,
   start: (values: V, marks: FileMarks, common: Common) => Running | Promise<Running>,
 ): Promise<number> {
-  const metrics = holdfastMetrics();
+  const registry = new Registry();
+  const metrics = holdfastMetrics(registry);
   const common = { ...(await sealRule(values)), ...metrics.guard };
   const isNew = !existsSync(toPath(values.marks));
   const marks = FileMarks.open(values.marks);
   console.log(`marks in ${marks.directory}${isNew ? ', which is new: it has no marks yet' : ''}`);
   const { server, lost, close } = await start(values, marks, common);
-  const page = values.metrics === undefined ? undefined : metricsServer(metrics);
+  const page = values.metrics === undefined ? undefined : metricsServer(registry);
   let failure: unknown;
   try {
     if (page) console.log(`metrics on ${await listenAt(page, values.metrics, 'metrics')}`);

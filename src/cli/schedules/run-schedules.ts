@@ -1,5 +1,6 @@
 /** Runs commands on cron schedules. If several machines run the same schedule, only one of them runs each tick. */
 import { readFileSync } from 'node:fs';
+import { Registry } from 'prom-client';
 import { systemClock } from '../../base/node/system.ts';
 import { holdfastMetrics } from '../../metrics.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -71,9 +72,10 @@ export async function runSchedules(values: Values): Promise<number> {
   const ending = waitForStopSignal().then(() => stopping.abort());
   // Node.js undoes `nohup` when it starts. So ignore SIGHUP here, unless this process runs in a terminal.
   if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
-  const metrics = holdfastMetrics();
+  const registry = new Registry();
+  const metrics = holdfastMetrics(registry);
   if (values.metrics !== undefined) {
-    const page = metricsServer(metrics).unref();
+    const page = metricsServer(registry).unref();
     console.error(`holdfast: metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
   }
   const { observer } = metrics;

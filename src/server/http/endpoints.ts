@@ -7,13 +7,12 @@ import { isIP } from 'node:net';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { Metrics } from '../../base/metrics.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
 import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
 import type { Backend } from '../backend.ts';
 import { consolePages } from '../console.ts';
-import type { StoreMetrics } from '../metrics/store.ts';
+import type { ServerMetrics } from '../metrics/server-metrics.ts';
 import { sealKeysPage } from '../sealing/page.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
@@ -23,8 +22,7 @@ export interface EndpointOptions {
   readonly clock: Clock;
   readonly backend: Backend;
   readonly gateway: Gateway;
-  readonly metrics: Metrics;
-  readonly storeMetrics: StoreMetrics;
+  readonly metrics: ServerMetrics | undefined;
   /**
    * The host names that requests may use, in addition to IP addresses. Other names are refused, because a web page can
    * make its own name resolve to this server.
@@ -238,9 +236,10 @@ export class Endpoints {
   }
 
   async #metrics(): Promise<Page> {
-    await this.#options.storeMetrics.refresh();
+    const { metrics } = this.#options;
+    await metrics?.store.refresh();
     const type = 'text/plain; version=0.0.4; charset=utf-8';
-    return page(200, type, this.#options.metrics.render());
+    return page(200, type, (await metrics?.render()) ?? '');
   }
 }
 

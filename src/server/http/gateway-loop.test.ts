@@ -99,12 +99,12 @@ describe.skipIf(!installed('etcd'))('two gateways of an etcd that fall back to e
 
   test('control: if they do not know each other as servers, a request circulates for ever', async () => {
     const those = await ring(false);
-    const before = countReads(those.first);
+    const before = await countReads(those.first);
     cut(those);
     const client = new GrpcClient({ port: those.first.port });
     client.unary(KVService.Range, { key: utf8('a') }).catch(() => {});
     await eventually(
-      () => countReads(those.first) - before > 100,
+      async () => (await countReads(those.first)) - before > 100,
       'a hundred rounds of one request',
     );
     client.destroy();
@@ -119,8 +119,8 @@ test('a server refuses to start with another Holdfast server as its engine', asy
 });
 
 /** Number of reads that this server has received. */
-function countReads({ metrics }: RunningServer): number {
-  const text = metrics.render();
+async function countReads({ metrics }: RunningServer): Promise<number> {
+  const text = await metrics!.render();
   const active = Number(/^holdfast_calls_active (\d+)$/m.exec(text)?.[1]);
   const ended = [...text.matchAll(/^grpc_server_handled_total\{.*Range.*\} (\d+)$/gm)];
   return active + ended.reduce((sum, [, count]) => sum + Number(count), 0);

@@ -270,7 +270,7 @@ describe('time', () => {
     await once(socket, 'connect');
     if (sent.length > 0) socket.write(sent);
     await eventually(
-      () => server.metrics.render().includes('holdfast_connections 1'),
+      async () => (await server.metrics!.render()).includes('holdfast_connections 1'),
       'the connection',
     );
     clock.advance(9_000);

@@ -1,8 +1,10 @@
 /** Metrics of gRPC calls, under Holdfast's names and under those of etcd's gRPC library. */
-import type { Labels, Metrics, Series } from '../../base/metrics.ts';
+import type { Registry } from 'prom-client';
+import { collectors, type Labels } from '../../base/node/collectors.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { METHODS } from '../../wire/messages/methods.ts';
 import { DATA_LOSS, INTERNAL, UNAVAILABLE, UNKNOWN } from '../../wire/messages/status.ts';
+import { Durations, registerDurations } from './durations.ts';
 
 /** Names of the gRPC codes as in the Go library, by number. */
 const CODE_NAMES = [
@@ -26,32 +28,39 @@ const FAULTS = new Set([UNKNOWN, INTERNAL, UNAVAILABLE, DATA_LOSS]);
 interface MethodMetrics {
   readonly labels: Labels;
   readonly codes: number[];
-  readonly took: Series;
+  readonly took: Durations;
   started: number;
 }
 
 export class CallMetrics {
   readonly #methods = new Map<string, MethodMetrics>();
 
-  constructor(metrics: Metrics) {
-    const seconds = metrics.histogram('holdfast_call_seconds', 'Time from request to response.');
+  constructor(registry: Registry) {
+    const { counter } = collectors(registry);
+    const name = 'holdfast_call_seconds';
+    // Unused methods add no buckets to the page.
+    registerDurations(registry, { name, help: 'Time from request to response.' }, () =>
+      [...this.#methods].flatMap(([method, { took }]) =>
+        took.count > 0 ? took.values(name, { method }) : [],
+      ),
+    );
     for (const method of METHODS) {
-      const took = lazySeries(() => seconds.series({ method: method.path }));
+      const took = new Durations();
       const labels = labelsOf(method);
       const codes = CODE_NAMES.map(() => 0);
       this.#methods.set(method.path, { labels, codes, took, started: 0 });
     }
-    metrics.observableCounter(
-      'grpc_server_handled_total',
+    counter(
+      'grpc_server_handled_total{grpc_type,grpc_service,grpc_method,grpc_code}',
       'Calls that ended, by method and gRPC code.',
       () => this.#ended(),
     );
-    metrics.observableCounter(
-      'grpc_server_started_total',
+    counter(
+      'grpc_server_started_total{grpc_type,grpc_service,grpc_method}',
       'Streams that began; of unary calls, those that ended.',
       () => this.#started(),
     );
-    metrics.observableCounter(
+    counter(
       'etcd_server_proposals_failed_total',
       'Writes that ended with a fault of the server.',
       () => this.#failedWrites(),
@@ -102,15 +111,4 @@ export class CallMetrics {
 function labelsOf({ path, kind }: Method): Labels {
   const [, service = '', method = ''] = path.split('/');
   return { grpc_type: kind.replace('-', '_'), grpc_service: service, grpc_method: method };
-}
-
-/** Creates the series with the first call, so that unused methods add no buckets to the output. */
-function lazySeries(make: () => Series): Series {
-  let series: Series | undefined;
-  return {
-    observe(seconds) {
-      series ??= make();
-      series.observe(seconds);
-    },
-  };
 }

@@ -1,8 +1,12 @@
-/** Metrics of the process: memory, CPU time, file descriptors and event loop lag. */
+/**
+ * Metrics of the process: memory, CPU time, file descriptors and event loop lag. The default metrics of prom-client cannot be
+ * stopped with a server, and forget the lag at each read.
+ */
 import { readdirSync } from 'node:fs';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
+import type { Registry } from 'prom-client';
 import type { Clock } from '../../base/clock.ts';
-import type { Labels, Metrics } from '../../base/metrics.ts';
+import { collectors, type Labels } from '../../base/node/collectors.ts';
 
 const LAG_RESOLUTION_MS = 20;
 /** How long a peak stays visible. Resetting on each read would hide the peak from all readers but the first. */
@@ -10,27 +14,18 @@ const LAG_WINDOW_MS = 60_000;
 const QUANTILES = [0.5, 0.99, 1];
 
 /** Registers the metrics. Returns a function that stops the measurement of event loop lag. */
-export function registerProcessMetrics(metrics: Metrics, clock: Clock): () => void {
+export function registerProcessMetrics(registry: Registry, clock: Clock): () => void {
+  const { gauge, counter } = collectors(registry);
   const startedAtSeconds = clock.wall() / 1_000;
-  metrics.gauge(
-    'process_start_time_seconds',
-    'Time at which the server started.',
-    () => startedAtSeconds,
-  );
-  metrics.gauge('process_resident_memory_bytes', 'Memory of the process.', () =>
-    process.memoryUsage.rss(),
-  );
-  metrics.gauge(
-    'nodejs_heap_size_used_bytes',
-    'Heap in use.',
-    () => process.memoryUsage().heapUsed,
-  );
-  metrics.observableCounter('process_cpu_seconds_total', 'User and system CPU time.', () => {
+  gauge('process_start_time_seconds', 'Time at which the server started.', () => startedAtSeconds);
+  gauge('process_resident_memory_bytes', 'Memory of the process.', () => process.memoryUsage.rss());
+  gauge('nodejs_heap_size_used_bytes', 'Heap in use.', () => process.memoryUsage().heapUsed);
+  counter('process_cpu_seconds_total', 'User and system CPU time.', () => {
     const { user, system } = process.cpuUsage();
     return (user + system) / 1_000_000;
   });
-  metrics.gauge('process_open_fds', 'Open file descriptors.', openDescriptors);
-  return registerLagMetrics(metrics, clock);
+  gauge('process_open_fds', 'Open file descriptors.', openDescriptors);
+  return registerLagMetrics(registry, clock);
 }
 
 /** Only Linux has `/proc`; elsewhere the metric is left out. */
@@ -42,12 +37,12 @@ function openDescriptors(): number | undefined {
   }
 }
 
-function registerLagMetrics(metrics: Metrics, clock: Clock): () => void {
+function registerLagMetrics(registry: Registry, clock: Clock): () => void {
   const delays = monitorEventLoopDelay({ resolution: LAG_RESOLUTION_MS });
   delays.enable();
   let sinceMs = clock.now();
-  metrics.gauge(
-    'holdfast_eventloop_lag_seconds',
+  collectors(registry).gauge(
+    'holdfast_eventloop_lag_seconds{quantile}',
     'How late the event loop ran, over the last minute at most.',
     () => {
       const lags = QUANTILES.map((quantile): readonly [Labels, number] => [

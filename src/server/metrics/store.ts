@@ -2,12 +2,15 @@
  * Metrics of the store behind a server. A remote store only reports its status; metrics that it
  * does not report are left out, not set to zero.
  */
+
+import type { Registry } from 'prom-client';
 import { abortAfter } from '../../base/clock.ts';
-import type { Metrics, Reading } from '../../base/metrics.ts';
+import { collectors, type Reading } from '../../base/node/collectors.ts';
 import type { EngineMetricsSnapshot, Status } from '../../engine/contract.ts';
 import { ALARM_NAMES } from '../../model/status.ts';
 import type { Backend } from '../backend.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
+import { Durations, registerDurations } from './durations.ts';
 
 /** A store that does not report its status within this time counts as one without a leader. */
 const STATUS_TIMEOUT_MS = 1_000;
@@ -27,18 +30,21 @@ export class StoreMetrics {
   #leaderChanges = 0;
   #lastLeader: string | undefined;
 
-  constructor(metrics: Metrics, backend: Backend) {
+  constructor(registry: Registry, backend: Backend) {
     this.#backend = backend;
+    const { gauge, counter } = collectors(registry);
     for (const [name, [help, read]] of Object.entries(this.#gauges())) {
-      metrics.gauge(name, help, read);
+      gauge(name, help, read);
     }
     for (const [name, [help, read]] of Object.entries(this.#counters())) {
-      metrics.observableCounter(name, help, read);
+      counter(name, help, read);
     }
-    // Measuring a commit reads the clock twice. Processes that share a directory show no metrics.
-    if (!backend.engine.metrics || backend.options.trusted) return;
+    if (!backend.engine.metrics) return;
     const help = 'Time of a group commit, from its evaluation until it was durable.';
-    const commits = metrics.histogram(COMMIT_METRICS, help).series({});
+    const commits = new Durations();
+    for (const name of COMMIT_METRICS) {
+      registerDurations(registry, { name, help }, () => commits.values(name));
+    }
     backend.engine.metrics.onCommit((ms) => commits.observe(ms / 1_000));
   }
 
@@ -94,7 +100,7 @@ export class StoreMetrics {
         'Revisions by which the slowest watch is behind.',
         snapshot('watchLagRevisions'),
       ],
-      holdfast_alarm: ['Whether an alarm is active.', alarms],
+      'holdfast_alarm{alarm}': ['Whether an alarm is active.', alarms],
       etcd_server_has_leader: [
         'Whether the store responds and has a leader.',
         () => Number(isLed()),
@@ -107,7 +113,10 @@ export class StoreMetrics {
         'Bytes of the store that are in use.',
         status('sizeInUseBytes'),
       ],
-      etcd_server_version: ['The etcd version that the server is compatible with.', version],
+      'etcd_server_version{server_version}': [
+        'The etcd version that the server is compatible with.',
+        version,
+      ],
     };
   }
 

@@ -1,9 +1,10 @@
 /** Metrics of the bytes sent and received on gRPC connections. */
 import type { Socket } from 'node:net';
-import type { Metrics } from '../../base/metrics.ts';
+import type { Registry } from 'prom-client';
+import { collectors } from '../../base/node/collectors.ts';
 
 /** Returns a function to call with each new connection. */
-export function registerTrafficMetrics(metrics: Metrics): (socket: Socket) => void {
+export function registerTrafficMetrics(registry: Registry): (socket: Socket) => void {
   const open = new Set<Socket>();
   const closed = { bytesRead: 0, bytesWritten: 0 };
   const total = (pick: 'bytesRead' | 'bytesWritten'): number => {
@@ -11,13 +12,10 @@ export function registerTrafficMetrics(metrics: Metrics): (socket: Socket) => vo
     for (const socket of open) sum += socket[pick];
     return sum;
   };
+  const { counter } = collectors(registry);
   const name = 'etcd_network_client_grpc';
-  metrics.observableCounter(`${name}_received_bytes_total`, 'Bytes from clients.', () =>
-    total('bytesRead'),
-  );
-  metrics.observableCounter(`${name}_sent_bytes_total`, 'Bytes to clients.', () =>
-    total('bytesWritten'),
-  );
+  counter(`${name}_received_bytes_total`, 'Bytes from clients.', () => total('bytesRead'));
+  counter(`${name}_sent_bytes_total`, 'Bytes to clients.', () => total('bytesWritten'));
   return (socket) => {
     open.add(socket);
     socket.once('close', () => {
