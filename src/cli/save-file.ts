@@ -4,6 +4,12 @@ import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { syncDirectory } from '../base/node/directories.ts';
 
+interface SaveOptions {
+  readonly mode?: number;
+  /** Reads the file back before it gets its name, and throws if it is unusable. */
+  readonly verify?: (path: string) => Promise<void>;
+}
+
 /**
  * Writes to a temporary name first, so that `target` is always complete. Resolves with the number of bytes, once the
  * file is durable.
@@ -11,7 +17,7 @@ import { syncDirectory } from '../base/node/directories.ts';
 export async function saveFile(
   target: string,
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
-  { mode = 0o600 }: { readonly mode?: number } = {},
+  { mode = 0o600, verify }: SaveOptions = {},
 ): Promise<number> {
   const part = `${target}.${randomBytes(4).toString('hex')}.part`;
   const file = await open(part, 'wx', mode);
@@ -23,6 +29,7 @@ export async function saveFile(
       bytes += chunk.length;
     }
     await file.sync();
+    await verify?.(part);
     await rename(part, target);
     await syncDirectory(dirname(target));
     return bytes;

@@ -164,6 +164,9 @@ export interface Engine extends AsyncDisposable {
    */
   readonly authorityName?: () => Promise<string | undefined>;
 
+  /** Fails if a server hides data from this client that a copy of the store would need: its users and tenants. */
+  checkCopy?(options?: CallOptions): Promise<void>;
+
   /** Ends a lease as soon as this process has ended. Absent if the authority cannot detect that. */
   readonly bindLease?: (id: LeaseId) => Promise<void>;
 

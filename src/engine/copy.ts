@@ -40,6 +40,7 @@ const ZERO: Bytes = Uint8Array.of(0);
 export async function copy(from: Engine, to: Engine, options: CopyOptions = {}): Promise<Copied> {
   const { signal } = options;
   const call = { signal };
+  await from.checkCopy?.(call);
   const before = await to.range({ key: ZERO, end: ZERO, limit: 3, keysOnly: true }, call);
   if (before.kvs.some(isUserData) && !options.intoNonEmpty) {
     const message = `the target holds ${before.count} keys; copy into an empty one, or set intoNonEmpty`;

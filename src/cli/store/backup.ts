@@ -1,8 +1,10 @@
 /** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
+import { createReadStream } from 'node:fs';
 import { pathOf } from '../../engine/directory-url.ts';
 import { parseEtcdUrl } from '../../engine/etcd/config.ts';
 import { EtcdEngine } from '../../engine/etcd/engine.ts';
 import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts';
+import { readBackup } from '../../mvcc/backup.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { saveFile } from '../save-file.ts';
@@ -22,7 +24,7 @@ See holdfast restore.`)
   )
   .option('--json', 'print {"file":"locks.backup","bytes":4096}')
   .handle(async ({ file: target, ...values }) => {
-    const bytes = await saveFile(target, source(serverUrl(values.from)));
+    const bytes = await saveFile(target, source(serverUrl(values.from)), { verify });
     const text = `${target}: ${bytes.toLocaleString('en-US')} bytes`;
     printResult(values.json, text, { file: target, bytes });
     return 0;
@@ -36,4 +38,8 @@ async function* source(from: string): AsyncGenerator<Uint8Array> {
   }
   await using engine = await MultiProcessEngine.open(pathOf(from), { create: false });
   yield* engine.operator.backup();
+}
+
+async function verify(path: string): Promise<void> {
+  for await (const _ of readBackup(createReadStream(path)));
 }

@@ -26,7 +26,6 @@ import {
   leaseHex,
 } from '../../model/lease.ts';
 import type { Sealer } from '../../model/seal.ts';
-import type { AlarmName } from '../../model/status.ts';
 import type {
   Header,
   LeaseId,
@@ -48,7 +47,12 @@ import {
   txnResultToModel,
   txnToWire,
 } from '../../wire/messages/convert.ts';
-import { KVService, LeaseService, MaintenanceService } from '../../wire/messages/methods.ts';
+import {
+  AuthorityService,
+  KVService,
+  LeaseService,
+  MaintenanceService,
+} from '../../wire/messages/methods.ts';
 import type { CallEffect } from '../../wire/messages/status.ts';
 import type {
   CallOptions,
@@ -67,6 +71,7 @@ import { type EtcdConfig, hasRestrictedRights } from './config.ts';
 import { guardEra, isSerializableRead } from './era/era-guard.ts';
 import { Eras } from './era/eras.ts';
 import { History } from './era/history.ts';
+import { readAlarms, readStatus } from './member-status.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
 import { RenewalLimits, renewLease } from './renew-lease.ts';
 import { createSealer, isHoldfastServer, readAuthorityName } from './server-extensions.ts';
@@ -113,7 +118,7 @@ export class EtcdEngine implements Engine {
 
   static async #connect(config: EtcdConfig, channel: Channel, clock: Clock): Promise<EtcdEngine> {
     const serverSendsEra = await isHoldfastServer(channel);
-    const version = serverSendsEra ? undefined : await readVersion(channel);
+    const version = serverSendsEra ? undefined : (await readStatus(channel))?.version;
     const warning = version === undefined ? undefined : versionWarning(version);
     const engine = new EtcdEngine(config, channel, clock, new History(serverSendsEra), version);
     await engine.#eras.readEnd();
@@ -320,28 +325,33 @@ export class EtcdEngine implements Engine {
 
   async status({ signal }: CallOptions = {}): Promise<Status> {
     this.#enter(signal);
-    const effect = { effect: 'read' as const, signal };
     // A member's own status may lag, and has no era.
     const header = await this.#eras.readEnd(0, signal);
-    const found = await this.#channel.unary(MaintenanceService.Status, {}, effect);
-    const { alarms } = await this.#channel.unary(MaintenanceService.Alarm, {}, effect);
+    const found = await readStatus(this.#channel, signal);
+    const alarms = await readAlarms(this.#channel, signal);
     const isWhole = !this.#history.serverSendsEra && (await hasFirstRevision(this.#channel));
     return {
       header,
-      clusterId: found.header?.clusterId ?? 0n,
-      memberId: found.header?.memberId ?? 0n,
+      clusterId: found?.header?.clusterId ?? this.clusterId,
+      memberId: found?.header?.memberId ?? 0n,
       compactRevision: isWhole ? 0 : await findCompactRevision(this.#channel, this.#clock),
-      leader: found.leader,
-      term: BigInt(Math.floor(found.raftTerm)),
-      version: found.version,
-      sizeBytes: found.dbSize,
-      sizeInUseBytes: found.dbSizeInUse,
-      alarms: [...new Set(alarms.map(({ alarm }) => ALARMS[alarm] ?? 'corrupt'))],
+      leader: found?.leader ?? 0n,
+      term: BigInt(Math.floor(found?.raftTerm ?? 0)),
+      version: found?.version ?? 'unknown',
+      sizeBytes: found?.dbSize ?? 0,
+      sizeInUseBytes: found?.dbSizeInUse ?? 0,
+      alarms,
     };
   }
 
-  /** Streams a snapshot of the server without its final digest. `restore` accepts snapshots of Holdfast servers. */
+  /** Streams a backup of a Holdfast server, without its final digest. Errors: `unsupported` for etcd. */
   async *snapshot(): AsyncGenerator<Uint8Array> {
+    if (!this.#history.serverSendsEra) {
+      throw new HoldfastError(
+        'unsupported',
+        'this is etcd, not a Holdfast server: back it up with etcdctl snapshot save',
+      );
+    }
     refProcess();
     try {
       const { call } = await this.#channel.stream(MaintenanceService.Snapshot);
@@ -352,6 +362,11 @@ export class EtcdEngine implements Engine {
     } finally {
       unrefProcess();
     }
+  }
+
+  async checkCopy({ signal }: CallOptions = {}): Promise<void> {
+    if (!this.#history.serverSendsEra) return;
+    await this.#channel.unary(AuthorityService.CheckCopy, {}, { effect: 'read', signal });
   }
 
   async close(): Promise<void> {
@@ -475,10 +490,3 @@ export class EtcdEngine implements Engine {
 
 /** The end of an unbounded range in etcd. */
 const ALL_ABOVE = Uint8Array.of(0);
-
-const ALARMS: readonly (AlarmName | undefined)[] = [undefined, 'no-space', 'corrupt'];
-
-async function readVersion(channel: Channel): Promise<string> {
-  const { version } = await channel.unary(MaintenanceService.Status, {}, { effect: 'read' });
-  return version;
-}

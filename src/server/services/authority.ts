@@ -1,4 +1,5 @@
 /** The Authority service: Holdfast's own methods, which etcd does not have. */
+import { invalidArgument } from '../../model/errors.ts';
 import { AuthorityService } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
 import { publicKeys } from '../sealing/keyring.ts';
@@ -19,6 +20,17 @@ export function authorityService(backend: Backend): Handler[] {
       backend.authorizer.requireUser(call.identity);
       const name = await backend.authorityName(call);
       return { header: backend.header((await backend.reads.status()).header), name };
+    }),
+    unary(AuthorityService.CheckCopy, async (_request, call) => {
+      const { authorizer, access, tenants } = backend;
+      // The copy by a tenant's user is the export of that tenant.
+      if (authorizer.tenantOf(call.identity) !== undefined) return {};
+      backend.requireOperator(call);
+      const hasAccounts = access.state.users.size + access.state.roles.size > 0;
+      if (!hasAccounts && !(await tenants.hasData())) return {};
+      throw invalidArgument(
+        'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --engine',
+      );
     }),
     unary(AuthorityService.SealToken, async (request, call) => {
       const { header, seal: sealed, claims, validMs } = await seal(backend, request, call);

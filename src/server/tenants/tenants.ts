@@ -13,6 +13,7 @@ import { IdMap } from '../../base/collections/id-map.ts';
 import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
+import { prefixRange } from '../../model/range.ts';
 import type { Header, LeaseId, TxnRequest } from '../../model/transaction.ts';
 import { flattenTxn } from '../../model/txn-contents.ts';
 import { limitHistory } from './history-limit.ts';
@@ -41,6 +42,11 @@ export class Tenants {
 
   async close(): Promise<void> {
     for (const { quotas } of this.#views.values()) await quotas.close();
+  }
+
+  /** Whether any tenant has keys or leases. */
+  async hasData(): Promise<boolean> {
+    return (await this.#engine.range({ ...prefixRange(utf8('\0t/')), countOnly: true })).count > 0;
   }
 
   view(tenant: string | undefined): Engine {

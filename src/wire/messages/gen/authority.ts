@@ -169,6 +169,62 @@ export const IdentifyResponse: MessageType<IdentifyResponse, IdentifyResponseIni
   write: writeIdentifyResponse,
 };
 
+export type CheckCopyRequest = Record<never, never>;
+export type CheckCopyRequestInit = Record<never, never>;
+function makeCheckCopyRequest(): CheckCopyRequest {
+  return {
+  };
+}
+const KNOWN_CheckCopyRequest: readonly number[] = [];
+function readCheckCopyRequest(r: Reader, m: CheckCopyRequest): CheckCopyRequest {
+  while (r.at < r.end) {
+    const tag = r.tag();
+    switch (tag) {
+      default:
+        r.skip(tag, KNOWN_CheckCopyRequest);
+    }
+  }
+  return m;
+}
+function writeCheckCopyRequest(_w: Writer, _m: CheckCopyRequestInit): void {
+}
+export const CheckCopyRequest: MessageType<CheckCopyRequest, CheckCopyRequestInit> = {
+  name: 'holdfastpb.CheckCopyRequest',
+  fields: [
+  ],
+  make: makeCheckCopyRequest,
+  read: readCheckCopyRequest,
+  write: writeCheckCopyRequest,
+};
+
+export type CheckCopyResponse = Record<never, never>;
+export type CheckCopyResponseInit = Record<never, never>;
+function makeCheckCopyResponse(): CheckCopyResponse {
+  return {
+  };
+}
+const KNOWN_CheckCopyResponse: readonly number[] = [];
+function readCheckCopyResponse(r: Reader, m: CheckCopyResponse): CheckCopyResponse {
+  while (r.at < r.end) {
+    const tag = r.tag();
+    switch (tag) {
+      default:
+        r.skip(tag, KNOWN_CheckCopyResponse);
+    }
+  }
+  return m;
+}
+function writeCheckCopyResponse(_w: Writer, _m: CheckCopyResponseInit): void {
+}
+export const CheckCopyResponse: MessageType<CheckCopyResponse, CheckCopyResponseInit> = {
+  name: 'holdfastpb.CheckCopyResponse',
+  fields: [
+  ],
+  make: makeCheckCopyResponse,
+  read: readCheckCopyResponse,
+  write: writeCheckCopyResponse,
+};
+
 export interface SealTokenRequest {
   key: Bytes;
   lease: bigint;
@@ -431,6 +487,7 @@ export const RotateSealKeysResponse: MessageType<RotateSealKeysResponse, RotateS
 export const AuthorityService: {
   readonly RaiseEra: Method & { readonly kind: 'unary'; readonly request: typeof RaiseEraRequest; readonly response: typeof RaiseEraResponse };
   readonly Identify: Method & { readonly kind: 'unary'; readonly request: typeof IdentifyRequest; readonly response: typeof IdentifyResponse };
+  readonly CheckCopy: Method & { readonly kind: 'unary'; readonly request: typeof CheckCopyRequest; readonly response: typeof CheckCopyResponse };
   readonly SealToken: Method & { readonly kind: 'unary'; readonly request: typeof SealTokenRequest; readonly response: typeof SealTokenResponse };
   readonly RotateSealKeys: Method & { readonly kind: 'unary'; readonly request: typeof RotateSealKeysRequest; readonly response: typeof RotateSealKeysResponse };
 } = {
@@ -441,6 +498,10 @@ export const AuthorityService: {
   Identify: {
     service: 'holdfastpb.Authority', name: 'Identify', path: '/holdfastpb.Authority/Identify',
     kind: 'unary', request: IdentifyRequest, response: IdentifyResponse, json: [],
+  },
+  CheckCopy: {
+    service: 'holdfastpb.Authority', name: 'CheckCopy', path: '/holdfastpb.Authority/CheckCopy',
+    kind: 'unary', request: CheckCopyRequest, response: CheckCopyResponse, json: [],
   },
   SealToken: {
     service: 'holdfastpb.Authority', name: 'SealToken', path: '/holdfastpb.Authority/SealToken',
