@@ -4,6 +4,7 @@
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
+import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { AuthService, HealthService } from '../wire/messages/methods.ts';
 import { rpcError } from '../wire/messages/status.ts';
@@ -32,6 +33,14 @@ export interface Credentials {
 }
 
 export interface Callers {
+  /**
+   * Returns a promise if the token is new to this server. Await it before `identify`, and before the request is
+   * decoded. It rejects for an invalid token.
+   */
+  verify(
+    credentials: Credentials,
+    call: { readonly signal: AbortSignal },
+  ): Promise<void> | undefined;
   identify(credentials: Credentials): Identity;
   /** Refuses anonymous callers while access control is on. */
   requireUser(identity: Identity): void;
@@ -60,6 +69,16 @@ export function callers(options: CallerOptions): Callers {
     return identity;
   };
   return {
+    verify(credentials, call) {
+      if (authorizer.isAccessControlOff || ANONYMOUS_METHODS.has(credentials.method))
+        return undefined;
+      const token = withoutScheme(credentials.token ?? '');
+      if (token === '' || tokens.cached(token)) return undefined;
+      const check = async (): Promise<void> => {
+        if (!(await tokens.check(token))) throw rpcError('invalidAuthToken');
+      };
+      return oneAtATime(credentials.socket ?? credentials, check, call.signal);
+    },
     identify(credentials) {
       if (authorizer.isAccessControlOff || ANONYMOUS_METHODS.has(credentials.method))
         return ANONYMOUS;
@@ -74,13 +93,29 @@ export function callers(options: CallerOptions): Callers {
   };
 }
 
+const VERIFICATIONS = new WeakMap<object, ConcurrencyLimit>();
+
+/** Verifies one token of a connection at a time, because the writes to the disk need the same threads. */
+export function oneAtATime<T>(
+  connection: object,
+  verify: () => Promise<T>,
+  signal: AbortSignal,
+): Promise<T> {
+  const limit = VERIFICATIONS.get(connection) ?? new ConcurrencyLimit(1);
+  VERIFICATIONS.set(connection, limit);
+  return limit.run(verify, signal);
+}
+
+function withoutScheme(sent: string): string {
+  return /^bearer /i.test(sent) ? sent.slice('bearer '.length) : sent;
+}
+
 function identityOfToken(
   tokens: AuthTokens,
   authorizer: CallerOptions['authorizer'],
   sent: string,
 ): Identity {
-  const token = /^bearer /i.test(sent) ? sent.slice('bearer '.length) : sent;
-  const found = tokens.check(token);
+  const found = tokens.cached(withoutScheme(sent));
   if (!found) throw rpcError('invalidAuthToken');
   return authorizer.identify(found);
 }

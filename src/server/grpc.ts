@@ -1,11 +1,9 @@
 /** Serves the handlers of the services by gRPC. */
 
 import type { Socket } from 'node:net';
-import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
 import type { QueueKey } from '../base/collections/round-robin.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
-import type { Method } from '../wire/messages/descriptor.ts';
 import { FAILED_PRECONDITION, plainRpcError } from '../wire/messages/status.ts';
 import { setRenewing } from '../wire/net/limits/client-group.ts';
 import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/server/grpc-server.ts';
@@ -39,12 +37,14 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
     if (hasRemoteEngine) refuseServers(call);
     return new GrpcCall(call, callers);
   };
+  const verify = (call: ServerCall): Promise<void> | undefined =>
+    callers.verify(new GrpcCredentials(call), call);
   // A stream keeps the identity from its start, even after the token expires.
   const streams = new WeakMap<ServerCall, GrpcCall>();
   const startStream = (call: ServerCall): GrpcCall => {
-    options.onStreamStart(call.method.path);
     const started = createCall(call);
     streams.set(call, started);
+    options.onStreamStart(call.method.path);
     return started;
   };
   const server = new GrpcServer({
@@ -53,10 +53,19 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
     fieldsMax: options.operationsMax * FIELDS_PER_OPERATION,
     onHandlerError: options.onFault,
     // Refuses anonymous callers before their long request fills the memory.
-    onLongRequest: (call) =>
-      callers.requireUser((streams.get(call) ?? new GrpcCall(call, callers)).identity),
-    onCallEnd: (call, code) =>
-      options.onCallEnd(call.method.path, code, (clock.now() - call.startedAtMs) / 1_000),
+    onLongRequest: (call) => {
+      const started = streams.get(call);
+      const verifying = started ? undefined : verify(call);
+      if (verifying) verifying.catch((error: unknown) => call.fail(error));
+      else callers.requireUser((started ?? new GrpcCall(call, callers)).identity);
+    },
+    beforeHandler: verify,
+    onCallEnd: (call, code) => {
+      // A stream that was refused before its handler has started, too.
+      if (call.method.kind !== 'unary' && !streams.has(call))
+        options.onStreamStart(call.method.path);
+      options.onCallEnd(call.method.path, code, (clock.now() - call.startedAtMs) / 1_000);
+    },
   });
   for (const handler of handlers.values()) {
     if (handler.kind === 'unary') {
@@ -75,22 +84,15 @@ export function grpcServer(options: GrpcOptions): GrpcServer {
   return server;
 }
 
-function refuseServers(call: ServerCall): void {
-  if (call.header(SERVER_HEADER) === undefined) return;
-  throw plainRpcError(FAILED_PRECONDITION, NOT_AN_ENGINE, 'unsupported');
-}
-
-/** Uses getters, so that a signal and a connection are created only for calls that need them. */
-class GrpcCall implements Call, Credentials {
-  readonly identity: Identity;
+/** Uses getters, because a server without access control reads none of them. */
+class GrpcCredentials implements Credentials {
   readonly #call: ServerCall;
 
-  constructor(call: ServerCall, callers: Callers) {
+  constructor(call: ServerCall) {
     this.#call = call;
-    this.identity = callers.identify(this);
   }
 
-  get method(): Method {
+  get method(): Credentials['method'] {
     return this.#call.method;
   }
 
@@ -102,8 +104,24 @@ class GrpcCall implements Call, Credentials {
     return this.#call.session.socket;
   }
 
-  get tls(): TLSSocket | undefined {
+  get tls(): Credentials['tls'] {
     return this.#call.session.tls;
+  }
+}
+
+function refuseServers(call: ServerCall): void {
+  if (call.header(SERVER_HEADER) === undefined) return;
+  throw plainRpcError(FAILED_PRECONDITION, NOT_AN_ENGINE, 'unsupported');
+}
+
+/** Uses getters, so that a signal and a connection are created only for calls that need them. */
+class GrpcCall implements Call {
+  readonly identity: Identity;
+  readonly #call: ServerCall;
+
+  constructor(call: ServerCall, callers: Callers) {
+    this.#call = call;
+    this.identity = callers.identify(new GrpcCredentials(call));
   }
 
   header(name: string): string | undefined {
@@ -115,7 +133,7 @@ class GrpcCall implements Call, Credentials {
   }
 
   onRenewal(): void {
-    setRenewing(this.socket);
+    setRenewing(this.#call.session.socket);
   }
 
   whenAnswersRead(): Promise<void> | undefined {
@@ -143,10 +161,10 @@ class GrpcCall implements Call, Credentials {
   }
 
   get certificate(): string {
-    return certificateName(this.tls);
+    return certificateName(this.#call.session.tls);
   }
 
   get connection(): object {
-    return this.socket;
+    return this.#call.session.socket;
   }
 }

@@ -41,7 +41,7 @@ describe('tokens', () => {
     ];
     const jwt = tokensOf(systemClock);
     const none = Buffer.from('{"alg":"none"}').toString('base64url');
-    odd.push(jwt.issue({ user: 'root', revision: 99 }), `${none}.e30.`, `${none}.bnVsbA.AA`);
+    odd.push(await jwt.issue({ user: 'root', revision: 99 }), `${none}.e30.`, `${none}.bnVsbA.AA`);
     for (const token of odd) {
       const client = fixture.client({ metadata: [['token', token]] });
       const said = await refusedCall(client, KVService.Range, READ);
@@ -50,7 +50,7 @@ describe('tokens', () => {
         'etcdserver: invalid auth token',
       ]);
       client.destroy();
-      expect(jwt.check(`${token}x`)).toBeUndefined();
+      expect(await jwt.check(`${token}x`)).toBeUndefined();
     }
   });
 

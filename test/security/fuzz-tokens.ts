@@ -131,10 +131,12 @@ function oddButSigned(random: Random): string {
 async function fuzzSigned(random: Random, under: TokensUnderTest): Promise<void> {
   const clock = new ManualClock({ wallMs: WALL_MS });
   const tokens = under.signed({ secret: SECRET, clock, ttlMs: TTL_MS });
+  // Another server issues them, so that they are not cached.
+  const issuer = signedAuthTokens({ secret: SECRET, clock, ttlMs: TTL_MS });
   const issued = new Map<string, Bearer>();
   for (let i = random.integer(1, 4); i > 0; i--) {
     const bearer = randomBearer(random);
-    issued.set(tokens.issue(bearer), bearer);
+    issued.set(await issuer.issue(bearer), bearer);
   }
   const afterMs = random.pick([0, 1, TTL_MS - 1, TTL_MS, TTL_MS + 999, 10 * TTL_MS]);
   clock.advance(afterMs);
@@ -145,7 +147,9 @@ async function fuzzSigned(random: Random, under: TokensUnderTest): Promise<void>
       : kind === 1
         ? oddButSigned(random)
         : altered([...issued.keys()], random);
-  agree(tokens.check(token), afterMs < TTL_MS ? issued.get(token) : undefined, token);
+  const wanted = afterMs < TTL_MS ? issued.get(token) : undefined;
+  agree(await tokens.check(token), wanted, token);
+  agree(tokens.cached(token), wanted, token);
 }
 
 // ─── fencing tokens in a header ────────────────────────────────────────────────────────────────
@@ -248,10 +252,10 @@ export async function fuzzTokens(
 
 /** Makes signed tokens whose `check` receives a changed token. */
 const seeing =
-  (look: (token: string, options: TokenOptions) => string): Make =>
+  (look: (token: string, options: TokenOptions) => string | Promise<string>): Make =>
   (options) => {
     const tokens = signedAuthTokens(options);
-    return { ...tokens, check: (token) => tokens.check(look(token, options)) };
+    return { ...tokens, check: async (token) => tokens.check(await look(token, options)) };
   };
 
 const signedWith = (make: Make): TokensUnderTest => ({ ...REAL, signed: make });
@@ -296,7 +300,7 @@ export const PLANTED: Readonly<Record<string, readonly [target: string, TokensUn
     'signed tokens',
     signedWith((options) => {
       const early = signedAuthTokens({ ...options, clock: new ManualClock({ wallMs: WALL_MS }) });
-      return { ...signedAuthTokens(options), check: early.check };
+      return early;
     }),
   ],
   'space around a token': ['signed tokens', signedWith(seeing((token) => token.trim()))],

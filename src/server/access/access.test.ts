@@ -199,17 +199,17 @@ describe('tokens', () => {
     clock,
   });
 
-  test('a token is valid until it is altered or expires', () => {
-    const token = tokens.issue({ user: 'ann', revision: 3 });
-    expect(tokens.check(token)).toEqual({ user: 'ann', revision: 3 });
+  test('a token is valid until it is altered or expires', async () => {
+    const token = await tokens.issue({ user: 'ann', revision: 3 });
+    expect(await tokens.check(token)).toEqual({ user: 'ann', revision: 3 });
     const [head, , seal] = token.split('.');
     const forged = Buffer.from(JSON.stringify({ username: 'root', revision: 3, exp: 9e9 }));
-    expect(tokens.check(`${head}.${forged.toString('base64url')}.${seal}`)).toBeUndefined();
+    expect(await tokens.check(`${head}.${forged.toString('base64url')}.${seal}`)).toBeUndefined();
     clock.advance(61_000);
-    expect(tokens.check(token)).toBeUndefined();
+    expect(await tokens.check(token)).toBeUndefined();
   });
 
-  test('a malformed token is invalid', () => {
+  test('a malformed token is invalid', async () => {
     for (const malformed of [
       '',
       '.',
@@ -218,7 +218,7 @@ describe('tokens', () => {
       'null.null.null',
       `${'x'.repeat(10_000)}.y.z`,
     ]) {
-      expect(tokens.check(malformed)).toBeUndefined();
+      expect(await tokens.check(malformed)).toBeUndefined();
     }
   });
 

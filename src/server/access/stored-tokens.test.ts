@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -8,7 +8,7 @@ import type { EmbeddedEngine } from '../../engine/embedded.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
-import { AuthService, KVService } from '../../wire/messages/methods.ts';
+import { AuthService, KVService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { serve } from '../serve.ts';
 import { StoredAuthTokens } from './stored-tokens.ts';
@@ -37,43 +37,43 @@ async function storedKeys(): Promise<Uint8Array | undefined> {
 
 test('a token is valid on all servers of a store, also on those that start later', async () => {
   const [one, other] = await Promise.all([opened(), opened()]);
-  const token = one.issue(ANN);
-  expect(other.check(token)).toEqual(ANN);
-  expect((await opened()).check(token)).toEqual(ANN);
-  expect(new StoredAuthTokens(engine, clock).check(token)).toBeUndefined();
+  const token = await one.issue(ANN);
+  expect(await other.check(token)).toEqual(ANN);
+  expect(await (await opened()).check(token)).toEqual(ANN);
+  expect(await new StoredAuthTokens(engine, clock).check(token)).toBeUndefined();
 });
 
 test('a token is valid for a day, while the keys rotate', async () => {
   const [one, other] = [await opened(), await opened()];
   for (let day = 0; day < 4; day++) {
     clock.advance(5 * HOUR_MS);
-    const token = one.issue(ANN);
+    const token = await one.issue(ANN);
     for (let hour = 1; hour < 24; hour++) {
       clock.advance(HOUR_MS);
-      expect(other.check(token)).toEqual(ANN);
-      expect(one.check(token)).toEqual(ANN);
+      expect(await other.check(token)).toEqual(ANN);
+      expect(await one.check(token)).toEqual(ANN);
       // The keys are read in the background.
       await engine.range({ key: TOKEN_KEYS_KEY });
     }
     clock.advance(HOUR_MS);
-    expect(one.check(token)).toBeUndefined();
+    expect(await one.check(token)).toBeUndefined();
   }
 });
 
 test('a login stays valid on a new server that cannot store the next keys', async () => {
   const tokens = await opened();
   clock.advance(20 * HOUR_MS);
-  const token = tokens.issue(ANN);
+  const token = await tokens.issue(ANN);
   clock.advance(5 * HOUR_MS);
   const txn = () => Promise.reject(new HoldfastError('no-space', 'the disk is full'));
   const next = new StoredAuthTokens({ ...engine, txn }, clock);
   await expect(next.refresh()).rejects.toMatchObject({ code: 'no-space' });
-  expect(next.check(token)).toEqual(ANN);
-  expect(tokens.check(next.issue(ANN))).toEqual(ANN);
+  expect(await next.check(token)).toEqual(ANN);
+  expect(await tokens.check(await next.issue(ANN))).toEqual(ANN);
 });
 
 test('a server that could not read the keys accepts the logins of others a second later', async () => {
-  const token = (await opened()).issue(ANN);
+  const token = await (await opened()).issue(ANN);
   let reads = 0;
   const range: EmbeddedEngine['range'] = async (request) => {
     if (++reads === 1) throw new HoldfastError('unavailable', 'etcd elects a leader');
@@ -82,15 +82,15 @@ test('a server that could not read the keys accepts the logins of others a secon
   const other = new StoredAuthTokens({ ...engine, range }, clock);
   await expect(other.refresh()).rejects.toMatchObject({ code: 'unavailable' });
   clock.advance(999);
-  expect(other.check(token)).toBeUndefined();
+  expect(await other.check(token)).toBeUndefined();
   expect(reads).toBe(1);
   clock.advance(1);
   // This call reads the keys in the background.
-  other.check(token);
+  await other.check(token);
   await nextTurn();
-  expect(other.check(token)).toEqual(ANN);
+  expect(await other.check(token)).toEqual(ANN);
   clock.advance(HOUR_MS - 1);
-  other.check(token);
+  await other.check(token);
   expect(reads).toBe(2);
 });
 
@@ -107,7 +107,7 @@ test('with a copy of the store, no valid token can be signed after a few days', 
   await copy.txn({ success: [{ type: 'put', key: TOKEN_KEYS_KEY, value }] });
   const thief = new StoredAuthTokens(copy, clock);
   await thief.refresh();
-  expect(tokens.check(thief.issue(ANN))).toBeUndefined();
+  expect(await tokens.check(await thief.issue(ANN))).toBeUndefined();
   await copy.close();
 });
 
@@ -115,8 +115,8 @@ test('damaged keys are replaced', async () => {
   for (const damaged of ['', '{}', 'null', '{"signing":"eA==","next":1}']) {
     const value = utf8(damaged);
     await engine.txn({ success: [{ type: 'put', key: TOKEN_KEYS_KEY, value }] });
-    const token = (await opened()).issue(ANN);
-    expect((await opened()).check(token)).toEqual(ANN);
+    const token = await (await opened()).issue(ANN);
+    expect(await (await opened()).check(token)).toEqual(ANN);
   }
 });
 
@@ -151,9 +151,9 @@ test('keys that were read while access control was off sign no login later', asy
     return (await refusedCall(client, KVService.Range, { key: utf8('a') }))?.message;
   };
   const { state } = fixture.server.backend.access;
-  const forged = thief.issue({ user: 'root', revision: state.revision });
+  const forged = await thief.issue({ user: 'root', revision: state.revision });
   expect(await refusal(forged)).toBeUndefined();
-  const future = thief.issue({ user: 'root', revision: state.revision + 1 });
+  const future = await thief.issue({ user: 'root', revision: state.revision + 1 });
   expect(await refusal(future)).toBe('etcdserver: invalid auth token');
 
   await (await fixture.as('root')).unary(AuthService.AuthDisable, {});
@@ -162,4 +162,24 @@ test('keys that were read while access control was off sign no login later', asy
     expect(await refusal(token)).toBe('etcdserver: invalid auth token');
   }
   expect(await refusal(await fixture.token('root'))).toBeUndefined();
+});
+
+test.each([
+  ['short requests', KVService.Put, { key: utf8('a') }],
+  ['long requests', KVService.Put, { key: utf8('a'), value: new Uint8Array(100_000) }],
+  ['streams', WatchService.Watch, { createRequest: { key: utf8('a') } }],
+])('the token of another server is verified once for many %s', async (_name, method, request) => {
+  await using first = await ServerFixture.openWithAccessControl();
+  await using second = await ServerFixture.open({ engine: first.engine });
+  const token = await first.token('ann');
+  const verify = vi.spyOn(crypto.subtle, 'verify');
+  onTestFinished(() => verify.mockRestore());
+  const client = second.client({ metadata: [['token', token]] });
+  const refusals = await Promise.all(
+    Array.from({ length: 20 }, () => refusedCall(client, method, request)),
+  );
+  expect(refusals.filter(Boolean)).toEqual([]);
+  expect(verify).toHaveBeenCalledOnce();
+  const forger = second.client({ metadata: [['token', token.replace(/[^.]+$/, 'A'.repeat(43))]] });
+  expect((await refusedCall(forger, method, request))?.message).toContain('invalid auth token');
 });

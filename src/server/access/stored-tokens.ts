@@ -9,11 +9,12 @@
  * could do everything.
  */
 import { createSecretKey, randomBytes } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
 import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
-import { type AuthTokens, type Bearer, signedAuthTokens } from './tokens.ts';
+import { type AuthTokens, signedAuthTokens } from './tokens.ts';
 
 const TOKEN_LIFE_MS = 86_400_000;
 const READ_EVERY_MS = 3_600_000;
@@ -33,8 +34,7 @@ export class StoredAuthTokens implements AuthTokens {
   readonly #engine: Engine;
   readonly #clock: Clock;
   #keys!: Keys;
-  /** One for each key. The first one signs. */
-  #tokens: readonly AuthTokens[] = [];
+  #tokens!: AuthTokens;
   #nextReadMs = Number.NEGATIVE_INFINITY;
 
   constructor(engine: Engine, clock: Clock) {
@@ -49,25 +49,11 @@ export class StoredAuthTokens implements AuthTokens {
     this.#adopt({ signing, next, previous, sinceMs: this.#clock.wall() });
   }
 
-  issue: AuthTokens['issue'] = (bearer) => {
-    this.#refreshIfDue();
-    return this.#tokens[0]!.issue(bearer);
-  };
-
-  check: AuthTokens['check'] = (token) => this.#find((tokens) => tokens.check(token));
-
+  issue: AuthTokens['issue'] = (bearer) => this.#current().issue(bearer);
+  check: AuthTokens['check'] = (token) => this.#current().check(token);
+  cached: AuthTokens['cached'] = (token) => this.#current().cached(token);
   /** Accepts a token until its key is dropped, one to two days after the token was issued. */
-  checkFormer: AuthTokens['checkFormer'] = (token) =>
-    this.#find((tokens) => tokens.checkFormer(token));
-
-  #find(check: (tokens: AuthTokens) => Bearer | undefined): Bearer | undefined {
-    this.#refreshIfDue();
-    for (const tokens of this.#tokens) {
-      const bearer = check(tokens);
-      if (bearer) return bearer;
-    }
-    return undefined;
-  }
+  checkFormer: AuthTokens['checkFormer'] = (token) => this.#current().checkFormer(token);
 
   /** Reads the keys. Creates them if there are none, and rotates them if that is due. */
   async refresh(): Promise<void> {
@@ -99,21 +85,22 @@ export class StoredAuthTokens implements AuthTokens {
     return succeeded ? this.#adopt(next) : this.#readAndRotate();
   }
 
-  #refreshIfDue(): void {
-    if (this.#clock.now() < this.#nextReadMs) return;
+  #current(): AuthTokens {
     // If this fails, for example because the disk is full, the present keys stay in use.
-    this.refresh().catch(() => {});
+    if (this.#clock.now() >= this.#nextReadMs) this.refresh().catch(() => {});
+    return this.#tokens;
   }
 
+  /** New keys begin with an empty cache of tokens. */
   #adopt(keys: Keys): void {
+    if (isDeepStrictEqual(keys, this.#keys)) return;
     this.#keys = keys;
-    this.#tokens = [keys.signing, keys.next, keys.previous].map((secret) =>
-      signedAuthTokens({
-        secret: createSecretKey(secret, 'base64'),
-        ttlMs: TOKEN_LIFE_MS,
-        clock: this.#clock,
-      }),
-    );
+    this.#tokens = signedAuthTokens({
+      secret: createSecretKey(keys.signing, 'base64'),
+      accepted: [keys.next, keys.previous].map((secret) => createSecretKey(secret, 'base64')),
+      ttlMs: TOKEN_LIFE_MS,
+      clock: this.#clock,
+    });
   }
 }
 

@@ -1,6 +1,5 @@
 /** Signed tokens (JWT), which clients get at login and send with each call. */
-import { createHmac, type KeyObject, timingSafeEqual } from 'node:crypto';
-import { utf8 } from '../../base/bytes.ts';
+import { createHmac, type KeyObject } from 'node:crypto';
 import type { Clock } from '../../base/clock.ts';
 
 export interface Bearer {
@@ -10,63 +9,91 @@ export interface Bearer {
 }
 
 export interface AuthTokens {
-  issue(bearer: Bearer): string;
-  /** Returns undefined for an invalid token, and never throws. */
-  check(token: string): Bearer | undefined;
+  issue(bearer: Bearer): Promise<string>;
+  /** Resolves with undefined for an invalid token. */
+  check(token: string): Promise<Bearer | undefined>;
   /** Like `check`, but accepts expired tokens, too. They only prove an earlier login. */
-  checkFormer(token: string): Bearer | undefined;
+  checkFormer(token: string): Promise<Bearer | undefined>;
+  /** Like `check` without the wait, but knows only tokens that were issued or checked recently. */
+  cached(token: string): Bearer | undefined;
 }
 
 export interface TokenOptions {
   readonly secret: KeyObject;
+  /** Further secrets whose tokens are valid. */
+  readonly accepted?: readonly KeyObject[];
   readonly ttlMs: number;
   readonly clock: Clock;
 }
 
+const ALGORITHM = 'HS256';
 const TOKEN_LENGTH_MAX = 8_192;
-const HEAD = base64url({ alg: 'HS256', typ: 'JWT' });
+/** Twice the default limit of connections. */
+const CACHED_MAX = 20_000;
+/** The one spelling of a signature. Decoders accept others, with which one token could fill the cache. */
+const SIGNATURE = /\.[\w-]{42}[AEIMQUYcgkosw048]$/;
 
-export function signedAuthTokens({ secret, ttlMs, clock }: TokenOptions): AuthTokens {
-  const signatureOf = (body: string): string =>
-    createHmac('sha256', secret).update(body).digest('base64url');
-  const bearerAt = (token: string, nowSeconds: number): Bearer | undefined => {
-    const [head, claims = '', signature = '', ...more] =
-      token.length <= TOKEN_LENGTH_MAX ? token.split('.') : [];
-    if (head !== HEAD || more.length > 0) return undefined;
-    // Compare the encoded signatures. Decoding ignores invalid characters, so many strings would pass as one token.
-    const [sent, expected] = [signature, signatureOf(`${head}.${claims}`)].map((text) =>
-      utf8(text),
-    );
-    if (sent!.length !== expected!.length || !timingSafeEqual(sent!, expected!)) return undefined;
-    return bearerOf(parse(claims), nowSeconds);
+let jose: Promise<typeof import('jose')> | undefined;
+/** A server without access control never needs it. */
+const loadJose = (): Promise<typeof import('jose')> => (jose ??= import('jose'));
+
+export function signedAuthTokens({
+  secret,
+  accepted = [],
+  ttlMs,
+  clock,
+}: TokenOptions): AuthTokens {
+  const secrets = new Map([secret, ...accepted].map((one) => [keyId(one), one]));
+  const cache = new Map<string, Login>();
+  const remember = (token: string, login: Login): void => {
+    cache.set(token, login);
+    if (cache.size > CACHED_MAX) cache.delete(cache.keys().next().value!);
   };
+  const find = async (token: string): Promise<Login | undefined> => {
+    const login = cache.get(token) ?? (await verify(token, (id) => secrets.get(id) ?? secret));
+    if (login) remember(token, login);
+    return login;
+  };
+  const unlessExpired = (login: Login | undefined): Bearer | undefined =>
+    login && clock.wall() < login.expiresAtMs ? login.bearer : undefined;
   return {
-    issue({ user, revision }) {
+    async issue(bearer) {
       const exp = Math.floor((clock.wall() + ttlMs) / 1_000);
-      const body = `${HEAD}.${base64url({ username: user, revision, exp })}`;
-      return `${body}.${signatureOf(body)}`;
+      const { SignJWT } = await loadJose();
+      const token = await new SignJWT({ username: bearer.user, revision: bearer.revision, exp })
+        .setProtectedHeader({ alg: ALGORITHM, kid: keyId(secret) })
+        .sign(secret);
+      remember(token, { bearer, expiresAtMs: exp * 1_000 });
+      return token;
     },
-    check: (token) => bearerAt(token, clock.wall() / 1_000),
-    checkFormer: (token) => bearerAt(token, 0),
+    check: async (token) => unlessExpired(await find(token)),
+    checkFormer: async (token) => (await find(token))?.bearer,
+    cached: (token) => unlessExpired(cache.get(token)),
   };
 }
 
-function bearerOf(claims: unknown, nowSeconds: number): Bearer | undefined {
-  const { username, revision, exp } = (claims ?? {}) as Record<string, unknown>;
-  if (typeof username !== 'string' || username === '') return undefined;
+interface Login {
+  readonly bearer: Bearer;
+  readonly expiresAtMs: number;
+}
+
+/** Ignores the expiry, which is checked at each use. */
+async function verify(
+  token: string,
+  secretOf: (id: string) => KeyObject,
+): Promise<Login | undefined> {
+  if (token.length > TOKEN_LENGTH_MAX || !SIGNATURE.test(token)) return undefined;
+  const { jwtVerify } = await loadJose();
+  const options = { algorithms: [ALGORITHM], currentDate: new Date(0) };
+  const verified = await jwtVerify(token, ({ kid = '' }) => secretOf(kid), options).catch(
+    () => undefined,
+  );
+  const { username: user, revision, exp } = verified?.payload ?? {};
+  if (typeof user !== 'string' || user === '' || exp === undefined) return undefined;
   if (typeof revision !== 'number' || !Number.isSafeInteger(revision)) return undefined;
-  if (typeof exp !== 'number' || exp <= nowSeconds) return undefined;
-  return { user: username, revision };
+  return { bearer: { user, revision }, expiresAtMs: exp * 1_000 };
 }
 
-function base64url(value: object): string {
-  return Buffer.from(JSON.stringify(value)).toString('base64url');
-}
-
-function parse(part: string): unknown {
-  try {
-    return JSON.parse(Buffer.from(part, 'base64url').toString());
-  } catch {
-    return undefined;
-  }
+function keyId(secret: KeyObject): string {
+  return createHmac('sha256', secret).update('key id').digest('base64url').slice(0, 8);
 }

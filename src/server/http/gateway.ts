@@ -91,7 +91,7 @@ export class Gateway {
     }
     const deadline = startDeadline(exchange, this.#deadlines, this.#options.clock);
     try {
-      const call = this.#call(method, exchange, deadline ?? exchange);
+      const call = await this.#call(method, exchange, deadline ?? exchange);
       const handler = this.#options.handlers.get(method.path)!;
       if (handler.kind === 'unary') await this.#unary(handler, exchange, call);
       else await this.#stream(handler, exchange, call);
@@ -102,10 +102,12 @@ export class Gateway {
     }
   }
 
-  #call(method: Method, exchange: Exchange, end: Pick<Call, 'signal'>): Call {
+  async #call(method: Method, exchange: Exchange, end: Pick<Call, 'signal'>): Promise<Call> {
     const token = exchange.header('grpc-metadata-token') ?? exchange.header('authorization');
     const { address, socket, tls } = exchange;
-    const identity = this.#options.callers.identify({ method, token, tls, socket });
+    const credentials = { method, token, tls, socket };
+    await this.#options.callers.verify(credentials, end);
+    const identity = this.#options.callers.identify(credentials);
     if (!token && identity.user !== undefined && this.#options.refuseCertificateUsers()) {
       throw plainRpcError(
         3,

@@ -12,6 +12,7 @@ import type { Permission, PermissionType } from '../access/permission.ts';
 import * as users from '../access/users.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
+import { oneAtATime } from '../callers.ts';
 import { type Handler, type RequestOf, type UnaryHandler, unary } from './service.ts';
 
 /** etcd sends this message without its usual prefix, `etcdserver: `. */
@@ -73,7 +74,7 @@ export function authService(backend: Backend): Handler[] {
     unary(AuthService.Authenticate, async ({ name, password }, call) => {
       if (!call.countBytesUntilEnd(LOGIN_BYTES)) throw rpcError('tooManyRequests');
       const { address, connection, signal } = call;
-      const hasEarlierToken = hasLoggedInBefore(backend, name, call);
+      const hasEarlierToken = await hasLoggedInBefore(backend, name, call);
       const attempt = { name, password, address, connection, signal, hasEarlierToken };
       const token = await logIn(backend, attempt).catch((error: unknown) => {
         logRefusedLogin(backend, { name, call }, error);
@@ -154,9 +155,15 @@ function needsAccessControl(): HoldfastError {
  * Whether the client shows a token of this user, perhaps an expired one. The token does not count if the user was
  * deleted or got a new password.
  */
-function hasLoggedInBefore({ options, authorizer }: Backend, name: string, call: Call): boolean {
+async function hasLoggedInBefore(
+  { options, authorizer }: Backend,
+  name: string,
+  call: Call,
+): Promise<boolean> {
   const token = call.header(LAST_TOKEN_HEADER) ?? call.header('token');
-  const bearer = token === undefined ? undefined : options.tokens.checkFormer(token);
+  if (token === undefined) return false;
+  const check = () => options.tokens.checkFormer(token);
+  const bearer = await oneAtATime(call.connection, check, call.signal);
   return bearer?.user === name && authorizer.isLoggedIn(bearer);
 }
 

@@ -45,6 +45,7 @@ export interface CallOwner {
   readonly fieldsMax: number | undefined;
   /** Called when more than `SHORT_REQUEST_BYTES` of a request have arrived. Throws to refuse it. */
   onLongRequest(call: ServerCall): void;
+  beforeHandler(call: ServerCall): Promise<void> | undefined;
   ended(call: ServerCall, code: number): void;
   handlerFailed(error: unknown): void;
 }
@@ -364,21 +365,36 @@ export class UnaryCall extends ServerCall {
 
   /** Waits for the connection's next turn, and until the peer has read enough of its earlier answers. */
   #startWhenUncongested(bytes: Bytes): void {
-    const own = bytes === this.#message ? bytes : bytes.slice();
-    this.#reader = undefined;
     try {
-      if (own !== bytes) this.#hold(own.length);
+      const own = this.#keep(bytes);
+      this.whenUncongested(() => this.#begin(own));
     } catch (error) {
       this.fail(error);
-      return;
     }
-    this.whenUncongested(() => this.#begin(own));
+  }
+
+  /** Keeps a request that has to wait, and counts its memory. */
+  #keep(bytes: Bytes): Bytes {
+    this.#reader = undefined;
+    if (bytes === this.#message) return bytes;
+    this.#hold(bytes.length);
+    this.#message = bytes.slice();
+    return this.#message;
   }
 
   #begin(bytes: Bytes): void {
     if (this.isOver) return;
     const { method, handle } = this.#route;
     try {
+      const waiting = this.owner.beforeHandler(this);
+      if (waiting) {
+        waiting.then(
+          () => this.#message && this.#startWhenUncongested(this.#message),
+          (error: unknown) => this.fail(error),
+        );
+        this.#keep(bytes);
+        return;
+      }
       const request = decode(method.request, bytes, this.owner.fieldsMax) as never;
       this.#release();
       // The decoded request has copies of the bytes, and the handler may keep it until the call ends.

@@ -50,6 +50,8 @@ export interface GrpcServerOptions {
   readonly clock?: Clock;
   /** Called when a request exceeds `SHORT_REQUEST_BYTES`. Throws to refuse it. Must be fast. */
   readonly onLongRequest?: (call: ServerCall) => void;
+  /** If this returns a promise, the call waits for it before any request is decoded. Then it is called again. */
+  readonly beforeHandler?: (call: ServerCall) => Promise<void> | undefined;
   /** Called when a handler throws anything but a HoldfastError, which is a bug. */
   readonly onHandlerError?: (error: unknown) => void;
   /** Called when a call has ended, with its gRPC code. */
@@ -87,6 +89,7 @@ export class GrpcServer {
       messageBytesMax: options.messageBytesMax ?? MESSAGE_BYTES,
       fieldsMax: options.fieldsMax,
       onLongRequest: (call) => options.onLongRequest?.(call),
+      beforeHandler: (call) => options.beforeHandler?.(call),
       ended: (call, code) => this.#ended(call, code),
       handlerFailed: (error) => options.onHandlerError?.(error),
     };
@@ -105,7 +108,11 @@ export class GrpcServer {
   }
 
   stream(method: Method, handle: StreamingHandler): void {
-    this.#routes.set(method.path, { type: 'stream', method, handle });
+    const start: StreamingHandler = (call) => {
+      const waiting = this.#owner.beforeHandler(call);
+      return waiting ? waiting.then(() => (call.isOver ? undefined : start(call))) : handle(call);
+    };
+    this.#routes.set(method.path, { type: 'stream', method, handle: start });
   }
 
   /**
