@@ -190,7 +190,7 @@ const ACCESS: readonly Step[] = [
   line('put zz 1 --user ann:ann-pw'),
   line('put zz 1 --prev-kv --user ann:ann-pw'),
   line('del r/ --prefix --user ann:ann-pw'),
-  line('watch b --user ann:ann-pw', { during: [] }),
+  line('watch b --user ann:ann-pw'),
   line('user list --user ann:ann-pw'),
   line('user get ann --user ann:ann-pw'),
   line('user get root --user ann:ann-pw'),

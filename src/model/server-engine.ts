@@ -11,7 +11,7 @@ export const NOT_AN_ENGINE =
   'a Holdfast server cannot be the engine of another one, or of itself; give --engine only the addresses of etcd';
 
 /**
- * Rethrows an error from opening the record of users and roles. `invalid-argument` gets an explanation: only a Holdfast
+ * Rethrows an error from reading the record of users and roles. `invalid-argument` gets an explanation: only a Holdfast
  * server refuses that request.
  */
 export function explainServerAsEngine(error: unknown): never {

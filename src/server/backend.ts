@@ -110,7 +110,8 @@ export class Backend {
   highestHeader: Header = { revision: 0, era: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
-    const access = await AccessStore.open(options.engine, ACCESS_KEY).catch(explainServerAsEngine);
+    await options.engine.range({ key: ACCESS_KEY, keysOnly: true }).catch(explainServerAsEngine);
+    const access = await AccessStore.open(options.engine, ACCESS_KEY);
     const status = await options.engine.status();
     const { clusterId, memberId, term } = status;
     return new Backend(options, access, { clusterId, memberId, term: Number(term) });

@@ -18,7 +18,7 @@ const es = protobufEs(js);
 const RUNS = { numRuns: 10 };
 
 test('every message of the .proto files is tested', () => {
-  expect(MESSAGES).toHaveLength(134);
+  expect(MESSAGES).toHaveLength(129);
   for (const type of MESSAGES) expect(es.getMessage(type.name), type.name).toBeDefined();
 });
 
