@@ -7,7 +7,7 @@
  */
 
 import { once } from 'node:events';
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { type AddressInfo, createConnection } from 'node:net';
 import { Duplex } from 'node:stream';
@@ -144,10 +144,8 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
     write: async (directory, token, step) => {
       const marks = FileMarks.open(`${directory}/marks`);
       const cache = createServer((_request, response) => {
-        // The agent asks the cache before it purges, and so before the first effect.
-        const data = `${directory}/data`;
-        if (existsSync(data)) response.setHeader('holdfast-token', readFileSync(data, 'utf8'));
-        response.end();
+        // The cache has no content, so each admitted purge reaches it and is confirmed.
+        response.writeHead(404, { 'cache-control': 'no-store' }).end();
       }).listen(0, '127.0.0.1');
       await once(cache, 'listening');
       const url = `http://127.0.0.1:${(cache.address() as AddressInfo).port}`;
