@@ -35,3 +35,7 @@ test.each([
   exportUrlToChildren({ url });
   expect(process.env.HOLDFAST_URL).toBe(exported);
 });
+
+test('a host name does not become the path of a directory', () => {
+  expect(() => exportUrlToChildren({ url: 'db.internal' })).toThrow('has no scheme');
+});

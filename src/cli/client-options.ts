@@ -1,8 +1,9 @@
 /** Options and helpers for the commands that use locks as a client. */
+
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { toPath } from '../base/node/directories.ts';
 import { type Client, type ClientOptions, connect } from '../client.ts';
+import { pathOf } from '../engine/directory-url.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { printInBackground } from './run/shared-output.ts';
 import { isDirectory } from './stores.ts';
@@ -71,7 +72,7 @@ export function warnIfLocal({ url = process.env.HOLDFAST_URL }: ClientValues): v
 
 /** Lets the commands that this process starts use the same locks, also in another working directory. */
 export function exportUrlToChildren({ url = process.env.HOLDFAST_URL }: ClientValues): void {
-  if (url) process.env.HOLDFAST_URL = isDirectory(url) ? resolve(toPath(url)) : withFullPaths(url);
+  if (url) process.env.HOLDFAST_URL = isDirectory(url) ? pathOf(url) : withFullPaths(url);
 }
 
 function withFullPaths(url: string): string {
