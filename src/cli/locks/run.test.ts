@@ -92,8 +92,8 @@ describe('holdfast run', () => {
         '--',
         'true',
       ],
-      // An order of an earlier process that had this grant.
-      lost: ['release', grant.replace(/"order":\d+/, `"order":${2 ** 32}`)],
+      // The generation of an earlier process that had this grant.
+      lost: ['release', grant.replace(/"generation":\d+/, '"generation":1')],
       timedOut: ['run', '--wait', '10s', 'taken', '--', 'true'],
       cannotStart: ['run', 'a', '--', '/'],
       notFound: ['run', 'b', '--', './missing'],
