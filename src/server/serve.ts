@@ -153,8 +153,10 @@ function hostNames({ listen, probes, advertise = [] }: ServeOptions): Set<string
 }
 
 function advertisedName(url: string): string {
+  // The rest is the name of a file, such as etcd's `localhost:2379000`.
+  if (/^unixs?:/i.test(url)) return '';
   // Require a scheme. Without one, the URL parser would take the host name for the scheme.
-  if (/^(https?|unixs?):/i.test(url) && URL.canParse(url)) return new URL(url).hostname;
+  if (/^https?:/i.test(url) && URL.canParse(url)) return new URL(url).hostname;
   throw invalidArgument(
     `"${url}" is not a URL of this server for clients: write http://HOST:PORT or https://HOST:PORT`,
   );
