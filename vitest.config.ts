@@ -1,6 +1,8 @@
 import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { SOURCE_FLAGS } from './scripts/source.mjs';
+import { readTree } from './test/source-tree.ts';
+import { integrationTests } from './test/unit-tests.ts';
 
 /**
  * These take longest, mostly because they wait. A new clone would start some of them last, alone. `hosts` is far behind
@@ -34,6 +36,8 @@ const ALONE = [
   'src/guard/marks/{shared-file-system,unsynced}.test.ts',
 ];
 
+const LEFT_OUT = process.env.HOLDFAST_TESTS === 'unit' ? integrationTests(readTree()) : [];
+
 const config: ViteUserConfig = {
   resolve: { conditions: ['holdfast/source'] },
   ssr: { resolve: { conditions: ['holdfast/source'] } },
@@ -62,7 +66,7 @@ const config: ViteUserConfig = {
         // Loading the modules again for each file would take a quarter of the processor time.
         test: {
           include: ['{src,lab,test,console}/**/*.test.ts'],
-          exclude: ALONE,
+          exclude: [...ALONE, ...LEFT_OUT],
           isolate: false,
           // Node.js loads the modules itself. With Vite's module runner, each use of an import is the call of a getter.
           experimental: { viteModuleRunner: false, nodeLoader: false },
@@ -70,7 +74,7 @@ const config: ViteUserConfig = {
           execArgv: [...SOURCE_FLAGS, '--single-threaded-gc'],
         },
       },
-      { extends: true, test: { include: ALONE } },
+      { extends: true, test: { include: ALONE, exclude: LEFT_OUT } },
     ],
   },
 };

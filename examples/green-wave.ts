@@ -7,9 +7,10 @@
  * coordinator waits until the lease of the first one has expired. If its vote was in its memory, there are two coordinators at the same
  * time, even with the same token, so that the guards of the lights cannot tell them apart.
  */
-import { Road } from '../prove/green-wave/road.ts';
+
 import { HOST_NEEDS, isolated } from '../prove/support/hosts.ts';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
+import { Road } from './support/green-wave/road.ts';
 
 export const story: Story = {
   about:

@@ -7,9 +7,10 @@
  * leases of host 1 have expired. But the charger and the printer program of host 1 know nothing of leases, and go on. Only the guards
  * at the devices can stop them.
  */
-import { cutOffHolders, SharedDevice } from '../prove/charging-pad/shared-device.ts';
+
 import { HOST_NEEDS, startHosts } from '../prove/support/hosts.ts';
 import type { Results, Story } from '../scripts/experiment.ts';
+import { cutOffHolders, SharedDevice } from './support/charging-pad/shared-device.ts';
 
 export const story: Story = {
   about: 'five robots and one charging pad in a partition: one at a time, or two at once',

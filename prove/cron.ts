@@ -26,7 +26,9 @@ export const experiment: Experiment = {
   about: 'schedules of several processes: every tick is reported, none has two effects',
   async run(context: Context): Promise<Report> {
     const { part } = context.options;
-    const names = typeof part === 'string' ? [part] : Object.keys(PARTS);
+    // Measuring the idle load takes more than a minute.
+    const all = Object.keys(PARTS).filter((name) => context.long || name !== 'speed');
+    const names = typeof part === 'string' ? [part] : all;
     const parts: Part[] = [];
     for (const name of names) {
       const run = PARTS[name];
@@ -38,6 +40,7 @@ export const experiment: Experiment = {
     const isControlled = parts.some((one) => one.twice !== undefined);
     return {
       ok: parts.every(({ ok }) => ok) && (twice > 0 || !isControlled),
+      meetsTargets: parts.every(({ meetsTargets = true }) => meetsTargets),
       results: Object.assign({}, ...parts.map(({ results }) => results)),
       control: { broke: twice > 0, 'ticks with two effects': twice },
     };

@@ -233,13 +233,10 @@ async function verify(setup: Setup, rounds: number): Promise<Report> {
     faultyWatches,
     errors.length,
   ];
-  const ok =
-    mustBeZero.every((count) => count === 0) &&
-    slowest <= BACK_MS_MAX &&
-    tally.refused > 0 &&
-    lost.open > 0;
+  const ok = mustBeZero.every((count) => count === 0) && tally.refused > 0 && lost.open > 0;
   return {
     ok,
+    meetsTargets: slowest <= BACK_MS_MAX,
     results: {
       'leaders killed': rounds,
       'leaders stopped past the TTL': rounds,

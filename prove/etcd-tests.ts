@@ -7,7 +7,7 @@
  * directly still reaches etcd.
  *
  * A test that fails must be listed in the table of docs/etcd-tests.md, with the reason. The long
- * form runs those too. Both forms take minutes, because the tests wait for leases to expire.
+ * form runs all tests, which takes minutes. The short form runs every eighth of those that must pass, chosen by the seed.
  *
  * Control: some of the tests against a server that refuses every write. They must fail for that
  * reason.
@@ -36,6 +36,7 @@ const REPLACEMENTS = [
   ['cli.Get(m.ClientURLs[0].String() + "/metrics")', 'holdfastMetrics(m)'],
   ['cli := &http.Client{Transport: tr}', '_ = tr'],
 ] as const;
+const SHORT_STRIDE = 8;
 const AT_ONCE = 2;
 const TEST_SECONDS_MAX = 90;
 const CONTROL_TESTS = /^(TestV3PutOverwrite|TestV3TxnRevision|TestV3LeaseSwitch|TestKVPut)$/;
@@ -66,7 +67,10 @@ async function run(context: Context): Promise<Report> {
   const explained = explanations();
   const chosen = typeof context.options.only === 'string' ? new RegExp(context.options.only) : /^/;
   const tests = PACKAGES.flatMap(testsOf).filter(({ name }) => chosen.test(name));
-  const selected = tests.filter(({ name }) => context.long || !explained.has(name));
+  const stride = context.long || context.options.only ? 1 : SHORT_STRIDE;
+  const selected = tests
+    .filter(({ name }) => context.long || !explained.has(name))
+    .filter((_, i) => (i + context.seed) % stride === 0);
   const outcomes = await runTests(context, binaries, selected, {});
   const failed = outcomes.filter(({ result }) => result === 'failed');
   const unexplained = failed.filter(({ test }) => !explained.has(test.name));
@@ -92,7 +96,7 @@ async function run(context: Context): Promise<Report> {
       passed: passed.length,
       'skipped by etcd itself': outcomes.filter(({ result }) => result === 'skipped').length,
       'failed, explained': failed.length - unexplained.length,
-      'not run, explained': tests.length - selected.length,
+      'not run in the short form': tests.length - selected.length,
       'failed, unexplained': unexplained.length,
     },
     control: {

@@ -31,6 +31,7 @@ async function run(context: Context): Promise<Report> {
   const results: Record<string, number | string> = { 'seconds for each target': minutes * 60 };
   const control: Record<string, number | string | boolean> = {};
   let ok = true;
+  let meetsTargets = true;
   let broke = true;
   const wanted = selectTargets(TARGETS, context.options.target);
   for (const [i, target] of wanted.entries()) {
@@ -42,7 +43,8 @@ async function run(context: Context): Promise<Report> {
     const { result } = checked;
     const { finding } = result;
     if (finding) context.log(`FOUND in ${target.name}, seed ${finding.seed}: ${finding.what}`);
-    ok &&= !finding && !checked.leaksMemory && result.slowestMs < SLOWEST_MS_MAX;
+    ok &&= !finding && !checked.leaksMemory;
+    meetsTargets &&= result.slowestMs < SLOWEST_MS_MAX;
     results[`${target.name}: inputs`] = result.inputs;
     results[`${target.name}: slowest, ms`] = Math.round(result.slowestMs);
     results[`${target.name}: memory kept, MiB`] = mebibytes(checked.retainedBytes);
@@ -59,7 +61,7 @@ async function run(context: Context): Promise<Report> {
     control[`${target.name}: found after inputs`] = planted.finding ? planted.inputs : 'NOT FOUND';
     if (planted.finding) context.log(`planted in ${target.name}: ${planted.finding.what}`);
   }
-  return { ok: ok && broke, results, control: { broke, ...control } };
+  return { ok: ok && broke, meetsTargets, results, control: { broke, ...control } };
 }
 
 export const experiment: Experiment = {

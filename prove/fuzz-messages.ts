@@ -24,6 +24,7 @@ async function run(context: Context): Promise<Report> {
   const results: Record<string, number | string> = { 'seconds for each target': minutes * 60 };
   const control: Record<string, number | string | boolean> = {};
   let ok = true;
+  let meetsTargets = true;
   let broke = true;
   const wanted = selectTargets(TARGETS, context.options.target);
   for (const [i, target] of wanted.entries()) {
@@ -34,7 +35,8 @@ async function run(context: Context): Promise<Report> {
     );
     const { finding, inputs, slowestMs } = checked.result;
     if (finding) context.log(`FOUND in ${target.name}, seed ${finding.seed}: ${finding.what}`);
-    ok &&= !finding && !checked.leaksMemory && slowestMs < SLOWEST_MS_MAX;
+    ok &&= !finding && !checked.leaksMemory;
+    meetsTargets &&= slowestMs < SLOWEST_MS_MAX;
     results[`${target.name}: inputs`] = inputs;
     results[`${target.name}: slowest, ms`] = Math.round(slowestMs);
     results[`${target.name}: memory kept, MiB`] = mebibytes(checked.retainedBytes);
@@ -46,7 +48,7 @@ async function run(context: Context): Promise<Report> {
     if (planted.finding)
       context.log(`planted in ${target.name}: ${planted.finding.what.slice(0, 200)}`);
   }
-  return { ok: ok && broke, results, control: { broke, ...control } };
+  return { ok: ok && broke, meetsTargets, results, control: { broke, ...control } };
 }
 
 export const experiment: Experiment = {

@@ -18,6 +18,7 @@ async function run(context: Context): Promise<Report> {
   const results: Record<string, number> = { 'seconds for each target': minutes * 60 };
   const control: Record<string, number | string> = {};
   let ok = true;
+  let meetsTargets = true;
   let broke = true;
   for (const target of wanted) {
     const { name } = target;
@@ -29,7 +30,8 @@ async function run(context: Context): Promise<Report> {
     const { result } = checked;
     const { finding } = result;
     if (finding) context.log(`FOUND in ${name}, seed ${finding.seed}: ${finding.what}`);
-    ok &&= !finding && !checked.leaksMemory && result.slowestMs < SLOWEST_MS_MAX;
+    ok &&= !finding && !checked.leaksMemory;
+    meetsTargets &&= result.slowestMs < SLOWEST_MS_MAX;
     results[`${name}: inputs`] = result.inputs;
     results[`${name}: read as it was`] = result.accepted;
     results[`${name}: slowest, ms`] = Math.round(result.slowestMs);
@@ -39,7 +41,7 @@ async function run(context: Context): Promise<Report> {
     broke &&= planted.finding !== undefined;
     control[`${name}: found after inputs`] = planted.finding ? planted.inputs : 'NOT FOUND';
   }
-  return { ok: ok && broke, results, control: { broke, ...control } };
+  return { ok: ok && broke, meetsTargets, results, control: { broke, ...control } };
 }
 
 export const experiment: Experiment = {

@@ -16,6 +16,7 @@ async function run(context: Context): Promise<Report> {
   const results: Record<string, number> = { 'seconds for each target': minutes * 60 };
   const control: Record<string, number | string> = {};
   let ok = true;
+  let meetsTargets = true;
   for (const target of wanted) {
     const { name } = target;
     const checked = await runChecked(
@@ -25,7 +26,8 @@ async function run(context: Context): Promise<Report> {
     );
     const { finding, inputs, slowestMs } = checked.result;
     if (finding) context.log(`FOUND in ${name}, seed ${finding.seed}: ${finding.what}`);
-    ok &&= !finding && !checked.leaksMemory && slowestMs < SLOWEST_MS_MAX;
+    ok &&= !finding && !checked.leaksMemory;
+    meetsTargets &&= slowestMs < SLOWEST_MS_MAX;
     results[`${name}: inputs`] = inputs;
     results[`${name}: slowest, ms`] = Math.round(slowestMs);
     results[`${name}: memory kept, MiB`] = mebibytes(checked.retainedBytes);
@@ -38,7 +40,7 @@ async function run(context: Context): Promise<Report> {
     control[`${fault}: found after inputs`] = found.finding ? found.inputs : 'NOT FOUND';
   }
   const broke = !Object.values(control).includes('NOT FOUND');
-  return { ok: ok && broke, results, control: { broke, ...control } };
+  return { ok: ok && broke, meetsTargets, results, control: { broke, ...control } };
 }
 
 export const experiment: Experiment = {

@@ -33,7 +33,8 @@ async function run(context: Context): Promise<Report> {
   const { broke, ...control } = findMistakes(context);
   const speed = measureSpeed();
   return {
-    ok: unequal === 0 && failures === 0 && broke && isFastEnough(speed),
+    ok: unequal === 0 && failures === 0 && broke,
+    meetsTargets: isFastEnough(speed),
     results: {
       'costs compared with theory': rows.length,
       'costs that differ': unequal,

@@ -40,7 +40,7 @@ const BUGS: readonly Bug[] = [
 
 export const experiment: Experiment = {
   about: 'every request of every recipe delivered twice, the second time up to a minute late',
-  needs: { etcd: 'etcd-server', postgres: 'postgresql' },
+  needs: { etcd: 'etcd-server', postgres: 'postgresql-15' },
   async run(context: Context): Promise<Report> {
     const { long, options, log } = context;
     const sum = { calls: 0, 'calls that were given up or refused': 0, violations: 0 };

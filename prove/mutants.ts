@@ -19,16 +19,19 @@ import { nearestTests } from './mutants/nearest-tests.ts';
 
 export const experiment: Experiment = {
   about: 'the tests notice small faults in the code',
+  needs: { git: 'git', unshare: 'util-linux' },
   run,
 };
 
 const FOUND_MIN = 0.9;
 /** Hundreds of test files may reach a fault. Those that have not run within this time do not count. */
 const TESTS_SECONDS_MAX = 200;
+const SHORT_SECONDS_MAX = 20;
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed } = context;
-  const wanted = Number(options.count ?? (long ? 60 : 4));
+  const wanted = Number(options.count ?? (long ? 60 : 3));
+  const seconds = long || options.count ? TESTS_SECONDS_MAX : SHORT_SECONDS_MAX;
   // Some tests run programs as another user.
   chmodSync(scratch, 0o755);
   const copy = join(scratch, 'copy');
@@ -44,7 +47,7 @@ async function run(context: Context): Promise<Report> {
     const path = join(copy, mutation.file);
     const source = readFileSync(path, 'utf8');
     writeFileSync(path, plant(source, mutation));
-    const failed = failingTests(copy, nearestTests(tree, mutation.file));
+    const failed = failingTests(copy, nearestTests(tree, mutation.file), seconds);
     writeFileSync(path, source);
     // A test that also fails without the fault says nothing about it.
     const isControlFailing = !!failed?.length && failingTests(copy, failed)?.length !== 0;
@@ -54,7 +57,8 @@ async function run(context: Context): Promise<Report> {
   }
   const noticed = count - unnoticed.length;
   return {
-    ok: noticed >= wanted * FOUND_MIN && isControlClean,
+    ok: count > 0 && isControlClean,
+    meetsTargets: noticed >= wanted * FOUND_MIN,
     results: { faults: count, noticed, 'share that the tests notice': noticed / count },
     control: { what: 'the same tests without the fault', broke: noticed > 0 && isControlClean },
   };
@@ -83,7 +87,11 @@ function choose(folder: string, count: number, random: Random): Mutation[] {
 }
 
 /** Runs the files in order until one fails. Returns those that failed, or `undefined` if none failed in time. */
-function failingTests(copy: string, files: readonly string[]): string[] | undefined {
+function failingTests(
+  copy: string,
+  files: readonly string[],
+  seconds = TESTS_SECONDS_MAX,
+): string[] | undefined {
   if (files.length === 0) return [];
   const report = join(copy, 'report.json');
   rmSync(report, { force: true });
@@ -94,7 +102,7 @@ function failingTests(copy: string, files: readonly string[]): string[] | undefi
   const program = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...files, ...options];
   // At the end of a PID namespace, the servers that the tests have started end, too.
   const isolated = ['--pid', '--fork', '--kill-child', '--mount-proc', ...program];
-  const command = ['--signal=KILL', `${TESTS_SECONDS_MAX}`, 'unshare', ...isolated];
+  const command = ['--signal=KILL', `${seconds}`, 'unshare', ...isolated];
   const env = {
     ...process.env,
     HOLDFAST_TEST_ORDER: files.join(),
@@ -123,7 +131,7 @@ function describe({ file, line, before, after }: Mutation): string {
 }
 
 function verdict(failed: readonly string[] | undefined, isControlFailing: boolean): string {
-  if (!failed) return `UNNOTICED within ${TESTS_SECONDS_MAX} s`;
+  if (!failed) return 'UNNOTICED within the time limit';
   if (failed.length === 0) return 'UNNOTICED';
   return isControlFailing
     ? `UNDECIDED, ${failed} does not pass without it either`

@@ -1,6 +1,6 @@
 /**
- * Runs the tests on every supported version of Node.js. The short form runs those of the storage,
- * protocol and recipe layers; the long form runs all.
+ * Runs the tests on every supported version of Node.js. The short form runs those of the basic tools,
+ * the file engine, HTTP/2 and bundled programs; the long form runs all.
  *
  * The control starts the same program on a version that is too old. It must be refused, with the
  * version that is required.
@@ -13,7 +13,7 @@ import { locate } from '../scripts/packages.mjs';
 
 const VERSIONS = ['22', '24', '26'];
 const TOO_OLD = '18';
-const SHORT = ['src/base', 'src/mvcc', 'src/engine/file', 'src/recipes', 'src/wire/http2'];
+const SHORT = ['src/base', 'src/wire/http2', 'test/conformance-file', 'test/bundle'];
 const INSTALL_MS_MAX = 300_000;
 const TESTS_MS_MAX = 1_800_000;
 

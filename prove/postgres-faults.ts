@@ -26,7 +26,7 @@ const PAUSE_MS = 3_000;
 
 export const experiment: Experiment = {
   about: 'PostgreSQL killed under load, and 8 processes through PgBouncer in transaction mode',
-  needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
+  needs: { postgres: 'postgresql-15', psql: 'postgresql-15', pgbouncer: 'pgbouncer' },
   async run(context) {
     const kills = context.long ? 20 : 3;
     const pooledMs = context.long ? 60_000 : 6_000;

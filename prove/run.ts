@@ -22,6 +22,7 @@ import { inParallel } from './durability/in-parallel.ts';
 
 export const experiment: Experiment = {
   about: '`holdfast run` ends its command before another process gets the lock',
+  needs: { faketime: 'faketime' },
   run,
 };
 

@@ -36,7 +36,8 @@ export const experiment: Experiment = {
     const perSecond = await takesPerSecond();
     const broke = control.oversold > 0;
     return {
-      ok: sum.wrong === 0 && sum.reclaimed > 0 && sum.refused > 0 && broke && perSecond > 1e6,
+      ok: sum.wrong === 0 && sum.reclaimed > 0 && sum.refused > 0 && broke,
+      meetsTargets: perSecond > 1e6,
       results: {
         histories,
         'first seed': seed,

@@ -19,6 +19,8 @@ export async function compile() {
     if (/\.(mjs|json)$/.test(name))
       copyFileSync(join('scripts', name), join(DIRECTORY, 'scripts', name));
   }
-  cpSync(PROTO, join(DIRECTORY, PROTO), { recursive: true });
+  for (const folder of [PROTO, join('scripts', 'no-services')]) {
+    cpSync(folder, join(DIRECTORY, folder), { recursive: true });
+  }
   return join(DIRECTORY, 'scripts', 'runner.js');
 }

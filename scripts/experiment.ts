@@ -25,6 +25,8 @@ export type Results = Readonly<Record<string, number | string | boolean>>;
 
 export interface Report {
   readonly ok: boolean;
+  /** Whether speeds and scores are as wanted. They depend on the machine or on chance, so `--all` only reports them. */
+  readonly meetsTargets?: boolean;
   readonly results: Results;
   /** The same without our part, where the failure must occur. `broke` must be true for `ok`. */
   readonly control: Results;

@@ -1,5 +1,5 @@
 /**
- * Installs packages on demand. `missing` returns the absent ones. `install` installs them quietly if
+ * Installs packages on demand. `missing` returns the absent ones. `install` names and installs them if
  * this process may, and returns those that are still missing. Debian packages need root and apt-get,
  * those of conda-forge (`conda-forge:NAME`) need micromamba.
  */
@@ -9,6 +9,8 @@ import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const CONDA_PREFIX = fileURLToPath(new URL('../.cache/conda-forge', import.meta.url));
+/** The scripts of Debian packages start and enable their services through programs that this folder replaces. */
+const NO_SERVICES = fileURLToPath(new URL('no-services', import.meta.url));
 const CONDA = 'conda-forge:';
 
 /** Some daemons are installed outside of PATH. */
@@ -49,7 +51,7 @@ export function install(needs) {
 function installFromConda(names) {
   const micromamba = locate('micromamba');
   if (names.length === 0 || !micromamba) return;
-  console.error(`installing ${names.join(', ')} …`);
+  console.error(`installing ${names.join(', ')} into ${CONDA_PREFIX} …`);
   const packages = names.map((name) => name.slice(CONDA.length));
   const verb = existsSync(CONDA_PREFIX) ? 'install' : 'create';
   const args = [verb, '--yes', '--quiet', '--prefix', CONDA_PREFIX, '--channel', 'conda-forge'];
@@ -58,13 +60,18 @@ function installFromConda(names) {
 
 function installFromDebian(wanted) {
   if (wanted.length === 0 || process.getuid?.() !== 0 || !locate('apt-get')) return;
-  console.error(`installing ${wanted.join(', ')} …`);
-  const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' };
-  // Experiments start their own servers on their own ports, so packaged services must not start.
-  const options = ['-y', '-qq', '--no-install-recommends', '-o', 'DPkg::Lock::Timeout=120'];
-  const run = (...args) => spawnSync('apt-get', args, { env, stdio: 'ignore' });
-  if (run('install', ...options, ...wanted).status !== 0) {
-    run('update', '-qq');
-    run('install', ...options, ...wanted);
-  }
+  console.error(
+    `installing Debian packages, without starting or enabling their services: ${wanted.join(', ')} …`,
+  );
+  const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive', NEEDRESTART_SUSPEND: '1' };
+  const options = [
+    ...['-y', '-qq', '--no-install-recommends', '--no-upgrade', '--no-remove'],
+    ...['-o', 'DPkg::Lock::Timeout=120'],
+    ...['-o', `DPkg::Path=${NO_SERVICES}:/usr/sbin:/usr/bin:/sbin:/bin`],
+  ];
+  const run = (...args) => spawnSync('apt-get', args, { env, stdio: ['ignore', 'ignore', 'pipe'] });
+  if (run('install', ...options, ...wanted).status === 0) return;
+  run('update', '-qq');
+  const { status, stderr } = run('install', ...options, ...wanted);
+  if (status !== 0) console.error(String(stderr).trimEnd());
 }

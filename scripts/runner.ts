@@ -10,6 +10,7 @@ import { type Arguments, parseArguments } from './arguments.ts';
 import { bundled } from './bundled.ts';
 import type { Context, Experiment, Report, Story } from './experiment.ts';
 import { install } from './packages.mjs';
+import { BELOW_TARGET, runAll } from './run-all.ts';
 
 /** By kind: the folder, and the name that its files export. */
 export const KINDS = {
@@ -110,7 +111,7 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
   const experiment = await load(kind, name);
   const missing = install({ ...experiment.needs });
   if (missing.length > 0) {
-    console.error(`${name} needs these Debian packages: ${missing.join(', ')}`);
+    console.error(`${name} needs these packages: ${missing.join(', ')}`);
     return UNAVAILABLE;
   }
   const { seed, ...report } = await runWithCleanup(experiment, name, given);
@@ -118,12 +119,26 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
     console.log('');
     printSideBySide(report, experiment.columns);
   } else {
-    console.log(`\n${kind} ${name}: ${report.ok ? 'held' : 'FAILED'} (seed ${seed})`);
+    const held = report.meetsTargets === false ? 'held, below its target' : 'held';
+    console.log(`\n${kind} ${name}: ${report.ok ? held : 'FAILED'} (seed ${seed})`);
     print('', report.results);
     print('control: ', report.control);
   }
   if (given.options.json) console.log(JSON.stringify({ name, ...report }));
-  return report.ok ? 0 : 1;
+  if (!report.ok) return 1;
+  return report.meetsTargets === false ? BELOW_TARGET : 0;
+}
+
+/** Each experiment installs what it needs in its own process. */
+async function proveAll({ options: { seed } }: Arguments): Promise<number> {
+  const runner = [
+    ...process.execArgv,
+    process.argv[1]!,
+    'prove',
+    ...(seed ? [`--seed=${seed}`] : []),
+  ];
+  const programs = new Map((await names('prove')).map((name) => [name, [...runner, name]]));
+  return (await runAll(programs)) ? 0 : 1;
 }
 
 async function main(words: readonly string[]): Promise<number> {
@@ -134,6 +149,12 @@ async function main(words: readonly string[]): Promise<number> {
   }
   const given = parseArguments(rest);
   const name = given.words[0];
+  if (given.options.all) {
+    const isPlain = Object.keys(given.options).every((one) => ['all', 'seed'].includes(one));
+    if (kind === 'prove' && !name && isPlain) return await proveAll(given);
+    console.error('usage: npm run prove -- --all [--seed N]');
+    return USAGE;
+  }
   if (given.options.list || !name) {
     await list(kind as Kind);
     return given.options.list ? 0 : USAGE;

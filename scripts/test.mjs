@@ -34,7 +34,8 @@ const failedChecks = args.includes('--checks') ? await runChecks() : { passed: 0
 const { report, ended } = await runTests(filters);
 for (const line of failureLines(report)) console.log(line);
 const result = tally(report, ended, failedChecks);
-console.log(closingLine(result));
+const isEmpty = report?.testResults.length === 0;
+console.log(isEmpty ? `no test file matches: ${filters.join(' ')}` : closingLine(result));
 process.exitCode = result.failed > 0 || result.passed === 0 ? 1 : 0;
 
 async function runTests(words) {

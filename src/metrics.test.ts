@@ -98,7 +98,8 @@ test('a client reports its schedules and their ticks', async () => {
 });
 
 test('ticks that were taken over from lost processes are counted', async () => {
-  const other = await connect(engine);
+  const faulty = faultyEngine(engine);
+  const other = await connect(faulty);
   const started = deferred<Tick>();
   const billing = other.schedule('billing', '0 2 1 1 *', async (tick) => {
     started.resolve(tick);
@@ -113,6 +114,8 @@ test('ticks that were taken over from lost processes are counted', async () => {
   );
   const takeovers = 'holdfast_schedule_takeovers_total{schedule="billing"}';
   expect(await value(takeovers)).toBe(0);
+  // With a new session, the lost process could take its own tick again.
+  faulty.inject(onMethod('grantLease', failWith('unavailable')));
   await engine.revokeLease(grant.session.id);
   await running;
   expect(await value(takeovers)).toBe(1);

@@ -1,7 +1,4 @@
-/**
- * Runs the examples with several hosts. They are also the shortest form of `prove gateway`, `prove green-wave` and
- * `prove charging-pad`.
- */
+/** Runs the examples with several hosts. */
 import { beforeAll, expect, test } from 'vitest';
 import { story as greenWave } from '../examples/green-wave.ts';
 import { story as robots } from '../examples/robots-in-a-partition.ts';

@@ -1,11 +1,14 @@
 /** Tests the scripts that run tests and experiments. */
 import { existsSync } from 'node:fs';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { parseArguments } from '../scripts/arguments.ts';
 import type { Story } from '../scripts/experiment.ts';
 import { install, locate, missing } from '../scripts/packages.mjs';
+import { BELOW_TARGET, runAll } from '../scripts/run-all.ts';
 import { KINDS, type Kind, load, names } from '../scripts/runner.ts';
 import { closingLine, failureLines, tally } from '../scripts/tally.mjs';
+import { plantedTree } from './source-tree.ts';
+import { integrationTests } from './unit-tests.ts';
 
 describe('arguments', () => {
   test('bare words are words, an option takes the next bare word as its value', () => {
@@ -133,4 +136,28 @@ describe.skipIf(programs.length === 0)('programs', () => {
       expect([command, name]).toEqual([expect.stringMatching(/\S/), expect.stringMatching(/\S/)]);
     }
   });
+});
+
+test('a missed target does not fail --all, but a failure, a crash and a hang do', async () => {
+  const log = vi.spyOn(console, 'log').mockImplementation(() => {});
+  onTestFinished(() => log.mockRestore());
+  const run = (programs: object, limitMs?: number): Promise<boolean> =>
+    runAll(new Map(Object.entries(programs).map(([name, code]) => [name, ['-e', code]])), limitMs);
+  expect(await run({ fine: '0', slow: `process.exit(${BELOW_TARGET})` })).toBe(true);
+  expect(
+    await run({ wrong: 'process.exit(1)', killed: 'process.kill(process.pid, 9)', fine: '0' }),
+  ).toBe(false);
+  expect(String(log.mock.lastCall)).toMatch(/^all +\d+ s {2}1 of 3 held$/);
+  expect(await run({ hangs: 'setTimeout(() => {}, 30_000)' }, 100)).toBe(false);
+  expect(log.mock.calls.join('\n')).toMatch(/^hangs .* FAILED: time limit$/m);
+});
+
+test('a test that starts programs, also through a helper, is no unit test', () => {
+  const tree = plantedTree({
+    'src/unit.test.ts': "import 'node:fs';",
+    'src/server.test.ts': "import '../test/etcd.ts';",
+    'test/etcd.ts': "import 'node:child_process';",
+    'test/whole.test.ts': '',
+  });
+  expect(integrationTests(tree)).toEqual(['src/server.test.ts', 'test/whole.test.ts']);
 });

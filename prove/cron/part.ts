@@ -4,6 +4,7 @@ import type { Results } from '../../scripts/experiment.ts';
 /** `twice` counts ticks with two effects in the control. */
 export interface Part {
   readonly ok: boolean;
+  readonly meetsTargets?: boolean;
   readonly results: Results;
   readonly twice?: number;
 }

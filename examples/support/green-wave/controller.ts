@@ -4,10 +4,10 @@
  */
 import { Duplex } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
-import { DeviceClient } from '../../examples/support/device.ts';
-import { FileMarks } from '../../src/guard/http/index.ts';
-import { StreamGuard } from '../../src/guard/stream.ts';
-import { connect, HoldfastError, type Leadership } from '../../src/index.ts';
+import { DeviceClient } from '../../../examples/support/device.ts';
+import { FileMarks } from '../../../src/guard/http/index.ts';
+import { StreamGuard } from '../../../src/guard/stream.ts';
+import { connect, HoldfastError, type Leadership } from '../../../src/index.ts';
 
 export const LIGHT_PORT = 4_000;
 /** Cars that had green leave the crossing in this time. */

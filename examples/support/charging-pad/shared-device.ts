@@ -1,9 +1,9 @@
-/** The pad or the printer of `prove/charging-pad.ts`, and a user of it on each host. */
+/** The pad or the printer of `robots-in-a-partition.ts`, and a user of it on each host. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Device, guardDevice, startDevice } from '../../examples/support/device.ts';
-import type { Context } from '../../scripts/experiment.ts';
-import { HostWorker } from '../support/host-worker.ts';
-import type { HostCluster } from '../support/hosts.ts';
+import { type Device, guardDevice, startDevice } from '../../../examples/support/device.ts';
+import { HostWorker } from '../../../prove/support/host-worker.ts';
+import type { HostCluster } from '../../../prove/support/hosts.ts';
+import type { Context } from '../../../scripts/experiment.ts';
 import type { Message, Order, UserOptions } from './user.ts';
 
 const TTL_MS = 3_000;
@@ -81,7 +81,7 @@ export class SharedDevice {
         device: { host: hub, ...ports },
         lock: name,
       };
-      const program = 'prove/charging-pad/user.ts';
+      const program = 'examples/support/charging-pad/user.ts';
       return HostWorker.start(context, { hosts, host, program }, options, receive);
     };
     device = new SharedDevice(

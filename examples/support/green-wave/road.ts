@@ -1,10 +1,10 @@
-/** The five traffic lights of `prove/green-wave.ts`, each on its own host. */
+/** The five traffic lights of `green-wave.ts`, each on its own host. */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Context } from '../../scripts/experiment.ts';
-import { Members } from '../etcd/members.ts';
-import { HostWorker } from '../support/host-worker.ts';
-import { endProcess, type HostCluster, startHosts } from '../support/hosts.ts';
+import { Members } from '../../../prove/etcd/members.ts';
+import { HostWorker } from '../../../prove/support/host-worker.ts';
+import { endProcess, type HostCluster, startHosts } from '../../../prove/support/hosts.ts';
+import type { Context } from '../../../scripts/experiment.ts';
 import type { ControllerOptions, Message, Order } from './controller.ts';
 
 const LIGHTS = 5;
@@ -101,7 +101,11 @@ export class Road {
       lights: this.#hosts.network.deviceAddresses,
       marks: join(this.#context.scratch, `marks-${light}`),
     };
-    const start = { hosts: this.#hosts, host: light, program: 'prove/green-wave/controller.ts' };
+    const start = {
+      hosts: this.#hosts,
+      host: light,
+      program: 'examples/support/green-wave/controller.ts',
+    };
     const count = ({ type }: Message): void => {
       if (type === 'conflict') this.conflicts++;
       else if (type === 'green') this.greens++;

@@ -4,8 +4,8 @@
  * when it is lost.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { DeviceClient } from '../../examples/support/device.ts';
-import { connect, type Grant, HoldfastError } from '../../src/index.ts';
+import { DeviceClient } from '../../../examples/support/device.ts';
+import { connect, type Grant, HoldfastError } from '../../../src/index.ts';
 
 const COMMAND_EVERY_MS = 50;
 

@@ -1,0 +1,2 @@
+#!/bin/sh
+# Starts, stops and restarts no service. See packages.mjs.
