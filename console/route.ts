@@ -4,7 +4,7 @@
  */
 import { decodeComponent } from '../src/base/url.ts';
 
-export const PAGES = [
+const PAGES = [
   'overview',
   'locks',
   'line',

@@ -31,7 +31,7 @@ export interface Tenure {
   readonly endRevision: number | undefined;
 }
 
-export const TENURES_MAX = 500;
+const TENURES_MAX = 500;
 
 export class Tenures {
   readonly #prefix: string;

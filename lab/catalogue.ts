@@ -17,7 +17,7 @@ import * as costs from './theory/costs.ts';
 import type { FaultKind } from './world/random-faults.ts';
 
 /** What a network may do to messages. */
-export type Disorder = 'reordered' | 'lost' | 'repeated';
+type Disorder = 'reordered' | 'lost' | 'repeated';
 
 export interface KnownAlgorithm {
   readonly name: string;

@@ -16,7 +16,7 @@ export interface MeasuredCost extends Cost {
 }
 
 /** A cyclic order in which each ordered pair of members occurs exactly once: 0 0 1 0 2 1 1 2 2 for three. */
-export function everyPair(members: number): number[] {
+function everyPair(members: number): number[] {
   const order: number[] = [];
   for (let a = 0; a < members; a++) {
     order.push(a);

@@ -1,6 +1,6 @@
 /**
- * The checks that run besides the tests: format and lint, types, the build, and the package made
- * from it.
+ * The checks that run besides the tests: format and lint, unused code, types, the build, and the
+ * package made from it.
  */
 import { rmSync } from 'node:fs';
 import { bundle } from './bundle.mjs';
@@ -18,6 +18,7 @@ export async function build() {
 /** By name: the check, which resolves with undefined or with its error output. */
 const SOURCE_CHECKS = {
   'format and lint': () => tool('biome', 'ci', '--colors=off', '.'),
+  'unused code': () => tool('knip', '--no-progress'),
   types: async () =>
     (await tool('tsc', '-p', 'tsconfig.json')) ??
     (await tool('tsc', '-p', 'console/tsconfig.json')),

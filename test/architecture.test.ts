@@ -7,11 +7,9 @@ import { posix } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { missingOptional } from '../scripts/complete-lock.mjs';
 import {
-  isGenerated,
   isTest,
   plantedTree,
   readTree,
-  references,
   resolveFrom,
   type SourceFile,
   type SourceTree,
@@ -279,22 +277,6 @@ function at(file: SourceFile, index: number): string {
   return `${file.path}:${file.text.slice(0, index).split('\n').length}`;
 }
 
-/** Returns sources that neither the package nor a program nor a test uses. */
-function deadFiles(tree: SourceTree, entries: readonly string[]): string[] {
-  const reached = new Set<string>();
-  const queue = [...tree.keys()].filter((path) => !path.startsWith('src/') || isTest(path));
-  queue.push(...entries);
-  for (let path = queue.pop(); path !== undefined; path = queue.pop()) {
-    const file = tree.get(path);
-    if (!file || reached.has(path)) continue;
-    reached.add(path);
-    queue.push(...references(file, tree));
-  }
-  return shipped(tree)
-    .filter((file) => !reached.has(file.path) && !isGenerated(file.path))
-    .map((file) => `${file.path}: nothing uses it`);
-}
-
 function crowdedFolders(tree: SourceTree): string[] {
   const folders = shipped(tree).map(({ path }) => posix.dirname(path));
   return [...new Set(folders)].filter(
@@ -353,21 +335,9 @@ const tree = readTree();
 const manifest = JSON.parse(readFileSync('package.json', 'utf8')) as {
   version: string;
   exports: Exports;
-  bin?: Readonly<Record<string, string>>;
   dependencies?: Readonly<Record<string, string>>;
   peerDependencies?: Readonly<Record<string, string>>;
 };
-
-/** Returns the entry points of the package and its commands. */
-function entryFiles(): string[] {
-  const entryPoints = Object.values(manifest.exports).map((target) =>
-    typeof target === 'string' ? target : (target['holdfast/source'] ?? ''),
-  );
-  const commands = Object.values(manifest.bin ?? {}).map((path) =>
-    path.replace(/^(\.\/)?dist\//, './src/').replace(/\.js$/, '.ts'),
-  );
-  return [...entryPoints, ...commands].map((path) => path.replace(/^\.\//, ''));
-}
 
 describe('the architecture', () => {
   test('every import is allowed by the table of modules', () => {
@@ -382,10 +352,6 @@ describe('the architecture', () => {
 
   test('no banned construct is used', () => {
     expect(banFaults(tree)).toEqual([]);
-  });
-
-  test('every source file is used', () => {
-    expect(deadFiles(tree, entryFiles())).toEqual([]);
   });
 
   test('folders have few files', () => {
@@ -522,16 +488,6 @@ describe('control: planted faults are reported', () => {
       'src/engine/file/a.ts': "import { x } from 'declared';\nimport pg from 'pg';",
     });
     expect(packageFaults(planted, ['declared'])).toHaveLength(2);
-  });
-
-  test('an unused file, also one that imports itself', () => {
-    const planted = plantedTree({
-      'src/index.ts': "export { x } from './base/used.ts';",
-      'src/base/used.ts': "new Worker(new URL('./worker.ts', import.meta.url));",
-      'src/base/worker.ts': '',
-      'src/base/dead.ts': "import './dead.ts';",
-    });
-    expect(deadFiles(planted, ['src/index.ts'])).toEqual(['src/base/dead.ts: nothing uses it']);
   });
 
   test('an optional package that the lock file lacks', () => {

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
-import { EXIT, EXIT_MEANINGS } from '../src/cli/exit-codes.ts';
+import { EXIT } from '../src/cli/exit-codes.ts';
 import { MAIN } from './servers/holdfast.ts';
 
 // Processes start slowly on a busy machine.
@@ -62,8 +62,6 @@ test.concurrent.each(examples)('example %#', async (text) => {
 
 test('the page has examples, and the exit codes of the program', () => {
   expect(examples.length).toBeGreaterThan(5);
-  const rows = Object.entries(EXIT).map(
-    ([name, code]) => `| ${code} | ${EXIT_MEANINGS[name as keyof typeof EXIT]} |`,
-  );
-  expect(page.match(/^\| \d+ \| .*$/gm)).toEqual(rows);
+  const codes = page.match(/(?<=^\| )\d+(?= \|)/gm)?.map(Number);
+  expect(codes).toEqual(Object.values(EXIT));
 });

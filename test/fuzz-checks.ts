@@ -15,9 +15,9 @@ import { HoldfastError } from '../src/model/errors.ts';
  * The permitted growth of the heap after a full collection. A leak of a few bytes for each input
  * soon exceeds it.
  */
-export const RETAINED_BYTES_MAX: number = 16 * 2 ** 20;
+const RETAINED_BYTES_MAX: number = 16 * 2 ** 20;
 /** The permitted growth of the process, garbage included. */
-export const GROWN_BYTES_MAX: number = 256 * 2 ** 20;
+const GROWN_BYTES_MAX: number = 256 * 2 ** 20;
 /** Longer than any input takes, even on a busy machine. */
 const STALL_MS = 60_000;
 

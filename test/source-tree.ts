@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
-export const FOLDERS = [
+const FOLDERS = [
   ...['src', 'lab', 'test', 'scripts', 'prove', 'bench', 'examples', 'console'],
 ] as const;
 
@@ -23,7 +23,7 @@ export interface SourceFile {
 
 export type SourceTree = ReadonlyMap<string, SourceFile>;
 
-export function sourceFile(path: string, text: string): SourceFile {
+function sourceFile(path: string, text: string): SourceFile {
   const code = withoutComments(text);
   return { path, text, code, imports: importsOf(code) };
 }
@@ -48,10 +48,6 @@ export function readTree(root = '.'): SourceTree {
 
 export function isTest(path: string): boolean {
   return path.endsWith('.test.ts');
-}
-
-export function isGenerated(path: string): boolean {
-  return path.includes('/gen/');
 }
 
 /** Resolves a relative reference from the file that contains it. */

@@ -5,7 +5,7 @@ import { constant, uniform } from '../../lab/world/laws.ts';
 import { links } from '../../lab/world/network.ts';
 import type { Scenario } from '../../lab/world/scenario.ts';
 
-export interface RunOptions {
+interface RunOptions {
   readonly members: number;
   /** Whether the resource checks tokens. A setting decides it itself. */
   readonly isGuarded: boolean;

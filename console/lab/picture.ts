@@ -8,21 +8,21 @@ export interface Period {
   readonly toMs: number;
 }
 
-export interface MemberPeriod extends Period {
+interface MemberPeriod extends Period {
   readonly member: number;
   /** `holds` means that the member believes that it holds the lock. */
   readonly state: 'waits' | 'holds' | 'paused' | 'crashed';
   readonly token?: number | undefined;
 }
 
-export interface Write {
+interface Write {
   readonly atMs: number;
   readonly member: number;
   /** `stale` means that the resource accepted it after a write of a later holder. */
   readonly result: 'accepted' | 'refused' | 'stale';
 }
 
-export interface Sent {
+interface Sent {
   readonly atMs: number;
   readonly from: number;
   readonly to: number;

@@ -20,7 +20,7 @@ export const TTL_MS = 2_000;
 export type Details = Readonly<Record<string, string | number | boolean>>;
 
 /** What a task can use. */
-export interface TaskContext {
+interface TaskContext {
   readonly hf: Client;
   readonly name: string;
   /** Blocks the whole process until `Worker.resume` is called. */

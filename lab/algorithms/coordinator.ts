@@ -73,7 +73,7 @@ export interface CoordinatorState {
 
 const NUMBERS_PER_EPOCH = 2 ** 32;
 
-export type CoordinatorOutputs = readonly Output<CoordinatorMessage, never>[];
+type CoordinatorOutputs = readonly Output<CoordinatorMessage, never>[];
 
 export interface CoordinatorMachine extends Algorithm<CoordinatorState, CoordinatorMessage, never> {
   takeOffice(state: CoordinatorState, epoch: number, now: number): CoordinatorOutputs;

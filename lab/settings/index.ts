@@ -16,7 +16,7 @@ import { trafficLights } from './traffic-lights.ts';
 
 export { drawCharts, type Result } from './chart.ts';
 export { formatFigure } from './format.ts';
-export type { Choice, Figure, Prediction, Setting, Unit } from './setting.ts';
+export type { Figure, Setting } from './setting.ts';
 export { compareSetting } from './setting.ts';
 
 export const SETTINGS: readonly Setting[] = [

@@ -53,7 +53,7 @@ export interface VoteTimes {
 }
 
 /** The probability that so many members become candidates at the same time that none of them wins (Ongaro's thesis, 9.3). */
-export function splitVoteProbability({ members, alive, delay }: VoteTimes): number {
+function splitVoteProbability({ members, alive, delay }: VoteTimes): number {
   const enough = alive - Math.floor(members / 2) + 1;
   let sum = 0;
   for (let k = enough - 1; k <= alive; k++) {

@@ -34,7 +34,7 @@ export type GroupEvent = { readonly atMs: number } & (
 );
 
 /** Events that are recorded only for a trace. `id` connects the sending of a message with its arrival. */
-export type DetailEvent = { readonly atMs: number } & (
+type DetailEvent = { readonly atMs: number } & (
   | {
       readonly type: 'send';
       readonly id: number;

@@ -4,7 +4,7 @@ import type { Random } from '../../src/base/random.ts';
 /** The arrival time of a message that is lost. */
 export const LOST: number = Number.POSITIVE_INFINITY;
 
-export interface Transit {
+interface Transit {
   readonly from: number;
   readonly to: number;
   readonly bytes: number;

@@ -4,14 +4,14 @@ import type { Law } from './laws.ts';
 import { type Delay, LOST } from './network.ts';
 
 /** In metres. */
-export type Place = readonly [x: number, y: number];
+type Place = readonly [x: number, y: number];
 
 /** Where a member is at a time. */
 export type Places = (member: number, nowMs: number) => Place;
 
 const LIGHT_METRES_PER_MS = 299_792.458;
 
-export function distance([x, y]: Place, [otherX, otherY]: Place): number {
+function distance([x, y]: Place, [otherX, otherY]: Place): number {
   return Math.hypot(x - otherX, y - otherY);
 }
 

@@ -39,7 +39,7 @@ export interface Workload {
 }
 
 /** The resource that the lock protects. Each holder writes to it when it enters and just before it releases. */
-export interface Resource {
+interface Resource {
   readonly delayMs: Law;
   /** Whether it refuses a token below the highest one that it has seen. */
   readonly checksTokens: boolean;

@@ -46,7 +46,7 @@ const LARGE = new Uint8Array(2 ** 20).fill(7);
 const RECOVERY_MS = 10_000;
 const LEASE_TTL_MS = 3_600_000;
 
-export function fullDiskKey(index: number): Uint8Array {
+function fullDiskKey(index: number): Uint8Array {
   return utf8(`key/${String(index).padStart(7, '0')}`);
 }
 

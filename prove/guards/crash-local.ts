@@ -20,7 +20,7 @@ import { HoldfastError } from '../../src/model/errors.ts';
 
 const held = (token: bigint) => ({ lock: 'r', token });
 
-export type Step = (name: string) => void;
+type Step = (name: string) => void;
 
 export interface LocalGuard {
   readonly steps: readonly string[];

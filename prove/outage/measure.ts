@@ -7,7 +7,7 @@ import type { Client } from '../../src/client.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { CALLS, type Call, TRIES } from './calls.ts';
 
-export const WAIT_MS = 1_000;
+const WAIT_MS = 1_000;
 const TRY_MS = 2_000;
 const CLOSE_MS = 2_000;
 

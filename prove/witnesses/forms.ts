@@ -16,7 +16,7 @@ import {
 import { parseThresholdKey } from '../../src/witness/threshold-key.ts';
 
 type Keys = SealRule['keys'];
-export type Signatures = ReadonlyMap<VerifierKey, Bytes>;
+type Signatures = ReadonlyMap<VerifierKey, Bytes>;
 
 export interface Form {
   readonly name: string;

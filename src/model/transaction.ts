@@ -28,7 +28,7 @@ export interface Header {
 }
 
 export type SortTarget = 'key' | 'version' | 'create' | 'mod' | 'value';
-export type SortOrder = 'ascend' | 'descend';
+type SortOrder = 'ascend' | 'descend';
 
 export interface RangeRequest extends KeyRange {
   /** The most keys to return; no limit if it is 0 or absent. */
@@ -120,7 +120,7 @@ export interface TxnRequest {
   readonly failure?: readonly Operation[];
 }
 
-export interface PutResult {
+interface PutResult {
   readonly type: 'put';
   readonly prevKv: KeyValue | undefined;
 }

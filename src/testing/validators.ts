@@ -51,7 +51,7 @@ export function validateWatch(record: WatchRecord, replay: Replay): readonly Vio
   });
 }
 
-export type WatchRule =
+type WatchRule =
   | 'filter'
   | 'ordered'
   | 'unique'

@@ -2,7 +2,6 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import {
-  isProofFile,
   parseCheckpoint,
   parseHashes,
   parseProofFile,
@@ -58,8 +57,6 @@ test('a proof file is read and written as c2sp.org/tlog-proof defines it', () =>
   const plain = PROOF.replace('extra cGFpZA==\n', '');
   expect(parseProofFile(plain).extra).toBeUndefined();
   expect(writeProofFile(parseProofFile(plain), CHECKPOINT)).toBe(plain);
-  const texts = [PROOF, PROOF.replace('@v1', '@v10'), CHECKPOINT];
-  expect(texts.map(isProofFile)).toEqual([true, false, false]);
 });
 
 test.each([

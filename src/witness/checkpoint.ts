@@ -67,10 +67,6 @@ export function writeProofFile(
   return [...head, ...hashes.map(toBase64), '', checkpoint].join('\n');
 }
 
-export function isProofFile(text: string): boolean {
-  return text.startsWith(`${PROOF_VERSION}\n`);
-}
-
 /** Errors: `invalid-argument`. */
 export function parseProofFile(text: string): ProofFile {
   const end = text.indexOf('\n\n');

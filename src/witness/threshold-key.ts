@@ -5,7 +5,7 @@ import type { Bytes } from '../base/bytes.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { fromBase64, toBase64 } from './note.ts';
 
-export const COEFFICIENT_BYTES = 96;
+const COEFFICIENT_BYTES = 96;
 
 export interface ThresholdKey {
   /** `ID+KEY`, as in policy files. */

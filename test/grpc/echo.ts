@@ -12,7 +12,7 @@ import { rpcError } from '../../src/wire/messages/status.ts';
 import { GrpcServer, type GrpcServerOptions } from '../../src/wire/net/server/grpc-server.ts';
 import { type Http2Server, listen, type ServerOptions } from '../../src/wire/net/server/server.ts';
 
-export const HEADER = {
+const HEADER = {
   clusterId: 14_841_639_068_965_178_418n,
   memberId: 7n,
   revision: 5,
@@ -20,7 +20,7 @@ export const HEADER = {
 };
 
 /** What the handlers observed. */
-export interface EchoLog {
+interface EchoLog {
   readonly faults: unknown[];
   /** The abort reasons of waiting calls. */
   readonly aborted: unknown[];

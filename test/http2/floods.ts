@@ -164,7 +164,7 @@ export const FLOODS: readonly Flood[] = [
   },
 ];
 
-export interface Ports {
+interface Ports {
   readonly plain: number;
   readonly tls: number;
 }

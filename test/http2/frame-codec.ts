@@ -32,7 +32,7 @@ interface OnStream {
   readonly stream: number;
 }
 
-export interface Priority {
+interface Priority {
   readonly exclusive: boolean;
   readonly dependency: number;
   readonly weight: number;

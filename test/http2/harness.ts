@@ -54,7 +54,7 @@ export const ANSWER: HeaderList = Object.freeze([
   [':status', '200'],
   ['content-type', 'application/grpc'],
 ] as Header[]);
-export const OK: HeaderList = Object.freeze([['grpc-status', '0']] as Header[]);
+const OK: HeaderList = Object.freeze([['grpc-status', '0']] as Header[]);
 
 /**
  * Echoes data as it arrives. Returns flow control credit only as the echo is sent, so that neither

@@ -36,7 +36,7 @@ import {
 } from './harness.ts';
 import { encodeBlock } from './script.ts';
 
-export interface Bench {
+interface Bench {
   readonly undo: Undo;
   readonly scratch: string;
   readonly certificate: Certificate;

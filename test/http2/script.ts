@@ -168,7 +168,7 @@ export function encodeBlock(encoder: HpackEncoder, headers: readonly Header[]): 
   return out.copy(0);
 }
 
-export function line(frame: Frame): string {
+function line(frame: Frame): string {
   const end = 'endStream' in frame && frame.endStream ? ' end' : '';
   switch (frame.type) {
     case 'data':

@@ -8,7 +8,6 @@ import * as health from '../../src/wire/messages/gen/health.ts';
 import * as kv from '../../src/wire/messages/gen/kv.ts';
 import * as lock from '../../src/wire/messages/gen/lock.ts';
 import * as rpc from '../../src/wire/messages/gen/rpc.ts';
-import { METHODS } from '../../src/wire/messages/methods.ts';
 
 export type AnyMessage = MessageType<object>;
 
@@ -22,9 +21,6 @@ export const MESSAGES: readonly AnyMessage[] = [
 ]
   .flatMap((module) => Object.values<unknown>(module))
   .filter(isMessageType);
-
-/** All request messages, which are the untrusted input of a server. */
-export const REQUESTS: readonly AnyMessage[] = [...new Set(METHODS.map((m) => m.request))];
 
 const INT64 = fc.oneof(
   fc.constantFrom(0, 1, -1, 127, 128, 2 ** 31, 2 ** 32, Number.MAX_SAFE_INTEGER, -(2 ** 40)),

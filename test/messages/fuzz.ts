@@ -29,7 +29,7 @@ export type Wire = typeof messageReader &
   typeof json &
   typeof jsonText & { readonly messages: readonly MessageType<object>[] };
 
-export const REAL: Wire = {
+const REAL: Wire = {
   ...messageReader,
   ...request,
   ...response,
@@ -150,7 +150,7 @@ function randomValue(field: Field, random: Random, depth: number): unknown {
   }
 }
 
-export function randomMessage(type: MessageType<object>, random: Random, depth = 0): object {
+function randomMessage(type: MessageType<object>, random: Random, depth = 0): object {
   const message: Record<string, unknown> = {};
   const taken = new Set<string>();
   for (const field of type.fields) {

@@ -31,7 +31,7 @@ import {
 } from './fuzz-journal.ts';
 
 /** Altered files, and the permitted results. */
-export interface Sample {
+interface Sample {
   readonly altered: readonly Bytes[];
   readonly meanings: readonly string[];
   readonly mayRefuse: boolean;

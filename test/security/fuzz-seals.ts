@@ -110,7 +110,7 @@ function mustHold(claims: SealClaims, expected: SealExpectation): boolean {
 }
 
 /** Runs one input. Throws if the guard and the reference model disagree. */
-export function once(random: Random, verify: Verify): void {
+function once(random: Random, verify: Verify): void {
   const issued = Array.from({ length: random.integer(1, 3) }, () => issue(random));
   const seal = presented(issued, random);
   const made = issued.find((one) => one.ours && one.seal === seal);

@@ -26,7 +26,7 @@ export interface TokensUnderTest {
   readonly guard: (marks: MemoryMarks) => HttpGuard;
 }
 
-export const REAL: TokensUnderTest = {
+const REAL: TokensUnderTest = {
   signed: signedAuthTokens,
   guard: (marks) => new HttpGuard(marks),
 };

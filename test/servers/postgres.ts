@@ -18,7 +18,7 @@ import {
 const CACHE = new URL('../../.cache', import.meta.url).pathname;
 
 /** The exit code and output of a command. */
-export interface CommandResult {
+interface CommandResult {
   readonly code: number;
   readonly stdout: string;
   readonly stderr: string;

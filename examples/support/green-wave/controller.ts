@@ -9,7 +9,7 @@ import { FileMarks } from '../../../src/guard/http/index.ts';
 import { StreamGuard } from '../../../src/guard/stream.ts';
 import { connect, HoldfastError, type Leadership } from '../../../src/index.ts';
 
-export const LIGHT_PORT = 4_000;
+const LIGHT_PORT = 4_000;
 /** Cars that had green leave the crossing in this time. */
 const CLEARANCE_MS = 60;
 const GREEN_MS = 120;

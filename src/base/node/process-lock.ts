@@ -64,7 +64,7 @@ export interface ProcessLockOptions {
 }
 
 /** The lock cannot be acquired, and waiting would not help. */
-export class ProcessLockError extends Error {
+class ProcessLockError extends Error {
   override readonly name = 'ProcessLockError';
 }
 

@@ -57,7 +57,7 @@ export interface PgClient {
   removeListener(event: string, listener: (...args: any[]) => void): unknown;
 }
 
-export interface PgNotification {
+interface PgNotification {
   readonly channel: string;
   readonly payload?: string | undefined;
 }

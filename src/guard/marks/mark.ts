@@ -64,7 +64,7 @@ export function compareWithMark(
 }
 
 /** The newest holder that has read or written. */
-export function newestHolder(mark: Mark): Position {
+function newestHolder(mark: Mark): Position {
   const reader = { token: mark.readers ?? NO_MARK, generation: mark.readersGeneration };
   return isOlder(mark, reader) ? reader : mark;
 }

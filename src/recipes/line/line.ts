@@ -52,7 +52,7 @@ export interface Place {
 }
 
 /** Whether a claim must wait for this earlier one. */
-export type Blocks = (other: KeyValue) => boolean;
+type Blocks = (other: KeyValue) => boolean;
 
 export interface Line {
   readonly session: Session;

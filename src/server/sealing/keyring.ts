@@ -18,7 +18,7 @@ export interface KeyPair extends PublicSealKey {
   readonly secret: string;
 }
 
-export interface RetiredKey extends PublicSealKey {
+interface RetiredKey extends PublicSealKey {
   /** Wall-clock time by which every token that the key signed has expired. */
   readonly untilMs: number;
 }

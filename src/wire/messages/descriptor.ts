@@ -9,7 +9,7 @@ import type { Writer } from './writer.ts';
  * The type of a field in code. `int64` and `uint64` are numbers, exact up to 2^53; `big-int64` and
  * `big-uint64` are bigints.
  */
-export type FieldKind =
+type FieldKind =
   | 'bool'
   | 'int32'
   | 'uint32'
@@ -60,7 +60,7 @@ export interface MessageType<T extends object, I extends object = object> {
 }
 
 /** Which sides of a method stream messages. */
-export type MethodKind = 'unary' | 'server-stream' | 'client-stream' | 'bidi-stream';
+type MethodKind = 'unary' | 'server-stream' | 'client-stream' | 'bidi-stream';
 
 export interface Method {
   readonly service: string;

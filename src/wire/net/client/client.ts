@@ -19,15 +19,8 @@ import { inBackground } from '../../../base/clock.ts';
 import { CLIENT_CERTIFICATE_ADVICE } from '../../../base/node/client-tls.ts';
 import { systemClock } from '../../../base/node/system.ts';
 import { HoldfastError } from '../../../model/errors.ts';
-import {
-  type Call,
-  type CallHandler,
-  type ClientOptions,
-  ClientSession,
-  type RequestOptions,
-} from './client-session.ts';
+import { type ClientOptions, ClientSession } from './client-session.ts';
 
-export type { Call, CallHandler, RequestOptions };
 export { ClientSession };
 
 const DEFAULTS = {
