@@ -61,7 +61,7 @@ const MUTANTS: readonly Mutant[] = [
   ],
   ['frame-assembler.ts', 'if (bytes[at] !== PREFACE[this.#prefaceAt])', 'if (false)'],
   ['hpack/huffman.ts', 'return MAY_END[state] ? length : -1;', 'return length;'],
-  ['hpack/decode.ts', 'cached.version !== version || ', ''],
+  ['hpack/decode.ts', 'this.#table.version !== version', 'false'],
   ['hpack/decode.ts', 'index <= STATIC_SIZE)', 'index < STATIC_SIZE)'],
   ['hpack/dynamic-table.ts', 'if (size > this.#capacity) return false;', ''],
 ];
