@@ -135,3 +135,29 @@ test.skipIf(!installed(...postgresCommands))(
     expect(await Promise.all(answers)).toEqual(['done', 'done']);
   },
 );
+
+test('several locks do not wait for one of them if the enclosing grant holds another', async () => {
+  const within = await hf.lock('b').acquire();
+  await other.lock('a').acquire();
+  await expect(hf.locks(['a', 'b']).acquire({ within })).rejects.toMatchObject(DEADLOCK);
+});
+
+test('the signal of the enclosing work aborts the inner work', async () => {
+  const caller = new AbortController();
+  const inner = ({ signal }: Grant): unknown => {
+    caller.abort('stop');
+    return signal.reason;
+  };
+  const outer = (within: Grant) => hf.lock('inner').run(inner, { within });
+  expect(await hf.lock('outer').run(outer, { signal: caller.signal })).toBe('stop');
+});
+
+test('an inner lock keeps its session from being closed as idle until it is released', async () => {
+  const within = await hf.lock('outer').acquire();
+  const inner = await hf.lock('inner').acquire({ within, ttl: '1m' });
+  await within.release();
+  for (let i = 2; i < 12; i++) await hf.lock('x').run(() => {}, { ttl: `${i}m` });
+  expect(await other.lock('inner').tryAcquire()).toBeUndefined();
+  await inner.release();
+  expect(hf.stats().holdings).toBe(0);
+});

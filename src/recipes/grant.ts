@@ -180,6 +180,9 @@ export class Grant implements AsyncDisposable {
         `the enclosing grant of "${outer.name}" has ended (${outer.lossReason})`,
       );
     this.onEnd(outer.onEnd(end));
+    // The end comes first, so that the signal has its reason.
+    this.onEnd(onAbort(outer.signal, () => outer.held || end()));
+    this.onEnd(this.abortWith(outer.signal));
   }
 
   /** Whether the lock outlives this grant. */
@@ -370,9 +373,10 @@ export class Grant implements AsyncDisposable {
   }
 
   #end(reason: LossReason, message: string): void {
+    // A session without holdings may be closed as idle, which would free the lock before its release.
+    if (reason !== 'outer-ended') for (const one of this.#holdings) this.session.removeHolding(one);
     if (this.#ended) return;
     this.#ended = { reason, message };
-    for (const holding of this.#holdings) this.session.removeHolding(holding);
     this.#controller?.abort(this.#loss());
     for (const listener of this.#endListeners ?? []) this.#notify(listener);
     // The session continues, so the remaining keys of the claim must be deleted.

@@ -80,7 +80,7 @@ async function waitForReport(
     );
     if (!read) break;
     if (read.kvs[0]) return parseReport(read.kvs[0]);
-    const text = `the schedule or its history was removed, or the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
+    const text = `the schedule was removed, its historyMax is too small, or the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
     throw new HoldfastError('job-failed', text);
   }
   return undefined;

@@ -110,7 +110,7 @@ export class ScheduleRunner implements Schedule {
       isStopped: () => this.isStopped,
       onChange: (change) => {
         this.#reporter.onChange(change);
-        this.update(change.state);
+        this.#applyOwn(change.state);
       },
     });
   }
@@ -157,7 +157,7 @@ export class ScheduleRunner implements Schedule {
       prepare: (limits) => this.#store(limits),
       onAdded: (atMs, state) => {
         request.onAdded(atMs);
-        this.update(state);
+        this.#applyOwn(state);
       },
     };
     try {
@@ -251,6 +251,11 @@ export class ScheduleRunner implements Schedule {
     this.#state = state;
     if (!state) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
     this.setTimer();
+  }
+
+  /** The answer to a change of this process may arrive after the watch has reported the removal of the schedule. */
+  #applyOwn(state: ScheduleState | undefined): void {
+    this.update(this.#state && state);
   }
 
   setRunning(atMs: number, isRunning: boolean): void {
@@ -388,7 +393,7 @@ export class ScheduleRunner implements Schedule {
       if (lost) this.#reporter.log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
       started = change.started;
       if (started) this.#run(grant, started);
-      this.update(change.state);
+      this.#applyOwn(change.state);
     } finally {
       if (!started) await grant.release();
     }

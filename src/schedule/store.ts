@@ -99,7 +99,7 @@ export function changeState(
 }
 
 /**
- * The keys of the oldest reports, which must make room for the new ones. Each new report changes the state, so a
+ * The keys of the reports that were written first, which must make room. Each new report changes the state, so a
  * transaction that has read the state commits only if this read was complete.
  */
 async function findSurplus(
@@ -117,6 +117,7 @@ async function findSurplus(
   const added = reports.map((report) => reportKey(name, report));
   const { length } = utf8(namespace);
   const older = kvs
+    .toSorted((a, b) => a.modRevision - b.modRevision)
     .map(({ key }) => key.subarray(length))
     .filter((key) => !added.some((one) => equalBytes(one, key)));
   const count = Math.max(older.length + added.length - historyMax, 0);
@@ -128,7 +129,7 @@ async function deleteReports(at: Transaction, keys: readonly Bytes[]): Promise<n
   const stored = await Promise.all(keys.map((key) => at.get(key)));
   for (const key of keys) at.delete(key);
   const reports = stored.flatMap((kv) => (kv ? [parseReport(kv)] : []));
-  return reports.findLast(({ state }) => state !== 'skipped')?.atMs ?? 0;
+  return Math.max(0, ...reports.filter(({ state }) => state !== 'skipped').map(({ atMs }) => atMs));
 }
 
 /** Errors: `invalid-argument`. */

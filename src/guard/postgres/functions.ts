@@ -341,7 +341,7 @@ begin
   end if;
   return coalesce((
     select format('a trigger of the protected table %s is disabled. Call protectTable again', t.tgrelid::regclass)
-    from pg_trigger t
+    from pg_trigger t join pg_class c on c.oid = t.tgrelid and c.relpersistence <> 't'
     where t.tgname in ('holdfast_guard', 'holdfast_guard_statement') and t.tgenabled in ('D', 'R') limit 1), verdict);
 end
 $body$;

@@ -261,7 +261,9 @@ export class LockClaim {
         const first = await findPredecessor(line, createRevision, read, interruption);
         // The older keys below this name belong to locks with longer names.
         if (!first) continue;
-        const [held] = enclosingGrants(this.#target.within, line);
+        const [held] = this.#parts.flatMap((part) =>
+          enclosingGrants(this.#target.within, part.line),
+        );
         if (held) throw selfDeadlockError(this.#target, held.token);
         interruption.startWaiting(session);
         await waitForTurn(line, createRevision, first, { interruption, onChange });

@@ -7,7 +7,8 @@ import type { Line } from './line.ts';
 export interface WithinOptions {
   /**
    * A grant that the caller holds during this call. If the call would wait for it, or for a grant that encloses it, the
-   * error is `deadlock`. When it ends, so do the wait and the new grant, with `grant-lost`.
+   * error is `deadlock`. When it ends, so do the wait and the new grant, with `grant-lost`. Its signal also
+   * aborts that of the new grant.
    */
   readonly within?: Grant | undefined;
 }
