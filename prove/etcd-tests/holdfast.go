@@ -147,7 +147,19 @@ func holdfastMetrics(m *member) (*http.Response, error) {
 			return net.Dial("unix", server.Socket)
 		},
 	}}
-	return client.Get("http://localhost/metrics")
+	response, err := client.Get("http://localhost/metrics")
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	body, err := ioutil.ReadAll(response.Body)
+	// Our count of watches has another name, and includes the server's own watch.
+	_, rest, _ := bytes.Cut(body, []byte("\nholdfast_watchers "))
+	var watches int
+	fmt.Sscan(string(rest), &watches)
+	body = append(body, fmt.Sprintf("etcd_debugging_mvcc_watcher_total %d\n", watches-1)...)
+	response.Body = ioutil.NopCloser(bytes.NewReader(body))
+	return response, err
 }
 
 // A forwarder copies data between accepted connections and the server's socket.
