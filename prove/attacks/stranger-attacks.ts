@@ -141,6 +141,12 @@ export class Attacker {
           this.#overHttp2(40, '/etcdserverpb.Auth/Authenticate', body, { isComplete: true });
       }
     },
+    'forged tokens': () => {
+      const token = this.#target.token.replace(/[^.]+$/, 'A'.repeat(43));
+      const body = Buffer.from(encodeFramed(RangeRequest, ALL));
+      const options = { headers: { token }, isComplete: true };
+      for (let i = 0; i < 200; i++) this.#overHttp2(20, '/etcdserverpb.KV/Range', body, options);
+    },
     'unfinished requests': () => {
       const headers = { token: this.#target.token };
       for (let i = 0; i < 4; i++) {

@@ -11,6 +11,7 @@ const CHECK_EVERY_MS = 500;
 /** Attacks that end by themselves and must be restarted. */
 const REPEATED = new Set([
   'made-up logins',
+  'forged tokens',
   'JSON requests whose connection closes',
   'pages that are not read',
   'long headers that are repeated by reference',

@@ -87,6 +87,10 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
       for (;;) await client.unary(KVService.Put, { key, ignoreValue: true });
     },
   ],
+  'reads of that long value': [
+    250,
+    (client) => client.unary(KVService.Range, { key: utf8('long') }),
+  ],
   'filling the store': [
     8,
     (client) => client.unary(KVService.Put, { key: nextKey(), value: LARGE }),

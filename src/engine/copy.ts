@@ -35,6 +35,8 @@ export interface Copied {
 }
 
 const PAGE = 500;
+/** A server in front of etcd needs two of the 128 operations of a transaction itself. */
+const PUTS_MAX = 126;
 const ZERO: Bytes = Uint8Array.of(0);
 
 export async function copy(from: Engine, to: Engine, options: CopyOptions = {}): Promise<Copied> {
@@ -134,7 +136,9 @@ function* splitByLimits(
   let bytes = 0;
   for (const kv of kvs) {
     const size = kv.key.length + kv.value.length;
-    const full = part.length >= limits.operationsMax || bytes + size > limits.requestBytesMax;
+    const full =
+      part.length >= Math.min(limits.operationsMax, PUTS_MAX) ||
+      bytes + size > limits.requestBytesMax;
     if (part.length > 0 && full) {
       yield part;
       part = [];

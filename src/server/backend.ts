@@ -138,7 +138,12 @@ export class Backend {
     this.userLeases = new UserLeases(options.engine);
     // A change of permissions is acknowledged only after the writes that were authorized before it have finished.
     access.onChange(() => this.tenants.writes.settled());
-    this.admission = new Admission(engine, this.scheduler);
+    this.admission = new Admission({
+      engine,
+      clock,
+      scheduler: this.scheduler,
+      valueBytesMax: this.clientMemory.bytesMax,
+    });
     this.leaseAccess = new LeaseAccess({
       engine,
       access,

@@ -20,6 +20,8 @@ export interface Call {
   readonly address: string;
   /** Sets the memory that is counted for the response. Call this before the response is created. */
   countAnswerBytes(bytes: number): void;
+  /** That memory; 0 when the response has been sent. */
+  readonly answerBytes?: number;
   /**
    * Returns a promise if the client has left many other responses unread. It resolves when the
    * client has read them, or when the call ends. Absent if the connection has one call at a time.

@@ -2,14 +2,16 @@
  * Identifies the caller of a request by its token, or by the client certificate of its connection.
  * This happens for every call, so an expired token or a deleted user has an effect at once.
  */
+
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { AuthService, HealthService } from '../wire/messages/methods.ts';
 import { rpcError } from '../wire/messages/status.ts';
+import { queueKeyOf } from '../wire/net/limits/client-group.ts';
 import type { Authorizer, Identity } from './access/authorizer.ts';
 import type { AuthTokens } from './access/tokens.ts';
+import type { Admission } from './limits/admission.ts';
 
 const ANONYMOUS: Identity = { user: undefined };
 
@@ -38,7 +40,7 @@ export interface Callers {
    * decoded. It rejects for an invalid token.
    */
   verify(
-    credentials: Credentials,
+    credentials: Required<Credentials>,
     call: { readonly signal: AbortSignal },
   ): Promise<void> | undefined;
   identify(credentials: Credentials): Identity;
@@ -48,6 +50,7 @@ export interface Callers {
 
 export interface CallerOptions {
   readonly tokens: AuthTokens;
+  readonly admission: Pick<Admission, 'verification'>;
   readonly authorizer: Pick<
     Authorizer,
     'isAccessControlOff' | 'identify' | 'requireUser' | 'isLoggedIn'
@@ -77,7 +80,10 @@ export function callers(options: CallerOptions): Callers {
       const check = async (): Promise<void> => {
         if (!(await tokens.check(token))) throw rpcError('invalidAuthToken');
       };
-      return oneAtATime(credentials.socket ?? credentials, check, call.signal);
+      return options.admission.verification(
+        { queueKey: queueKeyOf(credentials.socket), signal: call.signal },
+        check,
+      );
     },
     identify(credentials) {
       if (authorizer.isAccessControlOff || ANONYMOUS_METHODS.has(credentials.method))
@@ -91,19 +97,6 @@ export function callers(options: CallerOptions): Callers {
     },
     requireUser: (identity) => void authorizer.requireUser(identity),
   };
-}
-
-const VERIFICATIONS = new WeakMap<object, ConcurrencyLimit>();
-
-/** Verifies one token of a connection at a time, because the writes to the disk need the same threads. */
-export function oneAtATime<T>(
-  connection: object,
-  verify: () => Promise<T>,
-  signal: AbortSignal,
-): Promise<T> {
-  const limit = VERIFICATIONS.get(connection) ?? new ConcurrencyLimit(1);
-  VERIFICATIONS.set(connection, limit);
-  return limit.run(verify, signal);
 }
 
 function withoutScheme(sent: string): string {

@@ -132,6 +132,10 @@ class GrpcCall implements Call {
     this.#call.countAnswerBytes(bytes);
   }
 
+  get answerBytes(): number {
+    return this.#call.answerBytes;
+  }
+
   onRenewal(): void {
     setRenewing(this.#call.session.socket);
   }

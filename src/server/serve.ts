@@ -185,6 +185,7 @@ class Running implements RunningServer {
     this.#faultLog = new LimitedLog(this.#log, this.#clock);
     this.#handshakeLog = new LimitedLog(this.#log, this.#clock);
     this.#callers = callers({
+      admission: backend.admission,
       tokens: backend.options.tokens,
       authorizer: backend.authorizer,
       certificates: options.certificateUsers === true,

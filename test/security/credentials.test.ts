@@ -67,7 +67,12 @@ describe('tokens', () => {
 
   test('an unknown or malformed credential never widens access, also beside a good certificate', () => {
     const clock = new ManualClock();
-    const identification = callers({ tokens: tokensOf(clock), authorizer, certificates: true });
+    const identification = callers({
+      admission: { verification: (_, task) => task() },
+      tokens: tokensOf(clock),
+      authorizer,
+      certificates: true,
+    });
     const tls = { authorized: true, getPeerCertificate: () => ({ subject: { CN: 'root' } }) };
     expect(
       identification.identify({ method: KVService.Range, token: undefined, tls: tls as never }),
@@ -82,6 +87,7 @@ describe('tokens', () => {
   test('only a certificate of an existing user counts as a login of its connection', () => {
     const loggedIn: string[] = [];
     const identification = callers({
+      admission: { verification: (_, task) => task() },
       tokens: tokensOf(new ManualClock()),
       authorizer: fixture.server.backend.authorizer,
       certificates: true,
@@ -96,7 +102,12 @@ describe('tokens', () => {
 
   test('an identity with missing parts is refused', () => {
     const tokens = tokensOf(new ManualClock());
-    const identification = callers({ tokens, authorizer, certificates: true });
+    const identification = callers({
+      admission: { verification: (_, task) => task() },
+      tokens,
+      authorizer,
+      certificates: true,
+    });
     for (const subject of [undefined, {}, { CN: '' }, { CN: ['root', 'ann'] }, { O: 'root' }]) {
       const tls = { authorized: true, getPeerCertificate: () => ({ subject }) };
       expect(

@@ -282,3 +282,22 @@ describe.skipIf(!installed('etcd'))('tenants in front of etcd', { timeout: 60_00
     expect((await other.unary(Auth.UserList, {})).users).toEqual(['ann', 'eve', 'quiet/x', 'root']);
   });
 });
+
+test.skipIf(!installed('etcd'))(
+  'a tenant at its limit of history still releases its locks',
+  async () => {
+    const etcd = untilEnd(await startEtcd());
+    const fixture = await serverAt(etcd.port, { tenantLimits: { historyBytes: 10_000 } });
+    const root = await (await fixture.withAccessControl()).as('root');
+    await root.unary(Auth.UserAdd, { name: 'shop/sam', password: 'secret' });
+    await root.unary(Auth.UserGrantRole, { user: 'shop/sam', role: 'root' });
+    const hf = untilEnd(await connect(`etcd://shop%2Fsam:secret@127.0.0.1:${fixture.server.port}`));
+    const grant = await hf.lock('job').acquire();
+    const fill = async (): Promise<never> => {
+      for (;;) await hf.engine.txn({ success: [{ type: 'put', key }] });
+    };
+    await expect(fill()).rejects.toThrow('--tenant-history');
+    await grant.release();
+    expect((await hf.lock('job').inspect()).holder).toBeUndefined();
+  },
+);

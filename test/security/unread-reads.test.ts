@@ -4,7 +4,7 @@
  */
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { afterEach, expect, test } from 'vitest';
-import { utf8 } from '../../src/base/bytes.ts';
+import { text, utf8 } from '../../src/base/bytes.ts';
 import type { Engine } from '../../src/engine/contract.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
@@ -45,7 +45,7 @@ async function counting(
     ...slow,
     ...(isElsewhere ? {} : { synchronous }),
     range: (request, call) => {
-      if (request.end && !request.countOnly) begun++;
+      if (request.end && !text(request.key).startsWith('\0auth')) begun++;
       return memory.range(request, call);
     },
     txn: (request, call) => {

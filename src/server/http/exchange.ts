@@ -28,6 +28,7 @@ export interface Exchange extends Ending {
   countRequestBytes(bytes: number): boolean;
   /** Sets the memory that is counted for the response. */
   countAnswerBytes(bytes: number): void;
+  readonly answerBytes: number;
 
   readonly headSent: boolean;
   /** Whether nothing can be sent any more. */

@@ -125,6 +125,9 @@ export class Gateway {
       certificate: certificateName(tls),
       countAnswerBytes: (bytes) =>
         exchange.countAnswerBytes(this.#options.budget.cappedAnswerBytes(bytes)),
+      get answerBytes() {
+        return exchange.answerBytes;
+      },
       countBytesUntilEnd: (bytes) => exchange.countRequestBytes(bytes),
       header: (name) => exchange.header(name),
     };

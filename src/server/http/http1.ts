@@ -196,7 +196,7 @@ class Http1Exchange implements Exchange {
   readonly #options: ExchangeOptions;
   readonly #controller = new AbortController();
   #heldBytes = 0;
-  #answerBytes = 0;
+  answerBytes = 0;
 
   constructor(request: IncomingMessage, response: ServerResponse, options: ExchangeOptions) {
     this.#request = request;
@@ -279,8 +279,8 @@ class Http1Exchange implements Exchange {
   countAnswerBytes(bytes: number): void {
     if (this.signal.aborted) return;
     const { budget, connection } = this.#options;
-    connection.responseBytes += bytes - this.#answerBytes;
-    this.#answerBytes = bytes;
+    connection.responseBytes += bytes - this.answerBytes;
+    this.answerBytes = bytes;
     budget.update(connection);
   }
 

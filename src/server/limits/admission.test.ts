@@ -1,3 +1,4 @@
+import { setTimeout as pause } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { ServerFixture } from '../../../test/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
@@ -13,10 +14,12 @@ import type { Call } from '../call.ts';
 import { Admission, SLOTS } from './admission.ts';
 
 const { cheap: CHEAP_SLOTS } = SLOTS.embedded;
+const MIB = 2 ** 20;
 const forever = (): Promise<never> => new Promise(() => {});
 
-function open(): Admission {
-  return new Admission({ synchronous: {} } as Engine, new Scheduler(new ManualClock()));
+function open(clock = new ManualClock()): Admission {
+  const engine = { synchronous: {}, capabilities: { requestBytesMax: 1 } } as Engine;
+  return new Admission({ engine, clock, scheduler: new Scheduler(clock), valueBytesMax: 10 });
 }
 
 function callOf(group: string, parts: Partial<Call> = {}): Call {
@@ -102,3 +105,50 @@ test.each<[string, keyof Engine, Method, object, number]>([
     expect(begun).toBe(room);
   },
 );
+
+test('an answer that is not read keeps the slot of its call for one second', async () => {
+  const clock = new ManualClock();
+  const admission = open(clock);
+  await admission.costly(callOf('ann', { answerBytes: 1 }), async () => {});
+  const next = admission.costly(callOf('ann'), async () => clock.now());
+  const sinceMs = clock.now();
+  for (let i = 0; i < 20; i++)
+    await turn()
+      .then(turn)
+      .then(() => clock.advance(100));
+  expect((await next) - sinceMs).toBe(1_000);
+});
+
+test('clients that read long ranges together keep their connections', async () => {
+  await using fixture = await ServerFixture.open({ clientMemoryBytesMax: 32 * MIB });
+  const writer = fixture.client();
+  for (let i = 0; i < 80; i++) {
+    await writer.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(100_000) });
+  }
+  const list = async (): Promise<number> =>
+    (await fixture.client().unary(KVService.Range, { key: utf8('k'), rangeEnd: utf8('l') })).kvs
+      .length;
+  expect(await Promise.all(Array.from({ length: 20 }, list))).toEqual(Array(20).fill(80));
+});
+
+test('all clients together request no more values from a remote engine than fit into the budget', async () => {
+  await using memory = await openMemoryEngine({ requestBytesMax: MIB });
+  const { synchronous: _, ...remote } = memory;
+  let [running, most] = [0, 0];
+  const range: Engine['range'] = async (request) => {
+    if (request.key[0] === 0) return memory.range(request);
+    most = Math.max(most, ++running);
+    await pause(20);
+    running--;
+    return memory.range(request);
+  };
+  const options = { engine: { ...remote, range }, clientMemoryBytesMax: 8 * MIB };
+  await using fixture = await (await ServerFixture.open(options)).withAccessControl();
+  const clients = [await fixture.as('root'), await fixture.as('ann')];
+  await Promise.all(
+    Array.from({ length: 80 }, (_, i) =>
+      clients[i % 2]!.unary(KVService.Range, { key: utf8('a') }),
+    ),
+  );
+  expect(most).toBe(8);
+});

@@ -3,9 +3,11 @@
  * calls of one client would delay the renewals of all others until their leases end.
  *
  * A task holds its slot until the engine has answered, even if its client leaves. It must not wait for its client, or for
- * another slot.
+ * another task.
  */
+
 import { abortable, endOf } from '../../base/abort.ts';
+import { type Clock, inBackground, sleep } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { ConcurrencyLimit, cancelledBy } from '../../model/concurrency-limit.ts';
 import { abortError } from '../../model/errors.ts';
@@ -21,15 +23,29 @@ export const SLOTS = {
 } as const;
 /** So many groups can fill their costly slots at once. Each answer that is being read takes memory beside the budget. */
 const COSTLY_GROUPS_MAX = 2;
+/** How long a costly call keeps its slot while its answer is sent, and how often that is checked. */
+const SENDING_MS_MAX = 1_000;
+const SENDING_CHECK_MS = 2;
+/** Login tokens are verified by the threads that also write to the disk. */
+const VERIFICATIONS_MAX = 8;
 
 type Kind = keyof typeof SLOTS.embedded;
 
 /** Without a signal, a task waits for its turn even after its client has left. */
 type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
 
+export interface AdmissionOptions {
+  readonly engine: Pick<Engine, 'capabilities' | 'synchronous' | 'isForwarding'>;
+  readonly scheduler: Scheduler;
+  readonly clock: Clock;
+  /** The memory for the values that cheap calls have requested from a remote engine. */
+  readonly valueBytesMax: number;
+}
+
 export class Admission {
-  readonly #engine: Pick<Engine, 'synchronous' | 'isForwarding'>;
+  readonly #engine: AdmissionOptions['engine'];
   readonly #scheduler: Scheduler;
+  readonly #clock: Clock;
   /** By the name of the group, for as long as it has a call in flight. */
   readonly #limits: Record<Kind, Map<string, ConcurrencyLimit>> = {
     renewal: new Map(),
@@ -37,8 +53,14 @@ export class Admission {
     costly: new Map(),
   };
   readonly #allCostly: ConcurrencyLimit;
+  readonly #remoteValues: ConcurrencyLimit;
+  readonly #verifications = new ConcurrencyLimit(VERIFICATIONS_MAX);
 
-  constructor(engine: Pick<Engine, 'synchronous' | 'isForwarding'>, scheduler: Scheduler) {
+  constructor({ engine, scheduler, clock, valueBytesMax }: AdmissionOptions) {
+    this.#clock = inBackground(clock);
+    this.#remoteValues = new ConcurrencyLimit(
+      Math.ceil(valueBytesMax / engine.capabilities.requestBytesMax),
+    );
     this.#engine = engine;
     this.#scheduler = scheduler;
     this.#allCostly = new ConcurrencyLimit(COSTLY_GROUPS_MAX * this.#slots.costly);
@@ -64,41 +86,83 @@ export class Admission {
     return this.#run('cheap', caller, task, weight);
   }
 
+  /** How many values a cheap call may request from a remote engine. */
+  get remoteValuesMax(): number {
+    return Math.min(SLOTS.remote.cheap, this.#remoteValues.max);
+  }
+
+  /** Within a cheap task: reserves room for values of the largest size, because a remote engine sends whatever it has. */
+  withRoomFor<T>(values: number, caller: Caller, task: () => Promise<T>): Promise<T> {
+    return values === 0 ? task() : inSlot(this.#remoteValues, caller, task, values);
+  }
+
   /** For a call whose work or answer may have any size. It begins only when its client has read its earlier answers. */
-  async costly<T>(
-    call: Call,
-    task: () => Promise<T>,
-    signal: AbortSignal = call.signal,
-  ): Promise<T> {
+  costly<T>(call: Call, task: () => Promise<T>, signal: AbortSignal = call.signal): Promise<T> {
     const caller = { queueKey: call.queueKey, signal };
-    const begin = async (): Promise<{ result: T } | { unread: Promise<void> }> => {
-      // Lets other work run between two costly calls, and lets the budget count the answer of the first.
-      await this.#scheduler.turn(caller.queueKey, endOf(caller));
-      if (signal.aborted) throw abortError(signal, 'rejected');
-      const unread = call.whenAnswersRead?.();
-      return unread ? { unread } : { result: await task() };
-    };
-    for (;;) {
-      const attempt = await this.#run('costly', caller, () => this.#allCostly.run(begin, signal));
-      if ('result' in attempt) return attempt.result;
-      // The next attempt reports an abort.
-      await abortable(attempt.unread, signal).catch(() => {});
-    }
+    // The caller gets the result while the slot is still taken, because it must send the answer.
+    return new Promise((resolve, reject) => {
+      const attempt = async (): Promise<void> => {
+        await this.#turn(caller);
+        const unread = call.whenAnswersRead?.();
+        if (unread) {
+          // The next attempt reports an abort.
+          abortable(unread, signal).then(enqueue, enqueue);
+          return;
+        }
+        resolve(await task());
+        await this.#whileSending(call);
+      };
+      const enqueue = (): void => {
+        this.#run('costly', caller, () => inSlot(this.#allCostly, caller, attempt)).catch(reject);
+      };
+      enqueue();
+    });
+  }
+
+  /** For the check of a login token that is new to this server. Strangers can send any number of them. */
+  verification<T>(caller: Required<Caller>, task: () => Promise<T>): Promise<T> {
+    return inSlot(this.#verifications, caller, () => this.#turn(caller).then(task));
+  }
+
+  async #turn(caller: Required<Caller>): Promise<void> {
+    await this.#scheduler.turn(caller.queueKey, endOf(caller));
+    if (caller.signal.aborted) throw abortError(caller.signal, 'rejected');
+  }
+
+  /** Without this wait the server would read faster than it sends, and honest clients would exceed the memory budget. */
+  async #whileSending(call: Call): Promise<void> {
+    // The answer is counted by then.
+    await this.#scheduler.turn(call.queueKey);
+    const untilMs = this.#clock.now() + SENDING_MS_MAX;
+    while (call.answerBytes && this.#clock.now() < untilMs)
+      await sleep(this.#clock, SENDING_CHECK_MS);
   }
 
   async #run<T>(kind: Kind, caller: Caller, task: () => Promise<T>, weight = 1): Promise<T> {
-    const key = caller.queueKey;
+    const { group } = caller.queueKey;
     const limits = this.#limits[kind];
-    const limit = limits.get(key.group) ?? new ConcurrencyLimit(0);
+    const limit = limits.get(group) ?? new ConcurrencyLimit(0);
     limit.max = this.#slots[kind];
-    limits.set(key.group, limit);
-    const slot = limit.enter(cancelledBy(caller), { weight, key });
-    if (slot) await slot;
+    limits.set(group, limit);
     try {
-      return await task();
+      return await inSlot(limit, caller, task, weight);
     } finally {
-      limit.leave(weight);
-      if (limit.isIdle) limits.delete(key.group);
+      if (limits.get(group)?.isIdle) limits.delete(group);
     }
+  }
+}
+
+async function inSlot<T>(
+  limit: ConcurrencyLimit,
+  caller: Caller,
+  task: () => Promise<T>,
+  weight = 1,
+): Promise<T> {
+  const slot = limit.enter(cancelledBy(caller), { weight, key: caller.queueKey });
+  if (slot) await slot;
+  try {
+    return await task();
+  } finally {
+    limit.leave(weight);
   }
 }

@@ -20,7 +20,7 @@ import { SHORT_REQUEST_BYTES } from '../../wire/net/server/grpc-server-call.ts';
 import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../call.ts';
 import type { Tenants } from '../tenants/tenants.ts';
-import { type Admission, SLOTS } from './admission.ts';
+import type { Admission } from './admission.ts';
 import { checkRemoteWork, countKeysAnswered, OPERATION_BYTES, weigh } from './request-size.ts';
 
 export interface ReadsOptions {
@@ -116,11 +116,11 @@ export class Reads {
     signal?: AbortSignal,
   ): Promise<T> {
     const { admission } = this.#options;
-    // A remote engine answers whatever it is asked, and each key may have a value of a megabyte.
     const keys = admission.isRemote ? countKeysAnswered(request) : 0;
-    if (keys <= SLOTS.remote.cheap) {
+    if (keys <= admission.remoteValuesMax) {
+      const task = (): Promise<T> => admission.withRoomFor(keys, call, () => send(true));
       try {
-        return await admission.cheap(call, () => send(true), Math.max(keys, weigh(request)));
+        return await admission.cheap(call, task, Math.max(keys, weigh(request)));
       } catch (error) {
         if (error !== TOO_COSTLY) throw error;
       }

@@ -12,7 +12,6 @@ import type { Permission, PermissionType } from '../access/permission.ts';
 import * as users from '../access/users.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { oneAtATime } from '../callers.ts';
 import { type Handler, type RequestOf, type UnaryHandler, unary } from './service.ts';
 
 /** etcd sends this message without its usual prefix, `etcdserver: `. */
@@ -156,14 +155,14 @@ function needsAccessControl(): HoldfastError {
  * deleted or got a new password.
  */
 async function hasLoggedInBefore(
-  { options, authorizer }: Backend,
+  { admission, options, authorizer }: Backend,
   name: string,
   call: Call,
 ): Promise<boolean> {
   const token = call.header(LAST_TOKEN_HEADER) ?? call.header('token');
   if (token === undefined) return false;
   const check = () => options.tokens.checkFormer(token);
-  const bearer = await oneAtATime(call.connection, check, call.signal);
+  const bearer = await admission.verification(call, check);
   return bearer?.user === name && authorizer.isLoggedIn(bearer);
 }
 

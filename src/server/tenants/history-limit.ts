@@ -5,6 +5,7 @@
  * A put also pays for the later deletion of its key, and a grant for the end of its lease. So deletes and revocations are
  * counted, and yet never refused.
  */
+
 import { SharedReads } from '../../base/shared-reads.ts';
 import type { Engine, TxnOptions } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
@@ -19,6 +20,7 @@ import type {
   TxnResult,
 } from '../../model/transaction.ts';
 import { flattenTxn } from '../../model/txn-contents.ts';
+import { tenantFullError } from '../../wire/messages/status.ts';
 import { overrideEngine } from '../override-engine.ts';
 
 /** Estimated size of a revision of a key in etcd's file, without the key and its value. */
@@ -76,7 +78,7 @@ class History {
     this.#bytesMax = bytesMax;
   }
 
-  /** Runs a write of at most `most` bytes. Errors: `resource-exhausted`. */
+  /** Runs a write of at most `most` bytes. Errors: `no-space`. */
   async add<T extends { readonly header: Header }>(
     most: number,
     write: () => Promise<T>,
@@ -84,8 +86,9 @@ class History {
   ): Promise<T> {
     if (!this.#hasRoom(most)) await this.#statusReads.get('', () => this.#dropCompacted());
     if (!this.#hasRoom(most)) {
-      const text = `the limit of this tenant is ${this.#bytesMax} bytes of history: wait until etcd is compacted, or raise --tenant-history`;
-      throw new HoldfastError('resource-exhausted', text);
+      throw tenantFullError(
+        `its limit is ${this.#bytesMax} bytes of history, and this request needs ${most}; wait until etcd is compacted, send less at once, or raise --tenant-history`,
+      );
     }
     this.#reservedBytes += most;
     try {

@@ -1,4 +1,5 @@
 /** Enforces the limits of one tenant. */
+
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { TokenBucket } from '../../base/token-bucket.ts';
@@ -7,6 +8,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Header, RangeResult, TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { relayWatch } from '../../model/watch/relay.ts';
 import type { Watch } from '../../model/watch/watch.ts';
+import { tenantFullError } from '../../wire/messages/status.ts';
 import { growthOf, Usage } from './usage.ts';
 
 /** Limits for each tenant. An absent limit means that there is none, except in front of etcd. */
@@ -84,7 +86,7 @@ export class Quotas {
     if (leases === undefined) return grant();
     await this.#leases.follow();
     const room = this.#leases.reserve({ keys: 1, bytes: 0 }, { keys: leases });
-    if (!room) throw exhausted(`${leases} leases`);
+    if (!room) throw tenantFullError(`its limit is ${leases} leases`);
     return this.#leases.spend(room, grant);
   }
 
@@ -121,7 +123,7 @@ export class Quotas {
         keys === undefined ? [] : `${keys} keys`,
         bytes === undefined ? [] : `${bytes} bytes`,
       ];
-      throw exhausted(limits.flat().join(' and '));
+      throw tenantFullError(`its limit is ${limits.flat().join(' and ')}; delete keys`);
     };
     return usage.runAlone(growthMax, workIfRoom, putsIn);
   }

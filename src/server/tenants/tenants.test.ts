@@ -212,13 +212,14 @@ describe('leases', () => {
 
 describe('limits', () => {
   const exhausted = { code: 'resource-exhausted', outcome: 'rejected' };
+  const full = { code: 'no-space', outcome: 'rejected' };
 
   test('refuse the first key beyond the limit, for each tenant separately', async () => {
     const all = tenants({ keys: 2 });
     const [a, b] = [all.view('a'), all.view('b')];
     await put(a, '1');
     await put(a, '2');
-    await expect(put(a, '3')).rejects.toMatchObject(exhausted);
+    await expect(put(a, '3')).rejects.toMatchObject(full);
     await put(b, '1');
     await a.txn({ success: [{ type: 'delete', key: utf8('1') }] });
     await put(a, '3');
@@ -228,9 +229,9 @@ describe('limits', () => {
   test('refuse the first byte beyond the limit', async () => {
     const all = tenants({ bytes: 10 });
     const a = all.view('a');
-    await expect(put(a, 'k', '0123456789')).rejects.toMatchObject(exhausted);
+    await expect(put(a, 'k', '0123456789')).rejects.toMatchObject(full);
     await put(a, 'k', '012345678');
-    await expect(put(a, 'l')).rejects.toMatchObject(exhausted);
+    await expect(put(a, 'l')).rejects.toMatchObject(full);
     await all.close();
   });
 
@@ -238,7 +239,7 @@ describe('limits', () => {
     const all = tenants({ leases: 1, watches: 1 });
     const a = all.view('a');
     const { id } = await a.grantLease({ ttlMs: 10_000 });
-    await expect(a.grantLease({ ttlMs: 10_000 })).rejects.toMatchObject(exhausted);
+    await expect(a.grantLease({ ttlMs: 10_000 })).rejects.toMatchObject(full);
     await a.revokeLease(id);
     await a.grantLease({ ttlMs: 10_000 });
     const watch = a.watch({ key: utf8('x') });
@@ -268,7 +269,7 @@ describe('limits', () => {
     await put(a, 'k', '012345678');
     await Promise.all([put(a, 'k', '876543210'), put(a, 'k', '012345678')]);
     await put(a, 'k', '0');
-    await expect(put(a, 'l', '0')).rejects.toMatchObject(exhausted);
+    await expect(put(a, 'l', '0')).rejects.toMatchObject(full);
     await all.close();
   });
 
@@ -278,7 +279,7 @@ describe('limits', () => {
     await put(a, 'k', '01234567');
     const keep: PutOperation = { type: 'put', key: utf8('k'), ignoreValue: true };
     const other: PutOperation = { type: 'put', key: utf8('l'), value: utf8('01234567') };
-    await expect(a.txn({ success: [keep, other] })).rejects.toMatchObject(exhausted);
+    await expect(a.txn({ success: [keep, other] })).rejects.toMatchObject(full);
     await a.txn({ success: [keep] });
     await all.close();
   });
@@ -318,7 +319,7 @@ describe('limits', () => {
     await nextTurn();
     gate.resolve();
     await late;
-    await expect(other).rejects.toMatchObject(exhausted);
+    await expect(other).rejects.toMatchObject(full);
     await all.close();
   });
 
@@ -359,7 +360,7 @@ describe('limits', () => {
     const a = all.view('a');
     await expect(put(a, '1')).rejects.toMatchObject({ code: 'unavailable' });
     await put(a, '1');
-    await expect(put(a, '2')).rejects.toMatchObject(exhausted);
+    await expect(put(a, '2')).rejects.toMatchObject(full);
     await all.close();
   });
 

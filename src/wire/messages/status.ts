@@ -265,6 +265,13 @@ export function plainRpcError(code: number, message: string, error: ErrorCode): 
   return made;
 }
 
+const TENANT_FULL = 'the tenant is full: ';
+
+/** Clients treat it like a full store, in which they still release and delete. */
+export function tenantFullError(why: string): HoldfastError {
+  return plainRpcError(RESOURCE_EXHAUSTED, TENANT_FULL + why, 'no-space');
+}
+
 /**
  * The status that a server sends for an error. Hides the message of anything but a HoldfastError.
  */
@@ -288,6 +295,8 @@ export type CallEffect = 'read' | 'write';
  * was a write and may have been executed, and `rejected` otherwise.
  */
 export function errorOf(status: RpcStatus, effect: CallEffect): HoldfastError {
+  if (status.message.startsWith(TENANT_FULL))
+    return plainRpcError(status.code, status.message, 'no-space');
   const known = BY_TEXT.get(status.message);
   const [code, open] = known
     ? ([known.error, known.unknownOutcome === true] as const)

@@ -161,7 +161,7 @@ export abstract class ServerCall implements Expiring {
     return this.#drained.promise;
   }
 
-  protected get answerBytes(): number {
+  get answerBytes(): number {
     return this.#answerBytes;
   }
 
