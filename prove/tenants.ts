@@ -1,11 +1,11 @@
 /**
  * One tenant floods a server with valid requests. Under each flood no request of another tenant may fail, its lease may
- * not end, and the server's memory must stay within its bound. With `--engine etcd` the server is in front of an etcd.
+ * not end, and the server's memory must stay within its bound. It runs on the embedded store, and in front of etcd.
  *
  * Control: the same server on its embedded store, without the limit on the data of a tenant.
  */
 import { join } from 'node:path';
-import type { Context, Experiment } from '../scripts/experiment.ts';
+import type { Experiment, Results } from '../scripts/experiment.ts';
 import { startEtcd } from '../test/servers/etcd.ts';
 import { attack, CLIENT_MEMORY_BYTES, MIB } from './attacks/measure.ts';
 
@@ -15,10 +15,22 @@ export const experiment: Experiment = {
   about: 'a tenant that floods the server ends no request and no lease of another',
   needs: { prlimit: 'util-linux', etcd: 'etcd-server' },
   async run(context) {
-    const limited = await attack(context, {
-      attacker: 'tenant',
-      server: { ...SERVER, store: await openStore(context), tenantLimits: { bytes: 64 * MIB } },
-    });
+    const etcd = await startEtcd();
+    context.cleanup(() => etcd.stop());
+    const stores = {
+      embedded: join(context.scratch, 'limited'),
+      etcd: etcd.url.replace('http:', 'etcd:'),
+    };
+    const results: Record<string, Results[string]> = {};
+    let hasHeld = true;
+    for (const [name, store] of Object.entries(stores)) {
+      context.log(`\n${name}:`);
+      const server = { ...SERVER, store, tenantLimits: { bytes: 64 * MIB } };
+      const outcome = await attack(context, { attacker: 'tenant', server });
+      hasHeld &&= outcome.hasHeld;
+      for (const [what, value] of Object.entries(outcome.results))
+        results[`${name}: ${what}`] = value;
+    }
     context.log('\ncontrol, without a limit for tenants:');
     const control = await attack(context, {
       attacker: 'tenant',
@@ -27,16 +39,9 @@ export const experiment: Experiment = {
     });
     const broke = control.failures > 0;
     return {
-      ok: limited.hasHeld && broke,
-      results: limited.results,
+      ok: hasHeld && broke,
+      results,
       control: { broke, ...control.results },
     };
   },
 };
-
-async function openStore(context: Context): Promise<string> {
-  if (context.options.engine !== 'etcd') return join(context.scratch, 'limited');
-  const etcd = await startEtcd();
-  context.cleanup(() => etcd.stop());
-  return etcd.url.replace('http:', 'etcd:');
-}

@@ -1,4 +1,5 @@
 /** Limits, outcomes, errors and logs of a client whose authority is slow or cannot be reached. */
+
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { onAbort } from '../base/abort.ts';
@@ -11,7 +12,7 @@ import type { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { trackSettlement } from '../testing/recipes/world.ts';
-import { eventually, within } from '../testing/waiting.ts';
+import { eventually, turn, within } from '../testing/waiting.ts';
 import type { Grant } from './grant.ts';
 import type { AcquireOptions, WaitReport } from './line/lock-claim.ts';
 
@@ -318,6 +319,8 @@ describe('a client', () => {
     const { engine, connect } = await setUp({ clock, log: () => {} });
     const lock = connect('h', engine).lock('a');
     const holder = await lock.acquire();
+    // The first requests of the session have time limits, too.
+    await turn();
     const timers = clock.pending;
     const onWait = vi.fn();
     const waiting = lock.acquire({ onWait });

@@ -32,7 +32,7 @@ import { AdminLog } from './admin-log.ts';
 import { Availability } from './availability.ts';
 import type { Call } from './call.ts';
 import { Admission } from './limits/admission.ts';
-import { Reads, type ScheduledEngine } from './limits/reads.ts';
+import { EngineCalls, type ScheduledEngine } from './limits/engine-calls.ts';
 import { UserLeases } from './limits/user-leases.ts';
 import { detectForcedRelease, mayForceRelease } from './locks/forced-releases.ts';
 import type { Log } from './log.ts';
@@ -74,7 +74,7 @@ export interface BackendOptions extends ServiceOptions {
   readonly needsAccessControl?: boolean;
 }
 
-/** The engine methods that services may call directly. Calls that may read a lot of data go through `Reads`. */
+/** The engine methods that services may call directly. Calls that may read a lot of data go through `EngineCalls`. */
 export type ServiceEngine = Omit<
   Engine,
   'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'
@@ -86,7 +86,7 @@ export type ServiceEngine = Omit<
 type AuthorizedEngine = ScheduledEngine & Pick<Engine, 'grantLease' | 'revokeLease'>;
 
 export class Backend {
-  /** The type hides the engine, so that services cannot bypass `Reads`. */
+  /** The type hides the engine, so that services cannot bypass `EngineCalls`. */
   readonly options: Omit<BackendOptions, 'engine'>;
   readonly #engine: Engine;
   readonly access: AccessStore;
@@ -103,7 +103,7 @@ export class Backend {
   readonly adminLog: AdminLog;
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
-  readonly reads: Reads;
+  readonly engineCalls: EngineCalls;
   readonly availability: Availability = new Availability();
   readonly accessMonitor: AccessMonitor;
   /** The header with the highest era and revision sent so far. Responses without a header of their own use its era. */
@@ -152,7 +152,7 @@ export class Backend {
       admission: this.admission,
       view: (call) => this.#view(call),
     });
-    this.reads = new Reads({
+    this.engineCalls = new EngineCalls({
       engine,
       admission: this.admission,
       tenants: this.tenants,
@@ -240,8 +240,8 @@ export class Backend {
       return { ...options, authorize: bothChecks };
     };
     return {
-      ...this.reads.engine(call),
-      txn: (request, options) => this.reads.txn(view, request, call, withRecheck(options)),
+      ...this.engineCalls.engine(call),
+      txn: (request, options) => this.engineCalls.txn(view, request, call, withRecheck(options)),
       grantLease: async (request, options) => {
         const { user } = call.identity;
         // The lease belongs to no user until `leaseOwners.add` ends. A random id keeps others from using it until then.
@@ -320,7 +320,7 @@ export class Backend {
       const { requirements } = requiredAccess(request, this.engine.capabilities.operationsMax);
       this.authorizeAgain(call, view, requirements);
     };
-    return this.reads.txn(view, request, call, { authorize });
+    return this.engineCalls.txn(view, request, call, { authorize });
   }
 
   async #authorizedTxn(request: TxnRequest, call: Call): Promise<TxnResult> {

@@ -207,7 +207,7 @@ export class Endpoints {
       new Error('the engine does not answer'),
     );
     try {
-      const { alarms } = await abortable(backend.reads.status(), signal);
+      const { alarms } = await abortable(backend.engineCalls.status(), signal);
       if (alarms.includes('no-space') && !excluded.includes('NOSPACE')) return 'ALARM NOSPACE';
       if (alarms.includes('corrupt') && !excluded.includes('CORRUPT')) return 'ALARM CORRUPT';
       await abortable(backend.tryRead(), signal);
@@ -223,7 +223,7 @@ export class Endpoints {
   async #live(): Promise<Page> {
     const { backend } = this.#options;
     try {
-      if (backend.engine.synchronous) await backend.reads.status();
+      if (backend.engine.synchronous) await backend.engineCalls.status();
       return page(200, 'text/plain', 'ok\n');
     } catch (error) {
       return page(503, 'text/plain', `${HoldfastError.from(error).message}\n`);

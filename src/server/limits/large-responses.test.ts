@@ -343,7 +343,7 @@ test.each(['cancels its stalled streams', 'closes its connection'])(
     const QUEUED_READS = 300;
     await fill(1);
     let reads = 0;
-    const { reads: service } = server.backend;
+    const { engineCalls: service } = server.backend;
     const range = service.range.bind(service);
     service.range = (...given) => {
       reads++;

@@ -10,6 +10,7 @@ export const OPERATION_BYTES = 300;
 /** A request counts as one more call for each multiple of these. */
 const OPERATIONS_PER_CALL = 8;
 const BYTES_PER_CALL = 16_384;
+const CALLS_PER_SCAN = 32;
 /** How often a transaction may read one key of a remote engine, which has no limit for the size of an answer. */
 const REMOTE_OVERLAPS_MAX = 16;
 /**
@@ -23,6 +24,12 @@ export function weigh(request: TxnRequest): number {
   const size =
     countOperations(request) / OPERATIONS_PER_CALL + countBytes(request) / BYTES_PER_CALL;
   return 1 + Math.floor(size);
+}
+
+/** As how many calls the ranges of a transaction count. etcd may walk all their keys, whatever their limits. */
+export function weighScans(request: TxnRequest): number {
+  const { compare, operations } = flattenTxn(request);
+  return CALLS_PER_SCAN * [...compare, ...operations].filter((one) => !isSingle(one)).length;
 }
 
 /** How many keys the answer can have at most. Infinite if a range has no limit. */

@@ -5,7 +5,7 @@ import { leaseHex } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../model/transaction.ts';
 import { weighEvents } from '../../model/watch/watch.ts';
-import type { ScheduledEngine } from '../limits/reads.ts';
+import type { ScheduledEngine } from '../limits/engine-calls.ts';
 import { type Claim, type ClaimRequest, claim, leaseOf, linePrefix } from './line.ts';
 
 /**

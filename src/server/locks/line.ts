@@ -24,7 +24,7 @@ import type {
   Revision,
   TxnRequest,
 } from '../../model/transaction.ts';
-import type { ScheduledEngine } from '../limits/reads.ts';
+import type { ScheduledEngine } from '../limits/engine-calls.ts';
 
 export interface Claim {
   readonly key: Bytes;

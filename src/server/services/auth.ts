@@ -27,7 +27,7 @@ type HeaderOnly = { readonly header: ReturnType<Backend['header']> };
 
 export function authService(backend: Backend): Handler[] {
   const header = async (): Promise<HeaderOnly> => ({
-    header: backend.header((await backend.reads.status()).header),
+    header: backend.header((await backend.engineCalls.status()).header),
   });
   const commit = async (call: Call, transition: Transition): Promise<void> => {
     backend.requireOperator(call);

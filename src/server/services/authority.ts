@@ -11,7 +11,7 @@ export function authorityService(backend: Backend): Handler[] {
     unary(AuthorityService.RaiseEra, async ({ era }, call) => {
       if (era === 0) {
         backend.authorizer.requireUser(call.identity);
-        return { header: backend.header((await backend.reads.status()).header) };
+        return { header: backend.header((await backend.engineCalls.status()).header) };
       }
       backend.requireOperator(call);
       return { header: backend.header(await backend.engine.raiseEra(era)) };
@@ -19,7 +19,7 @@ export function authorityService(backend: Backend): Handler[] {
     unary(AuthorityService.Identify, async (_request, call) => {
       backend.authorizer.requireUser(call.identity);
       const name = await backend.authorityName(call);
-      return { header: backend.header((await backend.reads.status()).header), name };
+      return { header: backend.header((await backend.engineCalls.status()).header), name };
     }),
     unary(AuthorityService.CheckCopy, async (_request, call) => {
       const { authorizer, access, tenants } = backend;
@@ -42,7 +42,7 @@ export function authorityService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const keyring = await backend.sealKeys.rotate(request.discard);
       return {
-        header: backend.header((await backend.reads.status()).header),
+        header: backend.header((await backend.engineCalls.status()).header),
         keyId: keyring.signing.id,
         published: publicKeys(keyring, backend.options.clock.wall()).map(({ id }) => id),
       };

@@ -39,7 +39,7 @@ export function kvService(backend: Backend): Handler[] {
   };
   const read = (wanted: RangeRequest, call: Call): RangeResponse | Promise<RangeResponse> => {
     authorizeRange(backend, wanted, call);
-    const result = backend.reads.range(wanted, call);
+    const result = backend.engineCalls.range(wanted, call);
     return result instanceof Promise ? result.then(rangeResponse) : rangeResponse(result);
   };
   const rangeResponse = (result: RangeResult): RangeResponse => {
@@ -107,7 +107,7 @@ async function* rangeStream(
   const wanted = rangeToModel(await singleRequest(requests));
   await loadLeaseOwners(backend, wanted, call);
   authorizeRange(backend, wanted, call);
-  const { header, kvs, more, count } = await backend.reads.range(wanted, call);
+  const { header, kvs, more, count } = await backend.engineCalls.range(wanted, call);
   countWhileStreaming(backend, call, kvs);
   let [from, bytes] = [0, 0];
   for (let at = 0; at < kvs.length - 1; at++) {

@@ -15,7 +15,7 @@ import {
 import type { Requirement } from '../access/authorizer.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import type { ScheduledEngine } from '../limits/reads.ts';
+import type { ScheduledEngine } from '../limits/engine-calls.ts';
 import * as elections from '../locks/elections.ts';
 import { linePrefix } from '../locks/line.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
@@ -28,7 +28,7 @@ function lockService(backend: Backend): Handler[] {
   return [
     withPlainErrors(LockService.Lock, async ({ name, lease }, call) => {
       const { key, header } = await waitInLine(backend, { name, lease, call }, (id, wait) =>
-        elections.lock(backend.reads.engine(call), { name, lease: id }, wait),
+        elections.lock(backend.engineCalls.engine(call), { name, lease: id }, wait),
       );
       return { header: backend.header(header), key };
     }),
@@ -54,7 +54,7 @@ function electionService(backend: Backend): Handler[] {
   return [
     withPlainErrors(ElectionService.Campaign, async ({ name, lease, value }, call) => {
       const won = await waitInLine(backend, { name, lease, call }, (id, wait) =>
-        elections.campaign(backend.reads.engine(call), { name, lease: id, value }, wait),
+        elections.campaign(backend.engineCalls.engine(call), { name, lease: id, value }, wait),
       );
       return { header: backend.header(won.header), leader: won.leader };
     }),
@@ -70,12 +70,16 @@ function electionService(backend: Backend): Handler[] {
     }),
     withPlainErrors(ElectionService.Leader, async ({ name }, call) => {
       backend.authorizer.authorize(call.identity, [{ right: 'read', range: rangeOfLine(name) }]);
-      const { header, kv } = await elections.leader(backend.reads.engine(call), name, call.signal);
+      const { header, kv } = await elections.leader(
+        backend.engineCalls.engine(call),
+        name,
+        call.signal,
+      );
       return { header: backend.header(header), kv };
     }),
     stream(ElectionService.Observe, async function* (requests, call) {
       const { name } = await singleRequest(requests);
-      const view = backend.reads.engine(call);
+      const view = backend.engineCalls.engine(call);
       requireShortName(name, view);
       reserveMemory(call, name);
       const allowed = backend.authorizeUntilRevoked(call, [
@@ -182,7 +186,7 @@ async function waitInLine<T>(
     work(id, {
       signal: stop.signal,
       abandoned: allowed.signal,
-      withoutQuotas: backend.reads.withoutQuotas(call),
+      withoutQuotas: backend.engineCalls.withoutQuotas(call),
     });
   try {
     if (lease === 0n) return await claim(await grantDefaultLease(backend, call));

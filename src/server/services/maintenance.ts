@@ -23,7 +23,7 @@ const ALARM_TYPES: Readonly<Record<AlarmName, keyof typeof AlarmType>> = {
 
 export function maintenanceService(backend: Backend): Handler[] {
   const engineAdmin = (call: Call): Operator => {
-    const found = backend.reads.operator(call);
+    const found = backend.engineCalls.operator(call);
     if (found) return found;
     throw new HoldfastError(
       'unsupported',
@@ -31,7 +31,7 @@ export function maintenanceService(backend: Backend): Handler[] {
     );
   };
   const header = async (): Promise<ReturnType<Backend['header']>> =>
-    backend.header((await backend.reads.status()).header);
+    backend.header((await backend.engineCalls.status()).header);
   return [
     unary(MaintenanceService.Status, (_request, call) => status(backend, call)),
     unary(MaintenanceService.Alarm, async (request, call) => {
@@ -53,7 +53,7 @@ export function maintenanceService(backend: Backend): Handler[] {
     unary(MaintenanceService.HashKV, async (request, call) => {
       backend.requireOperator(call);
       const { hash, revision, compactRevision } = await engineAdmin(call).hash(request.revision);
-      const own = backend.header({ ...(await backend.reads.status()).header, revision });
+      const own = backend.header({ ...(await backend.engineCalls.status()).header, revision });
       return { header: own, hash, compactRevision, hashRevision: revision };
     }),
     unary(MaintenanceService.MoveLeader, async (_request, call) => {
@@ -70,7 +70,7 @@ export function maintenanceService(backend: Backend): Handler[] {
 
 async function status(backend: Backend, call: Call): Promise<object> {
   backend.authorizer.requireUser(call.identity);
-  const found = await backend.reads.status();
+  const found = await backend.engineCalls.status();
   const header = backend.header(found.header);
   const index = found.header.revision;
   return {
@@ -104,7 +104,7 @@ async function alarm(
   const names = ALARM_NAMES.filter(
     (name) => request.alarm === AlarmType.NONE || request.alarm === AlarmType[ALARM_TYPES[name]],
   );
-  const { alarms } = await backend.reads.status();
+  const { alarms } = await backend.engineCalls.status();
   const raised = names.filter((name) => alarms.includes(name));
   const members = (list: readonly AlarmName[]): AlarmMemberInit[] =>
     list.map((name) => ({ memberID: memberId, alarm: AlarmType[ALARM_TYPES[name]] }));

@@ -148,10 +148,10 @@ test('revoking a permission cancels the watches over several event-loop turns, a
 test('a progress response never has a lower revision than an event already sent', async () => {
   await using engine = await openMemoryEngine();
   const backend = await openBackend(engine);
-  const { status } = backend.reads;
+  const { status } = backend.engineCalls;
   // A write comes between the request and its response.
-  backend.reads.status = async () => {
-    const before = await status.call(backend.reads);
+  backend.engineCalls.status = async () => {
+    const before = await status.call(backend.engineCalls);
     await engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
     return before;
   };

@@ -367,7 +367,7 @@ class WatchStream {
   async #requestProgress(): Promise<void> {
     // Ignore callers without a login: if the engine is remote, each progress request causes a call to it.
     if (!this.#backend.authorizer.isLoggedIn(this.#call.identity)) return;
-    const { header } = await abortable(this.#backend.reads.status(), this.#call.signal);
+    const { header } = await abortable(this.#backend.engineCalls.status(), this.#call.signal);
     // The response to an earlier request answers this one, too.
     if (this.#progressRevision === header.revision) return;
     this.#progressRevision = header.revision;

@@ -21,9 +21,15 @@ import type { Authorizer, Requirement } from '../access/authorizer.ts';
 import type { Call } from '../call.ts';
 import type { Tenants } from '../tenants/tenants.ts';
 import type { Admission } from './admission.ts';
-import { checkRemoteWork, countKeysAnswered, OPERATION_BYTES, weigh } from './request-size.ts';
+import {
+  checkRemoteWork,
+  countKeysAnswered,
+  OPERATION_BYTES,
+  weigh,
+  weighScans,
+} from './request-size.ts';
 
-export interface ReadsOptions {
+export interface EngineCallsOptions {
   readonly engine: Engine;
   readonly admission: Admission;
   readonly tenants: Tenants;
@@ -40,11 +46,11 @@ export type ScheduledEngine = Pick<Engine, 'capabilities' | 'range' | 'txn' | 'w
 type Send<T> = (onlyIfCheap?: boolean) => Promise<T>;
 type Recheck = Pick<TxnOptions, 'authorize'>;
 
-export class Reads {
-  readonly #options: ReadsOptions;
+export class EngineCalls {
+  readonly #options: EngineCallsOptions;
   readonly #statusReads = new SharedReads<Status>();
 
-  constructor(options: ReadsOptions) {
+  constructor(options: EngineCallsOptions) {
     this.#options = options;
   }
 
@@ -115,12 +121,15 @@ export class Reads {
     send: Send<T>,
     signal?: AbortSignal,
   ): Promise<T> {
-    const { admission } = this.#options;
+    const { admission, authorizer } = this.#options;
+    // Each lock scans its queue, so users without a tenant are spared this limit. They can fill the store anyway.
+    const isTenant = authorizer.tenantOf(call.identity) !== undefined;
+    const scans = admission.isRemote && isTenant ? weighScans(request) : 0;
     const keys = admission.isRemote ? countKeysAnswered(request) : 0;
     if (keys <= admission.remoteValuesMax) {
       const task = (): Promise<T> => admission.withRoomFor(keys, call, () => send(true));
       try {
-        return await admission.cheap(call, task, Math.max(keys, weigh(request)));
+        return await admission.cheap(call, task, Math.max(keys, scans, weigh(request)));
       } catch (error) {
         if (error !== TOO_COSTLY) throw error;
       }
