@@ -229,7 +229,7 @@ export class Http2Server {
     const server = createTlsServer({
       minVersion: 'TLSv1.2',
       // Browsers and curl offer both, and pages need HTTP/1.1. Clients of gRPC offer only h2.
-      ALPNProtocols: ['http/1.1', 'h2'],
+      ALPNProtocols: this.#options.http1 ? ['http/1.1', 'h2'] : ['h2'],
       handshakeTimeout: this.#times.handshakeTimeoutMs,
       ...withOneHandshake(options),
     });
