@@ -11,7 +11,7 @@ import { fuzz, TARGETS } from '../test/http2/fuzz.ts';
 import { type Mutant, plant } from '../test/http2/mutants.ts';
 
 const PLANTED: Readonly<Record<string, Mutant>> = {
-  'header blocks': ['hpack/decode.ts', 'cached.version !== version || ', ''],
+  'header blocks': ['hpack/decode.ts', 'this.#table.version !== version', 'false'],
   frames: [
     'receiver.ts',
     'this.#connection.retire(stream);\n    this.#handler.onReset(stream, getUint32',
