@@ -13,9 +13,11 @@
  * `ack` says when a put counts as acknowledged: `after` its answer. The controls use `early`, right
  * after sending, and `swallow`, which takes an error for a success.
  */
+
 import { writeSync } from 'node:fs';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type InternalFileOptions, openFileEngine } from '../../src/engine/file/engine.ts';
+import { Journal } from '../../src/engine/file/journal/journal.ts';
 import { Ownership } from '../../src/engine/file/owner.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 
@@ -40,7 +42,11 @@ function report(line: string): void {
 }
 
 async function run(): Promise<void> {
-  if (script.ignoresTakeover) Ownership.prototype.ensureOwned = () => {};
+  if (script.ignoresTakeover) {
+    Ownership.prototype.ensureOwned = () => {};
+    // An owner also notices a takeover when its successor has removed its journal.
+    Object.defineProperty(Journal.prototype, 'isDeleted', { value: false });
+  }
   const { path, options } = script;
   const engine = await openFileEngine(path, {
     retainRevisions: 0,
