@@ -33,7 +33,7 @@ interface Pair {
 }
 
 const AT_ONCE = [1, 16] as const;
-const TOKEN = 42n;
+const TOKEN = 42;
 const GRANT = { lock: 'r', token: TOKEN };
 
 export const experiment: Experiment = {

@@ -73,7 +73,7 @@ test('metrics become rows, without the buckets of histograms', () => {
 test('a record that no guard can have written is ignored', () => {
   const key = utf8('.holdfast/refused/33/7a-0');
   const record = { guard: 'file', resource: 'orders', times: 1, firstMs: 5, lastMs: 5 };
-  expect(parseGhost({ key, value: utf8(JSON.stringify(record)) })).toMatchObject({ token: 33n });
+  expect(parseGhost({ key, value: utf8(JSON.stringify(record)) })).toMatchObject({ token: 33 });
   for (const value of ['', 'x', '{}', '[]', 'null', JSON.stringify({ ...record, times: 'x' })]) {
     expect(parseGhost({ key, value: utf8(value) })).toBeUndefined();
   }

@@ -85,7 +85,7 @@ if (isWorker) {
   await runWorker({
     publish: async ({ hf, name, pause }, { to, lock, pause: pauses }) => {
       const grant = await hf.lock(String(lock)).acquire();
-      const token = String(grant.token);
+      const { token } = grant;
       const headers = { 'holdfast-token': String(grant), connection: 'close' };
       const upload = async (artifact: string): Promise<void> => {
         const body = name;

@@ -15,7 +15,6 @@ import { utf8 } from '../src/base/bytes.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
 import { type Client, connect } from '../src/index.ts';
 import { prefixRange } from '../src/model/range.ts';
-import { makeToken } from '../src/model/token.ts';
 import { eventually } from '../src/testing/waiting.ts';
 import { LeaseService, LockService } from '../src/wire/messages/methods.ts';
 import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
@@ -95,7 +94,7 @@ async function askWithId(context: Context, lock: string, ...servers: Serving[]):
   return async () => {
     const { token, key } = await anna.lock(lock).acquire();
     const { kvs } = await anna.engine.range({ key });
-    const isFirst = kvs[0]?.createRevision === Number(token);
+    const isFirst = kvs[0]?.createRevision === token;
     return `the lock is hers, with the token ${token} of ${isFirst ? 'the first' : 'another'} claim`;
   };
 }
@@ -149,7 +148,7 @@ async function stopDuringGrant(
   bens.child.kill('SIGCONT');
   network.heal();
   const { header } = await answer;
-  const token = makeToken(0, Number(header!.revision));
+  const token = header!.revision;
   const late = await outcomeOf(() =>
     guarded
       ? files.write({ lock, token }, 'report', 'ben')

@@ -27,7 +27,7 @@ type Name = keyof typeof DEPOSITS;
 type Step = 'ready' | 'about to write' | 'wrote' | 'refused' | 'done';
 interface Message {
   readonly step: Step;
-  readonly token?: string;
+  readonly token?: number;
   readonly detail?: string;
 }
 
@@ -159,8 +159,8 @@ async function work(folder: string, name: Name, guarded: boolean): Promise<void>
   const account = guarded
     ? await FencedDirectory.open(join(folder, 'account'), { lock: 'account' })
     : undefined;
-  const report = (step: Step, detail?: string, token?: bigint): void => {
-    process.send?.({ step, detail, token: token?.toString() } satisfies Message | object);
+  const report = (step: Step, detail?: string, token?: number): void => {
+    process.send?.({ step, detail, token } satisfies Message | object);
   };
   const deposit = (pause: boolean): Promise<void> =>
     hf.lock('account').run(async (grant) => {

@@ -72,7 +72,7 @@ if (isWorker) {
   await runWorker({
     work: async ({ hf, name, pause }, { port, guarded, lock, pause: pauses }) => {
       const grant = await hf.lock(String(lock)).acquire();
-      const token = String(grant.token);
+      const { token } = grant;
       const line = new DeviceClient(Number(port));
       const verdict = await outcomeOf(async () => {
         if (guarded) await line.showGrant(grant);

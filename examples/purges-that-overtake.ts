@@ -19,7 +19,7 @@ const PAGE = '/page';
 type Purge = (grant: string) => Promise<void>;
 
 interface Change {
-  readonly token: bigint;
+  readonly token: number;
   /** The grant as text. The purge shows it after the lock was released. */
   readonly grant: string;
 }
@@ -84,7 +84,7 @@ async function read(url: string): Promise<string> {
 }
 
 interface Version {
-  readonly token: bigint;
+  readonly token: number;
   readonly text: string;
 }
 

@@ -79,7 +79,7 @@ if (isWorker) {
       const pool = new pg.Pool({ connectionString: String(url), max: 1 });
       const guard = guarded ? await PostgresGuard.open(pool) : undefined;
       const grant = await hf.lock(`hall/${hall}`).acquire();
-      const token = String(grant.token);
+      const { token } = grant;
       // As text. The guard refuses a lost grant object by itself, without asking the database.
       const shown = String(grant);
       try {

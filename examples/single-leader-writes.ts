@@ -76,7 +76,7 @@ if (isWorker) {
     accept: async ({ hf, name, pause }, { store, guarded, office, pause: pauses }) => {
       const list = await openList(String(store), Boolean(guarded));
       const leadership = await hf.election(String(office)).campaign({ value: name });
-      const token = String(leadership.token);
+      const { token } = leadership;
       const before = await list.read();
       leadership.ensureHeld();
       // Made before the pause, like a request that is already on its way. Only the mark in the store can refuse it.

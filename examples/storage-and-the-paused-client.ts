@@ -94,11 +94,11 @@ async function startStorage(context: Context, guarded: boolean) {
 async function advanceTo(authority: string, revision: number): Promise<void> {
   await using hf = await connect(authority);
   const other = new TextEncoder().encode('other work');
-  for (let at = 0n; at < BigInt(revision); ) {
+  for (let at = 0; at < revision; ) {
     const { header } = await hf.engine.txn({
       success: [{ type: 'put', key: other, value: other }],
     });
-    at = BigInt(header.revision);
+    at = header.revision;
   }
 }
 
@@ -106,7 +106,7 @@ if (isWorker) {
   await runWorker({
     update: async ({ hf, name, pause }, { storage, lock, pause: pauses }) => {
       const grant = await hf.lock(String(lock)).acquire();
-      const token = String(grant.token);
+      const { token } = grant;
       const headers = { 'holdfast-token': String(grant), connection: 'close' };
       const list = await (await fetch(String(storage))).text();
       grant.ensureHeld();

@@ -72,7 +72,7 @@ if (isWorker) {
       const redis = new Redis(String(url));
       const guard = await RedisGuard.open(redis, { lock: 'zone/{name}' });
       const grant = await hf.lock(`zone/${zone}`).acquire();
-      const token = String(grant.token);
+      const { token } = grant;
       // As text. The guard refuses a lost grant object by itself, without asking Redis.
       const shown = String(grant);
       try {

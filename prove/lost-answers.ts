@@ -64,7 +64,7 @@ type Outcome = Readonly<Record<string, string>>;
 
 /** Describes tokens by their order. */
 class Tokens {
-  #newest: Token = 0n;
+  #newest: Token = 0;
 
   describe(token: Token | undefined): string {
     if (token === undefined) return 'none';

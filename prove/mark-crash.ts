@@ -79,7 +79,7 @@ function verdict(aftermath: readonly Aftermath[]): Verdict {
   const count = (which: (each: Aftermath) => boolean): number => aftermath.filter(which).length;
   return {
     crashes: aftermath.length,
-    'effects seen after a crash': count(({ data }) => data > 0n),
+    'effects seen after a crash': count(({ data }) => data > 0),
     'mark behind the data': count(({ data, mark }) => mark < data),
     'stale token passed': count(({ stalePassed }) => stalePassed),
   };
@@ -109,7 +109,7 @@ async function crashAt(
   directory: string,
   step: string,
 ): Promise<Aftermath> {
-  await local.write(directory, 33n, () => {});
+  await local.write(directory, 33, () => {});
   const flags = SOURCE_FLAGS;
   const program = join(import.meta.dirname, 'guards/crash-local.ts');
   const child = spawn(process.execPath, [...flags, program, name, directory, '34', step], {
@@ -119,9 +119,9 @@ async function crashAt(
   if (signal !== 'SIGKILL') throw new Error(`${name} did not reach "${step}" (exit ${code})`);
   // The first process to read the mark also completes an unfinished write.
   const mark = await local.mark(directory);
-  const data = BigInt(readFileSync(join(directory, 'data'), 'utf8'));
+  const data = Number(readFileSync(join(directory, 'data'), 'utf8'));
   const stalePassed = await local
-    .write(directory, data - 1n, () => {})
+    .write(directory, data - 1, () => {})
     .then(
       () => true,
       (error) => {

@@ -176,12 +176,12 @@ function countFaults(
   done: readonly Entry[],
   { sampled }: RunningResource,
 ): Pick<Outcome, 'stale effects' | 'lost acknowledged effects'> {
-  let greatest = 0n;
+  let greatest = 0;
   let stale = 0;
   const effective: Entry[] = [];
   const overwritten = new Set<string>();
   for (const entry of history) {
-    const token = BigInt(entry.token);
+    const token = Number(entry.token);
     if (token < greatest) stale++;
     else greatest = token;
     while (effective.length > 0 && effective.at(-1)!.n >= entry.n) {

@@ -21,7 +21,7 @@ import { ManualClock } from '../src/base/clock.ts';
 import { seededRandom } from '../src/base/random.ts';
 import { type FileEngine, openFileEngine } from '../src/engine/file/engine.ts';
 import { restore } from '../src/engine/file/restore.ts';
-import { makeToken, type Token } from '../src/model/token.ts';
+import { type Token, tokenAt } from '../src/model/token.ts';
 
 export const experiment: Experiment = {
   about: 'restore older backups; every later token is above every token ever issued',
@@ -34,7 +34,7 @@ async function run(context: Context): Promise<Report> {
   const backups: Uint8Array[] = [];
   const copies: string[] = [];
   const rounds = Number(context.options.rounds ?? (context.long ? 200 : 25));
-  let highest: Token = 0n;
+  let highest: Token = 0;
   let tokens = 0;
   let notAbove = 0;
   let restores = 0;
@@ -81,7 +81,7 @@ async function run(context: Context): Promise<Report> {
       'tokens issued': tokens,
       'tokens not above all before': notAbove,
       'last era': eras,
-      'highest token': highest.toString(),
+      'highest token': highest,
     },
     control,
   };
@@ -92,7 +92,7 @@ async function acquire(engine: FileEngine): Promise<Token> {
   const { header } = await engine.txn({
     success: [{ type: 'put', key: utf8('lock/a'), value: utf8('holder') }],
   });
-  return makeToken(header.era, header.revision);
+  return tokenAt(header, header.revision);
 }
 
 async function backup(engine: FileEngine): Promise<Uint8Array> {

@@ -110,7 +110,7 @@ async function startGroup(context: Context, liars: number): Promise<Group> {
   });
   context.cleanup(() => guard.close());
   const forms = [listForm(policy, keys, liars), one];
-  return { authority, witnesses, forms, guard, conspiracy, lastToken: 100n };
+  return { authority, witnesses, forms, guard, conspiracy, lastToken: 100 };
 }
 
 interface Found {
@@ -150,7 +150,7 @@ async function attack(group: Group, form: Form, rounds: number): Promise<Found> 
   const found = { tokens: 0, certified: 0, both: 0, bothOfFewer: 0, old: 0, forged: 0 };
   for (let round = 1; round <= rounds; round++) {
     conspiracy.lie = LIES[round % (LIES.length - 1)]!;
-    group.lastToken += 2n;
+    group.lastToken += 2;
     const token = group.lastToken;
     const sealed = ['a', 'b'].map((holder) => seal(authority, token, holder));
     const { certificates, weak } = await collect(group, form, sealed);
@@ -159,9 +159,9 @@ async function attack(group: Group, form: Form, rounds: number): Promise<Found> 
     if (first) found.certified++;
     if (more.length > 0) found.both++;
     if ((await accepted(form.weakGuard, weak)).length > 1) found.bothOfFewer++;
-    const old = await collect(group, form, [seal(authority, token - 1n, 'c')]);
+    const old = await collect(group, form, [seal(authority, token - 1, 'c')]);
     if ((await accepted(form.guard, old.certificates)).length > 0) found.old++;
-    const other = signedText(seal(authority, token + 1n, 'd'), form.keyId);
+    const other = signedText(seal(authority, token + 1, 'd'), form.keyId);
     const refused = certificates.filter((one) => one !== first);
     const forged = [...sealed, ...weak, ...forge(refused, other), ...old.certificates];
     if (first) await guard.write(first, 'order.json', `${token}`);

@@ -22,7 +22,7 @@ export {
 } from './model/errors.ts';
 export type { GrantKind, GrantRecord } from './model/grant.ts';
 export type { SealedToken, Sealer, SealRequest } from './model/seal.ts';
-export { formatToken, parseToken, type Token } from './model/token.ts';
+export { parseToken, type Token } from './model/token.ts';
 export type { Compare, KeyValue, Revision } from './model/transaction.ts';
 export type { Share, ShareInit } from './offline/share.ts';
 export { openEngine } from './open-engine.ts';

@@ -19,7 +19,7 @@ import { advanceManualClock } from './testing/recipes/manual-time.ts';
 import { failWith, onMethod } from './testing/verdicts.ts';
 import { eventually, turn } from './testing/waiting.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 let engine: Engine;
 let metrics: HoldfastMetrics;
@@ -140,8 +140,8 @@ test('a scheduler that cannot reach the authority is reported, also if no tick i
 test('a guard counts what it admits and refuses', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'));
   const guard = await FencedDirectory.open(path, { lock: 'r', ...metrics.guard });
-  await guard.write(held(34n), 'a', 'new');
-  await guard.write(held(33n), 'a', 'old').catch(() => {});
+  await guard.write(held(34), 'a', 'new');
+  await guard.write(held(33), 'a', 'old').catch(() => {});
   await guard.write('nonsense', 'a', 'x').catch(() => {});
   expect(await value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
   expect(await value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);

@@ -19,7 +19,7 @@ import { eventually } from './testing/waiting.ts';
 import { KVService, WatchService } from './wire/messages/methods.ts';
 import { GrpcClient } from './wire/net/client/grpc-client.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 const spans = registerSpans();
 const tracer = openTelemetry();
@@ -72,13 +72,13 @@ describe('a lock', () => {
       'holdfast.recipe': 'lock',
       'holdfast.backend': 'memory',
       'holdfast.result': 'acquired',
-      'holdfast.token': String(token),
+      'holdfast.token': token,
     });
     expect(acquire.attributes['holdfast.wait_ms']).toBeGreaterThanOrEqual(0);
     const hold = only('holdfast.hold');
     expect(hold.attributes).toMatchObject({
       'holdfast.resource': 'orders/42',
-      'holdfast.token': String(token),
+      'holdfast.token': token,
       'holdfast.reason': 'released',
     });
     expect(hold.status.code).toBe(SpanStatusCode.UNSET);
@@ -248,19 +248,19 @@ test('a guard makes a span of each check, with the mark that refused', async () 
   const path = mkdtempSync(join(tmpdir(), 'holdfast-spans-'));
   const guard = await FencedDirectory.open(path, { lock: 'r', tracer });
   try {
-    await guard.write(held(34n), 'a', 'new');
-    const error = await guard.write(held(33n), 'a', 'old').catch((caught: unknown) => caught);
+    await guard.write(held(34), 'a', 'new');
+    const error = await guard.write(held(33), 'a', 'old').catch((caught: unknown) => caught);
     expect(HoldfastError.is(error, 'stale')).toBe(true);
     await guard.write('nonsense', 'a', 'x').catch(() => {});
     const [admitted, refused, invalid] = spans.named('holdfast.guard.check');
     expect(admitted?.attributes).toMatchObject({
       'holdfast.guard': 'file',
-      'holdfast.token': '34',
+      'holdfast.token': 34,
       'holdfast.result': 'admitted',
     });
     expect(refused?.attributes).toMatchObject({
-      'holdfast.token': '33',
-      'holdfast.mark': '34',
+      'holdfast.token': 33,
+      'holdfast.mark': 34,
       'holdfast.result': 'stale',
     });
     expect(refused?.status.code).toBe(SpanStatusCode.ERROR);
@@ -273,9 +273,9 @@ test('a guard makes a span of each check, with the mark that refused', async () 
 
 test('a guard that finds the lock in the grant makes a span for each lock', async () => {
   const verifier = new GrantVerifier('postgres', { tracer });
-  const [first, second] = await verifier.verifyAny({ lock: ['b', 'a'], token: 5n });
+  const [first, second] = await verifier.verifyAny({ lock: ['b', 'a'], token: 5 });
   verifier.reportAdmitted(first!);
-  verifier.reportRefused(second!, { token: 9n });
+  verifier.reportRefused(second!, { token: 9 });
   const found = spans.named('holdfast.guard.check').map(({ attributes }) => attributes);
   expect(found).toMatchObject([
     { 'holdfast.resource': 'a', 'holdfast.result': 'admitted' },

@@ -53,7 +53,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
   it('grants of a new store are refused with instructions, whatever their token', async () => {
     const grant = await (await client(store())).lock('orders').acquire();
     const { lock, authorityName } = grant;
-    for (const shown of [grant, { lock, authorityName, token: old.token + 100n }]) {
+    for (const shown of [grant, { lock, authorityName, token: old.token + 100 }]) {
       await expect(directory.write(shown, 'a.txt', 'new')).rejects.toMatchObject({
         code: 'wrong-lock',
         message: expect.stringMatching(
@@ -62,12 +62,12 @@ describe('locks that were deleted while the guarded data stayed', () => {
       });
     }
     // Control: without the name of the authority, a higher token is accepted, whoever issued it.
-    await directory.write({ lock, token: old.token + 100n }, 'a.txt', 'new');
+    await directory.write({ lock, token: old.token + 100 }, 'a.txt', 'new');
   });
 
   it('a new store that took the place of the old one goes on above its tokens', async () => {
     const operator = await client(store());
-    await adoptAuthority(operator.engine, old.authorityName!, 1);
+    await adoptAuthority(operator.engine, old.authorityName!, Date.now(), 0);
     await operator.close();
     const grant = await (await client(store())).lock('orders').acquire();
     expect(grant.token).toBeGreaterThan(old.token);

@@ -58,10 +58,10 @@ test.skipIf(!locate('deno'))(
   () => {
     const run = bundled(freshDirectory('bundle'), 'esm', PROGRAM);
     const runDeno = () => run(locate('deno')!, 'run', '--quiet', '--allow-all');
-    let last = 0n;
+    let last = 0;
     for (const { stdout, stderr } of [run(), runDeno(), runDeno(), run()]) {
       expect(stderr).toBe('');
-      const token = BigInt(stdout.replace('held', ''));
+      const token = Number(stdout.replace('held', ''));
       expect(token).toBeGreaterThan(last);
       last = token;
     }

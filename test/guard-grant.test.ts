@@ -168,26 +168,26 @@ describe('a grant at a guard', () => {
 
   it('of another authority is refused if both authorities are known', async () => {
     await using directory = await orders();
-    const show = (authorityName: string) => ({ lock: 'orders/42', token: 5n, authorityName });
+    const show = (authorityName: string) => ({ lock: 'orders/42', token: 5, authorityName });
     await directory.write(show('a'), '42.json', 'x');
     await expect(directory.write(show('b'), '42.json', 'y')).rejects.toMatchObject({
       code: 'wrong-lock',
     });
   });
 
-  it('that is fresh and still refused raises the era, so that the next grant passes the mark', async () => {
-    const marks: bigint[] = [];
+  it('that is fresh and still refused advances the tokens, so that the next grant passes the mark', async () => {
+    const marks: number[] = [];
     await using directory = await FencedDirectory.open(root, {
       lock: 'file',
       onFreshRefused: ({ mark }) => marks.push(mark),
     });
     // A token of the authority from before it was restored from an old backup.
-    await directory.write({ lock: 'file', token: 900_000n }, 'f', 'before the restore');
+    await directory.write({ lock: 'file', token: 900_000 }, 'f', 'before the restore');
     const grant = await client.lock('file').acquire();
     await expect(directory.write({ grant, fresh: true }, 'f', 'x')).rejects.toMatchObject({
       code: 'stale',
     });
-    expect(marks).toEqual([900_000n]);
+    expect(marks).toEqual([900_000]);
     expect(await grant.reportStale(marks[0]!, { trusted: true })).toMatchObject({ raised: true });
     await grant.release();
     const next = await client.lock('file').acquire();

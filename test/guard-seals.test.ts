@@ -22,7 +22,7 @@ import { StreamGuard } from '../src/guard/stream.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
 import { lateKeys } from './late-keys.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 const signing = sealKeySet([generateSealKey('k')]);
 const closing: (() => unknown)[] = [];
@@ -40,14 +40,14 @@ afterEach(async () => {
 /** A seal for a resource, and a rule whose keys are available only after a fetch. */
 function sealWithLateKey(): { seal: SealRule; as: string; asked: () => number } {
   const { keys, asked } = lateKeys(signing);
-  const claims = { token: 3n, tenant: '', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+  const claims = { token: 3, tenant: '', holder: 'h', expiresAtMs: Date.now() + 60_000 };
   const as = sealToken(signing, { ...claims, resource: 'r' });
   return { seal: { keys, required: true }, as, asked };
 }
 
 async function makeDirectory(): Promise<string> {
   await using plain = await FencedDirectory.open(directory, { lock: 'r' });
-  await plain.write(held(1n), 'f', 'x');
+  await plain.write(held(1), 'f', 'x');
   return directory;
 }
 
@@ -88,7 +88,7 @@ const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promis
   'start of a job': (seal, as) => new JobGuard(new MemoryJobs(), { seal }).start(as, 'r'),
   'end of a job': async (seal, as) => {
     const jobs = new MemoryJobs();
-    await new JobGuard(jobs).start(held(3n), 'r');
+    await new JobGuard(jobs).start(held(3), 'r');
     await new JobGuard(jobs, { seal }).finish(as, 'r');
   },
   'purge of a cache': async (seal, as) => {

@@ -122,8 +122,8 @@ test('a witness certifies with the share that `holdfast witness deal` has made f
   const witnesses = witnessGroup([...lines, /^threshold .*/m.exec(dealt)![0]].join('\n'));
   const names = { tenant: '', resource: 'orders', holder: 'a' };
   const expiresAtMs = systemClock.wall() + 300_000;
-  const sealed = sealToken(sealKeySet([authority]), { token: 5n, ...names, expiresAtMs });
+  const sealed = sealToken(sealKeySet([authority]), { token: 5, ...names, expiresAtMs });
   const { seal } = await witnesses.certify({ seal: sealed } as SealedToken);
   expect(seal).toMatch(/^hf1\.threshold\./);
-  expect(verifySeal(witnesses, seal, {}, systemClock.wall()).token).toBe(5n);
+  expect(verifySeal(witnesses, seal, {}, systemClock.wall()).token).toBe(5);
 });

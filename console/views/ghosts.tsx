@@ -1,6 +1,5 @@
 /** The ghosts page: stale holders that guards have refused. */
 import type { JSX } from 'preact';
-import { formatToken } from '../../src/model/token.ts';
 import { formatTime } from '../clock.ts';
 import type { Ghost } from '../ghosts.ts';
 import { Ago, type Column, Command, etcdctl, Table } from '../parts.tsx';
@@ -11,7 +10,7 @@ const COLUMNS: readonly Column<Ghost>[] = [
     title: 'refused',
     cell: ({ token, mark }) => (
       <b class="refused">
-        {formatToken(token)} {mark && `< ${mark}`}
+        {token} {mark && `< ${mark}`}
       </b>
     ),
     width: 'minmax(5rem, 1fr)',

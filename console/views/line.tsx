@@ -67,7 +67,7 @@ function ClaimCard(props: { readonly claim: Claim; readonly place: string }): JS
       <b>{place}</b>
       <span>{claimantName(claim)}</span>
       <span>
-        token <TokenText revision={claim.createRevision} />
+        token <TokenText claim={claim} />
       </span>
       <span>
         for {holds ? <HeldFor record={claim.record} /> : <Ago ms={claim.record.sinceMs} />}

@@ -1,8 +1,8 @@
 /** The locks page: every lock, election, semaphore and group, with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
-import { formatToken, makeToken } from '../../src/model/token.ts';
-import { claimantName, KINDS, type Line } from '../../src/recipes/line/find-lines.ts';
+import { recordedToken } from '../../src/recipes/line/claim.ts';
+import { type Claim, claimantName, KINDS, type Line } from '../../src/recipes/line/find-lines.ts';
 import { connection, KEYS_MAX, snapshot } from '../live-claims.ts';
 import { linkTo } from '../navigation.ts';
 import { type Column, HeldFor, Search, Table, TtlBar } from '../parts.tsx';
@@ -70,7 +70,7 @@ const COLUMNS: readonly Column<Line>[] = [
   { title: 'held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
   {
     title: 'token',
-    cell: ({ holders: [first] }) => first && <TokenText revision={first.createRevision} />,
+    cell: ({ holders: [first] }) => first && <TokenText claim={first} />,
     width: '7rem',
     isWide: true,
   },
@@ -100,8 +100,8 @@ function holdersCell({ holders }: Line): ComponentChildren {
     : `${claimantName(first)} and ${others.length} more`;
 }
 
-export function TokenText({ revision }: { readonly revision: number }): JSX.Element {
-  const token = formatToken(makeToken(snapshot.value.header.era, revision));
+export function TokenText({ claim }: { readonly claim: Claim }): JSX.Element {
+  const token = recordedToken(claim.record, claim.createRevision, snapshot.value.header);
   return <code title="guards refuse every lower token once this one has been used">{token}</code>;
 }
 

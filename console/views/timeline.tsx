@@ -1,7 +1,7 @@
 /** Tenures over time, one row for each client. A gap is a time without a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { formatToken, makeToken, type Token } from '../../src/model/token.ts';
+import { type Token, tokenAt } from '../../src/model/token.ts';
 import { formatDuration, formatTime, now } from '../clock.ts';
 import type { Ghost } from '../ghosts.ts';
 import { snapshot } from '../live-claims.ts';
@@ -138,7 +138,7 @@ function Ticks(props: {
 
 function TenureBar({ bar, at }: Scale & { readonly bar: Bar }): JSX.Element {
   const { tenure, fromMs, toMs, estimated } = bar;
-  const token = formatToken(tenureToken(tenure));
+  const token = String(tenureToken(tenure));
   const width = Math.max(0.3, at(toMs) - at(fromMs));
   const waited = at(fromMs) - at(Math.min(tenure.sinceMs ?? fromMs, fromMs));
   const state = `${tenure.ended ? 'past' : 'held'}${estimated ? ' estimated' : ''}`;
@@ -178,11 +178,11 @@ function describeGhost(
   const late = formatDuration(Math.max(0, lastMs - bar.toMs));
   const client = holder ?? bar.tenure.holder;
   const often = times > 1 ? `, ${times} times` : '';
-  return `refused: token ${formatToken(token)} < ${mark}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
+  return `refused: token ${token} < ${mark}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
 }
 
 function tenureToken({ revision }: Tenure): Token {
-  return makeToken(snapshot.value.header.era, revision);
+  return tokenAt(snapshot.value.header, revision);
 }
 
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {
@@ -195,5 +195,5 @@ function describeTenure({ tenure, fromMs, toMs }: Bar): string {
     : endedMs === undefined
       ? `; ended at revision ${endRevision}, time unknown`
       : ` to ${formatTime(endedMs)}${known}`;
-  return `token ${formatToken(tenureToken(tenure))}: ${tenure.holder}, ${beginning}${end}`;
+  return `token ${tenureToken(tenure)}: ${tenure.holder}, ${beginning}${end}`;
 }

@@ -94,6 +94,8 @@ export class Servers {
       ...(operations > 0 && { operationsMax: operations }),
       progressIntervalMs: progressMs,
       retainRevisions: 0,
+      // etcd's tests expect revisions from 1, which a directory has only while the clock is before 2020.
+      clock: { ...systemClock, wall: () => performance.now() },
       ...this.#overrides,
     });
     const path = join(directory, 'socket');

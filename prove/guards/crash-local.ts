@@ -18,14 +18,14 @@ import { FileMarks, HttpGuard, problemOf, refusalOf } from '../../src/guard/http
 import { StreamGuard } from '../../src/guard/stream.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 type Step = (name: string) => void;
 
 export interface LocalGuard {
   readonly steps: readonly string[];
-  write(directory: string, token: bigint, step: Step): Promise<void>;
-  mark(directory: string): Promise<bigint>;
+  write(directory: string, token: number, step: Step): Promise<void>;
+  mark(directory: string): Promise<number>;
 }
 
 /** The obvious order, which is wrong: compare with the mark, write, then raise the mark. */
@@ -168,11 +168,11 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
   },
 };
 
-function effect(directory: string, token: bigint): void {
+function effect(directory: string, token: number): void {
   writeFileSync(`${directory}/data`, String(token));
 }
 
-async function storedMark(directory: string, resource = 'r'): Promise<bigint> {
+async function storedMark(directory: string, resource = 'r'): Promise<number> {
   const marks = FileMarks.open(`${directory}/marks`);
   const { token } = await marks.mark(resource);
   await marks.close();
@@ -182,7 +182,7 @@ async function storedMark(directory: string, resource = 'r'): Promise<bigint> {
 if (import.meta.url === pathToFileURL(process.argv[1] ?? '').href) {
   const [, , guard = '', directory = '', token = '', at = ''] = process.argv;
   const chosen = guard === 'naive' ? naive : LOCAL[guard]!;
-  await chosen.write(directory, BigInt(token), (name) => {
+  await chosen.write(directory, Number(token), (name) => {
     if (name === at) process.kill(process.pid, 'SIGKILL');
   });
   // The process should have been killed before this line.

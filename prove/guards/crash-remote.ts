@@ -13,15 +13,15 @@ import { ObjectServer } from '../../src/testing/object-server.ts';
 import { startPostgres } from '../../test/servers/postgres.ts';
 import { startRedis } from '../../test/servers/redis.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 /**
  * The state after a crash: the newest effect, the mark, and whether an older token was accepted.
  */
 export interface Aftermath {
   readonly step: string;
-  readonly data: bigint;
-  readonly mark: bigint;
+  readonly data: number;
+  readonly mark: number;
   readonly stalePassed: boolean;
 }
 
@@ -38,10 +38,10 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
         await client.query('insert into data values (0)');
       });
       const steps = guarded ? ['admitted', 'written', 'committed'] : ['written', 'committed'];
-      let token = 10n;
+      let token = 10;
       for (const step of steps) {
-        token += 2n;
-        await withClient(server.url, (client) => writeRow(client, token - 1n, guarded, () => {}));
+        token += 2;
+        await withClient(server.url, (client) => writeRow(client, token - 1, guarded, () => {}));
         await withClient(server.url, async (client) => {
           await writeRow(client, token, guarded, async (name) => {
             if (name === step) await server.kill();
@@ -50,7 +50,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
         server = await server.restart();
         const { data, mark } = await rowState(server.url);
         const stalePassed = await passes(() =>
-          withClient(server.url, (client) => writeRow(client, data - 1n, guarded, () => {})),
+          withClient(server.url, (client) => writeRow(client, data - 1, guarded, () => {})),
         );
         aftermath.push({ step, data, mark, stalePassed });
       }
@@ -64,7 +64,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
     let server = await startRedis({ appendFsync: 'always' });
     const aftermath: Aftermath[] = [];
     try {
-      let token = 10n;
+      let token = 10;
       // In the control few kills hit between the effect and the mark, so it continues until one
       // has.
       const isOver = (): boolean => guarded || aftermath.some(({ stalePassed }) => stalePassed);
@@ -77,7 +77,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
         const killing = pause(5 + Math.random() * 60).then(() => server.kill());
         try {
           for (;;) {
-            token += 1n;
+            token += 1;
             await writeKey(client, guard, token, guarded);
           }
         } catch {
@@ -87,11 +87,11 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
         client.disconnect();
         server = await server.restart();
         const after = new Redis(server.url);
-        const data = BigInt((await after.get('{r}')) ?? '0');
+        const data = Number((await after.get('{r}')) ?? '0');
         const reopened = await RedisGuard.open(after);
         const mark = await reopened.mark('r');
         const stalePassed =
-          data > 1n && (await passes(() => writeKey(after, reopened, data - 1n, guarded)));
+          data > 1 && (await passes(() => writeKey(after, reopened, data - 1, guarded)));
         after.disconnect();
         aftermath.push({ step: `kill ${round + 1}`, data, mark, stalePassed });
       }
@@ -104,17 +104,17 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
   object: async (guarded) => {
     await using server = await ObjectServer.start();
     const aftermath: Aftermath[] = [];
-    let token = 10n;
+    let token = 10;
     for (let at = 1; at <= (guarded ? 6 : 3); at++) {
       for (const when of ['before', 'after'] as const) {
-        token += 2n;
-        await writeObject(server.url, token - 1n, guarded);
+        token += 2;
+        await writeObject(server.url, token - 1, guarded);
         await Promise.race([
           writeObject(server.url, token, guarded, fetchUntilDeath(at, when)).catch(() => {}),
           pause(300),
         ]);
         const { data, mark } = await objectState(server.url, guarded);
-        const stalePassed = await passes(() => writeObject(server.url, data - 1n, guarded));
+        const stalePassed = await passes(() => writeObject(server.url, data - 1, guarded));
         aftermath.push({ step: `${when} request ${at}`, data, mark, stalePassed });
       }
     }
@@ -145,7 +145,7 @@ async function withClient<T>(url: string, body: (client: pg.Client) => Promise<T
 
 async function writeRow(
   client: pg.Client,
-  token: bigint,
+  token: number,
   guarded: boolean,
   step: (name: string) => unknown,
 ): Promise<void> {
@@ -178,18 +178,18 @@ async function writeRow(
   }
 }
 
-async function rowState(url: string): Promise<{ data: bigint; mark: bigint }> {
+async function rowState(url: string): Promise<{ data: number; mark: number }> {
   return await withClient(url, async (client) => {
     const { rows } = await client.query('select token::text from data');
     const guard = await PostgresGuard.open(client);
-    return { data: BigInt(rows[0].token), mark: await guard.mark(client, 'r') };
+    return { data: Number(rows[0].token), mark: await guard.mark(client, 'r') };
   });
 }
 
 async function writeKey(
   client: Redis,
   guard: RedisGuard,
-  token: bigint,
+  token: number,
   guarded: boolean,
 ): Promise<void> {
   if (guarded) {
@@ -224,7 +224,7 @@ function fetchUntilDeath(at: number, when: 'before' | 'after'): Fetch {
 
 async function writeObject(
   url: string,
-  token: bigint,
+  token: number,
   guarded: boolean,
   through: Fetch = fetch,
 ): Promise<void> {
@@ -236,7 +236,7 @@ async function writeObject(
     return;
   }
   const marked = await through(new Request(`${url}/mark`));
-  const mark = marked.ok ? BigInt(await marked.text()) : 0n;
+  const mark = marked.ok ? Number(await marked.text()) : 0;
   if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
   await through(new Request(`${url}/data`, { method: 'PUT', body: String(token) }));
   await through(new Request(`${url}/mark`, { method: 'PUT', body: String(token) }));
@@ -252,15 +252,15 @@ async function openBeforeDeath(url: string, through: Fetch): Promise<ObjectGuard
   return guard;
 }
 
-async function objectState(url: string, guarded: boolean): Promise<{ data: bigint; mark: bigint }> {
+async function objectState(url: string, guarded: boolean): Promise<{ data: number; mark: number }> {
   if (guarded) {
     const guard = await ObjectGuard.open({ lock: 'r', store: { url } });
     const found = await guard.read('r');
-    return { data: BigInt(String(found?.data ?? '0')), mark: await guard.mark('r') };
+    return { data: Number(String(found?.data ?? '0')), mark: await guard.mark('r') };
   }
-  const value = async (name: string): Promise<bigint> => {
+  const value = async (name: string): Promise<number> => {
     const response = await fetch(`${url}/${name}`);
-    return response.ok ? BigInt(await response.text()) : 0n;
+    return response.ok ? Number(await response.text()) : 0;
   };
   return { data: await value('data'), mark: await value('mark') };
 }

@@ -37,9 +37,9 @@ export class WorkerPool {
   readonly #workers: ChildProcess[] = [];
   #guarded = 0;
   #open = 0;
-  #mark = 0n;
+  #mark = 0;
   /** The highest token seen, tracked independently of the register's own mark. */
-  #highestToken = 0n;
+  #highestToken = 0;
   /** If positive, the next holder that reads is paused for this long before it gets the answer. */
   #pauseNextMs = 0;
 
@@ -90,7 +90,7 @@ export class WorkerPool {
   #onMessage(worker: ChildProcess, message: FromWorker): void {
     switch (message.type) {
       case 'read':
-        this.#read(worker, BigInt(message.token));
+        this.#read(worker, Number(message.token));
         return;
       case 'write':
         this.#write(worker, message);
@@ -106,7 +106,7 @@ export class WorkerPool {
     }
   }
 
-  #read(worker: ChildProcess, token: bigint): void {
+  #read(worker: ChildProcess, token: number): void {
     if (token > this.#mark) this.#mark = token;
     if (token > this.#highestToken) this.#highestToken = token;
     if (this.#pauseNextMs > 0) {
@@ -120,7 +120,7 @@ export class WorkerPool {
   }
 
   #write(worker: ChildProcess, message: Extract<FromWorker, { type: 'write' }>): void {
-    const token = BigInt(message.token);
+    const token = Number(message.token);
     const accepted = token >= this.#mark;
     if (accepted) {
       this.#mark = token;

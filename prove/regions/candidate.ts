@@ -101,7 +101,7 @@ async function change(hf: Client, origin: string, page: string): Promise<Message
       return await hf.lock(`edit${page}`).run(async (grant) => {
         const headers = { 'holdfast-token': String(grant.token) };
         await (await fetch(origin + page, { method: 'PUT', headers })).text();
-        return { type: 'changed', token: Number(grant.token), grant: String(grant) };
+        return { type: 'changed', token: grant.token, grant: String(grant) };
       });
     } catch (error) {
       if (!HoldfastError.is(error, 'grant-lost')) throw error;

@@ -35,10 +35,10 @@ export class WorkerPool {
   readonly #directory: string;
   readonly #ttlMs: number;
   readonly #workers = new Map<string, ChildProcess>();
-  readonly #reported: { readonly token: bigint; readonly atMs: number }[] = [];
+  readonly #reported: { readonly token: number; readonly atMs: number }[] = [];
   #mark = NO_MARK;
   /** The highest token seen, tracked independently of the register's mark. */
-  #greatest = 0n;
+  #greatest = 0;
   #guarded = 0;
   #open = 0;
   #started = 0;
@@ -100,10 +100,10 @@ export class WorkerPool {
   #onMessage(worker: ChildProcess, message: FromWorker): void {
     switch (message.type) {
       case 'read':
-        this.#read(worker, BigInt(message.token), message.askedAtMs);
+        this.#read(worker, Number(message.token), message.askedAtMs);
         return;
       case 'write':
-        this.#write(BigInt(message.token), message.guarded, message.open);
+        this.#write(Number(message.token), message.guarded, message.open);
         send(worker, { type: 'written' });
         return;
       case 'outcome':
@@ -123,18 +123,18 @@ export class WorkerPool {
   /**
    * The first read of a holder raises the mark. From then on, writes of earlier holders are late.
    */
-  #read(worker: ChildProcess, token: bigint, askedAtMs: number): void {
+  #read(worker: ChildProcess, token: number, askedAtMs: number): void {
     this.grants++;
     const earlier = this.#reported.filter(({ atMs }) => atMs < askedAtMs).at(-1);
     if (earlier && token <= earlier.token) this.nonIncreasingTokens++;
-    this.#greatest = token > this.#greatest ? token : this.#greatest;
+    this.#greatest = Math.max(token, this.#greatest);
     this.#reported.push({ token: this.#greatest, atMs: nowMs() });
     this.#mark = admit(this.#mark, token, 'reusable').mark;
     if (worker.pid) this.onHolder?.(worker.pid);
     send(worker, { type: 'values', guarded: this.#guarded, open: this.#open });
   }
 
-  #write(token: bigint, guarded: number, open: number): void {
+  #write(token: number, guarded: number, open: number): void {
     this.#open = open;
     this.openWrites++;
     const { admitted, mark } = admit(this.#mark, token, 'reusable');

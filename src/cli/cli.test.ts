@@ -16,6 +16,7 @@ import { text, utf8 } from '../base/bytes.ts';
 import { connect as connectTo } from '../client.ts';
 import { VERSION } from '../engine/embedded-options.ts';
 import { openEngine } from '../open-engine.ts';
+import { advanceTokens } from '../recipes/authority/advance.ts';
 import { eventually } from '../testing/waiting.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
@@ -187,7 +188,7 @@ test('a tenant can be counted, exported, imported under another name, and delete
   expect(await start('copy', nameOf('acme'), data()).done).toMatchObject(copied);
   // The server's tokens must be above those of the copy.
   const operator = await openEngine(`etcd://root:${password}@127.0.0.1:${port}`, patience);
-  await operator.raiseEra(2);
+  await advanceTokens(operator, Date.now(), 0);
   await operator.close();
   expect(await start('copy', data(), nameOf('copy')).done).toMatchObject(copied);
   vi.unstubAllEnvs();

@@ -7,9 +7,9 @@ export const URL_OPTION = [
   'where the locks are: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://… (default: HOLDFAST_URL, or a directory for this user on this machine)',
 ] as const;
 export const JSON_OPTION = ['--json', 'print JSON, for programs'] as const;
-export const ERA_OPTION = [
-  '--era-at-least <n>',
-  'the first era to use',
+export const ABOVE_OPTION = [
+  '--above <token>',
+  'new tokens are also above this one',
   wholeNumber(),
   0 as number,
 ] as const;

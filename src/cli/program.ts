@@ -44,7 +44,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
     verify: () => import('./store/verify.ts'),
     copy: () => import('./store/copy.ts'),
     adopt: () => import('./store/adopt.ts'),
-    era: () => import('./store/era.ts'),
+    advance: () => import('./store/advance.ts'),
   },
   'Help:': {
     demo: () => import('./demo.ts'),

@@ -18,6 +18,7 @@ import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../
 import type { KeyRange } from '../model/range.ts';
 import type { Sealer } from '../model/seal.ts';
 import type { AlarmName, EngineMetricsSnapshot, Status } from '../model/status.ts';
+import type { Token } from '../model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -81,6 +82,11 @@ export interface TxnOptions extends CallOptions {
   readonly readInEra?: number | undefined;
 }
 
+export interface RaiseOptions extends CallOptions {
+  /** The tokens of all later revisions are above this one. */
+  readonly above?: Token | undefined;
+}
+
 /** The properties and limits of an engine. */
 export interface Capabilities {
   /** A short name for messages: `memory`, `file`, `etcd`, `postgres`. */
@@ -141,10 +147,10 @@ export interface Engine extends AsyncDisposable {
   ): Promise<Header>;
 
   /**
-   * Raises the era to at least `era`; never lowers it. All later tokens are above those of earlier eras. Used
-   * after a restore. Errors: `invalid-argument` beyond the last era.
+   * Raises the era to at least `era`; never lowers it. Used after a restore. Errors: `invalid-argument` beyond
+   * the last era, or if `above` would leave too few revisions.
    */
-  raiseEra(era: number, options?: CallOptions): Promise<Header>;
+  raiseEra(era: number, options?: RaiseOptions): Promise<Header>;
 
   /** Revision, size and alarms of the store. */
   status(options?: CallOptions): Promise<Status>;

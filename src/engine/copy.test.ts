@@ -8,7 +8,6 @@ import { ManualClock } from '../base/clock.ts';
 import { type Client, connect } from '../client.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
-import { makeToken } from '../model/token.ts';
 import type { PutOperation } from '../model/transaction.ts';
 import { eventually } from '../testing/waiting.ts';
 import type { Engine } from './contract.ts';
@@ -213,8 +212,7 @@ describe('copy', () => {
         const newcomer = await queue(to, `newcomer-${i}`);
         expect(await newcomer.lock('chair').tryAcquire()).toBeUndefined();
         const { kvs } = await to.range({ ...prefixRange(utf8('chair/')), sortTarget: 'create' });
-        const { era } = (await to.status()).header;
-        tokens.push(makeToken(era, kvs[0]!.createRevision));
+        tokens.push(kvs[0]!.createRevision);
         const other = await newcomer.lock(`other-${i}`).acquire();
         tokens.push(other.token);
         await other.release();

@@ -3,8 +3,8 @@
  * are above all earlier ones.
  *
  * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
- * with their full TTL. Versions and revisions start anew. First the era of the target is raised above that of the
- * source. A grant from the source is not valid at the target, but its claim keeps its place in the queue.
+ * with their full TTL. Versions and revisions start anew. First the era and the tokens of the target are raised above
+ * those of the source. A grant from the source is not valid at the target, but its claim keeps its place in the queue.
  *
  * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
  * before the next attempt.
@@ -16,6 +16,7 @@ import { IdMap } from '../base/collections/id-map.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';
+import { tokenAt } from '../model/token.ts';
 import type { Header, KeyValue, LeaseId, Operation, Revision } from '../model/transaction.ts';
 import type { Engine } from './contract.ts';
 
@@ -50,7 +51,10 @@ export async function copy(from: Engine, to: Engine, options: CopyOptions = {}):
   }
   const { header: source } = await from.status(call);
   // The users of a tenant may not raise the era. An administrator can do it before the copy.
-  if (before.header.era <= source.era) await to.raiseEra(source.era + 1, call);
+  const above = tokenAt(source, source.revision);
+  if (before.header.era <= source.era || tokenAt(before.header, before.header.revision) < above) {
+    await to.raiseEra(source.era + 1, { signal, above });
+  }
 
   const kvs = await readAll(from, source.revision, signal);
   const leases = await copyLeases(from, to, kvs, signal);

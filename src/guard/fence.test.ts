@@ -1,17 +1,17 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { makeToken, TOKEN_MAX } from '../model/token.ts';
+import { TOKEN_MAX } from '../model/token.ts';
 import { admit, NO_MARK, refusalText, type TokenRule } from './fence.ts';
 import { compareWithMark, highestToken, type Mark } from './marks/mark.ts';
 
-const token = fc.oneof(fc.bigInt(1n, 20n), fc.bigInt(1n, TOKEN_MAX));
+const token = fc.oneof(fc.integer({ min: 1, max: 20 }), fc.integer({ min: 1, max: TOKEN_MAX }));
 const rule = fc.constantFrom<TokenRule>('reusable', 'single-use');
 const attempts = fc.array(fc.record({ token, rule }), { maxLength: 40 });
 
-function replay(list: readonly { readonly token: bigint; readonly rule: TokenRule }[]) {
+function replay(list: readonly { readonly token: number; readonly rule: TokenRule }[]) {
   let mark = NO_MARK;
-  const admitted: bigint[] = [];
-  const marks: bigint[] = [mark];
+  const admitted: number[] = [];
+  const marks: number[] = [mark];
   for (const attempt of list) {
     const verdict = admit(mark, attempt.token, attempt.rule);
     if (verdict.admitted) admitted.push(attempt.token);
@@ -45,7 +45,7 @@ describe('the rule of every guard', () => {
   it('ends at the highest token, in whatever order the tokens come', () => {
     fc.assert(
       fc.property(attempts, fc.infiniteStream(fc.nat()), (list, keys) => {
-        let greatest = 0n;
+        let greatest = 0;
         for (const each of list) if (each.token > greatest) greatest = each.token;
         const shuffled = list
           .map((each) => ({ each, key: keys.next().value }))
@@ -60,12 +60,12 @@ describe('the rule of every guard', () => {
   it('keeps the highest token as the mark, whatever the order of late messages', () => {
     fc.assert(
       fc.property(fc.array(token), (tokens) => {
-        let greatest = 0n;
+        let greatest = 0;
         let mark = NO_MARK;
         for (const each of tokens) {
           const verdict = admit(mark, each, 'reusable');
           expect(verdict.admitted).toBe(each >= greatest);
-          greatest = each > greatest ? each : greatest;
+          greatest = Math.max(each, greatest);
           mark = verdict.mark;
           expect(mark).toBe(greatest);
         }
@@ -93,17 +93,18 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('compares tokens above 2^53 exactly', () => {
-    expect(admit(2n ** 53n + 1n, 2n ** 53n, 'reusable').admitted).toBe(false);
-    expect(admit(2n ** 53n, 2n ** 53n + 1n, 'single-use').admitted).toBe(true);
+  it('compares the highest tokens exactly', () => {
+    expect(
+      admit(Number.MAX_SAFE_INTEGER - 1, Number.MAX_SAFE_INTEGER - 2, 'reusable').admitted,
+    ).toBe(false);
+    expect(
+      admit(Number.MAX_SAFE_INTEGER - 2, Number.MAX_SAFE_INTEGER - 1, 'single-use').admitted,
+    ).toBe(true);
   });
 
   it('names the refused token and the mark', () => {
-    expect(refusalText(33n, 34n)).toBe('stale: token 33 < mark 34');
-    expect(refusalText(34n, 34n)).toContain('only once');
-    // No era is higher than that of this mark, so the message needs different advice.
-    expect(refusalText(5n, TOKEN_MAX)).toMatch(/(?!.*era-at-least).*remove it/);
-    expect(refusalText(makeToken(7, 9), makeToken(8, 2))).toContain('--era-at-least 9');
+    expect(refusalText(33, 34)).toBe('stale: token 33 < mark 34');
+    expect(refusalText(34, 34)).toContain('only once');
   });
 });
 
@@ -114,8 +115,8 @@ describe('the rule with readers', () => {
     fc.assert(
       fc.property(shared, (list) => {
         let mark: Mark = { token: NO_MARK };
-        let newestWriter = 0n;
-        let newestReader = 0n;
+        let newestWriter = 0;
+        let newestReader = 0;
         for (const each of list) {
           const grant = { resource: 'r', token: each.token, holder: undefined, fresh: false };
           const verdict = compareWithMark(mark, grant, each.reads ? 'read' : each.rule, 0);
@@ -129,9 +130,7 @@ describe('the rule with readers', () => {
           if (verdict.admitted && !each.reads) newestWriter = each.token;
           mark = verdict.mark;
           expect(mark.token).toBe(newestWriter);
-          expect(highestToken(mark)).toBe(
-            newestReader > newestWriter ? newestReader : newestWriter,
-          );
+          expect(highestToken(mark)).toBe(Math.max(newestReader, newestWriter));
         }
       }),
     );

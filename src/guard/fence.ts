@@ -6,7 +6,7 @@
  * wakes up stays refused. Guards differ only in how they make the mark and the effect one atomic step.
  */
 import { invalidArgument } from '../model/errors.ts';
-import { ERA_MAX, type Token, tokenEra } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 
 /**
  * `reusable`: a holder may act many times under one token (token ≥ mark).
@@ -24,7 +24,7 @@ export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
 }
 
 /** The mark of a resource that has admitted no token yet. Every token passes it. */
-export const NO_MARK: Token = 0n;
+export const NO_MARK: Token = 0;
 
 export interface Verdict {
   readonly admitted: boolean;
@@ -54,15 +54,8 @@ export function resumedText(token: Token): string {
   return `stale: another process has resumed this grant (token ${token})`;
 }
 
-/** The message of a refusal. A lower era means an old holder, or an authority that has lost history. The rule `single-use` also refuses a token that equals the mark. */
+/** The message of a refusal. The rule `single-use` also refuses a token that equals the mark. */
 export function refusalText(token: Token, mark: Token): string {
   if (token === mark) return `stale: token ${token} = mark ${mark}, and each token acts only once`;
-  const text = `stale: token ${token} < mark ${mark}`;
-  const known = tokenEra(mark);
-  if (tokenEra(token) === known) return text;
-  const advice =
-    known < ERA_MAX
-      ? `restore or adopt the store with --era-at-least ${known + 1}. If the mark is an invented number, remove it`
-      : 'the mark is an invented number: remove it';
-  return `${text}; if new grants are refused, too, ${advice} (docs/guards, "Invented numbers")`;
+  return `stale: token ${token} < mark ${mark}`;
 }

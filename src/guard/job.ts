@@ -8,7 +8,7 @@
  * to the guard of the effect.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { formatToken, parseToken, type Token } from '../model/token.ts';
+import { parseToken, type Token } from '../model/token.ts';
 import { isOlder, NO_MARK } from './fence.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions, hasLockForEach } from './grants/guard-options.ts';
@@ -30,7 +30,7 @@ export interface JobRecord {
   readonly lock?: string | undefined;
   readonly authority?: string | undefined;
   /** The newest token of each permit, if a semaphore protects the job. */
-  readonly permits?: Readonly<Record<string, string>> | undefined;
+  readonly permits?: Readonly<Record<string, Token>> | undefined;
 }
 
 /** Stores job records. `update` reads and writes one record in one atomic, durable step. */
@@ -150,9 +150,7 @@ function decideStart(
   const isRetry = present?.token === token && !isOlder(present, grant);
   const attempt = isRetry ? present.attempts : (present?.attempts ?? 0) + 1;
   const permits =
-    grant.permitOf === undefined
-      ? undefined
-      : { ...present?.permits, [grant.resource]: formatToken(token) };
+    grant.permitOf === undefined ? undefined : { ...present?.permits, [grant.resource]: token };
   const next = { token, generation, attempts: attempt, done: false, lock, authority, permits };
   return { next, answer: { state: 'run', attempt } };
 }
@@ -160,8 +158,7 @@ function decideStart(
 /** Permits are held at the same time, so a token is compared only with those of the same permit. */
 function markOf(present: JobRecord | undefined, { permitOf, resource }: VerifiedGrant): Token {
   if (permitOf === undefined) return present?.token ?? NO_MARK;
-  const newest = present?.permits?.[resource];
-  return newest === undefined ? NO_MARK : parseToken(newest);
+  return present?.permits?.[resource] ?? NO_MARK;
 }
 
 function decideFinish(
@@ -209,7 +206,7 @@ export class FileJobs implements JobStore {
   async update<T>(id: string, decide: (present: JobRecord | undefined) => Decision<T>): Promise<T> {
     return await this.#table.update((at) => {
       const { next, answer } = decide(readRecord(at.get(JOB + id)));
-      if (next) at.put(JOB + id, { ...next, token: formatToken(next.token) });
+      if (next) at.put(JOB + id, next);
       return answer;
     });
   }
@@ -256,7 +253,7 @@ export class PostgresJobs implements JobStore {
   async update<T>(id: string, decide: (present: JobRecord | undefined) => Decision<T>): Promise<T> {
     for (let i = 0; i < ATTEMPTS_MAX; i++) {
       const [row] = await this.#query(
-        'select token::text, generation, attempts, done, result, lock, authority, permits from holdfast_guard.job where id = $1::text',
+        'select token, generation, attempts, done, result, lock, authority, permits from holdfast_guard.job where id = $1::text',
         [id],
       );
       const present = readRecord(row);
@@ -292,9 +289,7 @@ function toRow(id: string, record: JobRecord | undefined): readonly unknown[] {
   if (!record) return new Array(9).fill(null);
   const { token, attempts, done, result, lock, authority, permits, generation } = record;
   const texts = [result, lock, authority, permits && JSON.stringify(permits)];
-  return [id, formatToken(token), attempts, done, ...texts, generation].map(
-    (value) => value ?? null,
-  );
+  return [id, token, attempts, done, ...texts, generation].map((value) => value ?? null);
 }
 
 function readRecord(stored: unknown): JobRecord | undefined {

@@ -48,7 +48,7 @@ it('numbers in a command are sent as exact decimal text', async () => {
   const { send, sent } = prepared(CORRECT);
   const guard = await RedisGuard.open(send);
   const commands = [['HSET', '{r}', 7, 2n ** 53n + 1n]] as never;
-  await guard.run({ lock: 'r', token: 5n }, { resource: 'r', keys: ['{r}'], commands });
+  await guard.run({ lock: 'r', token: 5 }, { resource: 'r', keys: ['{r}'], commands });
   expect(sent.at(-1)!.slice(-5)).toEqual(['4', 'HSET', '{r}', '7', '9007199254740993']);
 });
 

@@ -8,7 +8,7 @@ import { systemClock } from '../base/node/system.ts';
 import { RedisGuard } from './redis.ts';
 import { generateSealKey, sealKeySet, sealToken } from './seals/seal.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (Debian)', () => {
   let server: Redis;
@@ -34,34 +34,40 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('refuses an older token, names the holder of the mark, and changes nothing', async () => {
-    await guard.run({ lock: 'r', token: 34n, holder: 'worker-2' }, set('new'));
-    await expect(guard.run(held(33n), set('stale'))).rejects.toThrow(
+    await guard.run({ lock: 'r', token: 34, holder: 'worker-2' }, set('new'));
+    await expect(guard.run(held(33), set('stale'))).rejects.toThrow(
       /^stale: token 33 < mark 34 \(raised by worker-2 at 20/,
     );
     expect(await client.get('{r}')).toBe('new');
-    expect(await guard.mark('r')).toBe(34n);
-    expect(await guard.mark('other')).toBe(0n);
+    expect(await guard.mark('r')).toBe(34);
+    expect(await guard.mark('other')).toBe(0);
   });
 
   it('refuses a mistyped rule, which would admit a token again', async () => {
     const ticket = set('sold', 'single_use' as never);
-    await expect(guard.run(held(5n), ticket)).rejects.toMatchObject({ code: 'invalid-argument' });
+    await expect(guard.run(held(5), ticket)).rejects.toMatchObject({ code: 'invalid-argument' });
     expect(await client.get('{r}')).toBeNull();
   });
 
-  it('compares tokens as numbers, exactly, also above 2^53', async () => {
-    await guard.run(held(9n), set('a'));
-    await guard.run(held(10n), set('b'));
-    await expect(guard.run(held(9n), set('c'))).rejects.toMatchObject({ code: 'stale' });
-    await guard.run(held(2n ** 53n + 1n), set('d'));
-    await expect(guard.run(held(2n ** 53n), set('e'))).rejects.toMatchObject({ code: 'stale' });
-    await guard.run(held(2n ** 63n - 1n), set('f'));
-    expect(await guard.mark('r')).toBe(2n ** 63n - 1n);
+  it('compares tokens as numbers, exactly, up to the highest', async () => {
+    await guard.run(held(9), set('a'));
+    await guard.run(held(10), set('b'));
+    await expect(guard.run(held(9), set('c'))).rejects.toMatchObject({ code: 'stale' });
+    await guard.run(held(Number.MAX_SAFE_INTEGER - 1), set('d'));
+    await expect(guard.run(held(Number.MAX_SAFE_INTEGER - 2), set('e'))).rejects.toMatchObject({
+      code: 'stale',
+      details: { mark: Number.MAX_SAFE_INTEGER - 1 },
+    });
+    await guard.run(held(Number.MAX_SAFE_INTEGER), set('f'));
+    await expect(guard.run(held(2 ** 53), set('g'))).rejects.toMatchObject({
+      code: 'token-invalid',
+    });
+    expect(await guard.mark('r')).toBe(Number.MAX_SAFE_INTEGER);
   });
 
   it('runs the commands as they were at the call', async () => {
     const [commands, keys] = [[['SET', '{r}', 'paid']], ['{r}']];
-    const run = guard.run(held(7n), { resource: 'r', commands, keys });
+    const run = guard.run(held(7), { resource: 'r', commands, keys });
     commands[0]!.length = 0;
     commands.length = 0;
     keys.length = 0;
@@ -71,7 +77,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('does not take the answer within a MULTI of the same connection for success', async () => {
     await client.multi({ pipeline: false });
-    const [run] = await Promise.allSettled([guard.run(held(7n), set('queued'))]);
+    const [run] = await Promise.allSettled([guard.run(held(7), set('queued'))]);
     await client.call('DISCARD');
     expect(run).toMatchObject({ reason: { code: 'unavailable', outcome: 'unknown' } });
     expect(await client.get('{r}')).toBe(null);
@@ -79,7 +85,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('reports a command that Redis refuses as an error that a retry does not mend', async () => {
     const run = (...commands: string[][]) =>
-      guard.run(held(7n), { resource: 'r', keys: ['{r}'], commands });
+      guard.run(held(7), { resource: 'r', keys: ['{r}'], commands });
     await expect(run(['SET', '{r}', 'text'], ['INCR', '{r}'])).rejects.toMatchObject({
       code: 'invalid-argument',
       outcome: 'unknown',
@@ -95,16 +101,16 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await client.call('CONFIG', 'SET', 'maxmemory', '1');
     try {
       const refusal = { code: 'resource-exhausted', outcome: 'unknown' };
-      await expect(guard.run(held(7n), set('more'))).rejects.toMatchObject(refusal);
+      await expect(guard.run(held(7), set('more'))).rejects.toMatchObject(refusal);
     } finally {
       await client.call('CONFIG', 'SET', 'maxmemory', '0');
     }
-    expect(await guard.mark('r')).toBe(0n);
+    expect(await guard.mark('r')).toBe(0);
   });
 
   it('runs more commands than a function can have arguments', async () => {
     const commands = Array.from({ length: 50_000 }, () => ['INCR', '{r}']);
-    await guard.run(held(7n), { resource: 'r', keys: ['{r}'], commands });
+    await guard.run(held(7), { resource: 'r', keys: ['{r}'], commands });
     expect(await client.get('{r}')).toBe('50000');
   });
 
@@ -116,7 +122,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('refuses a word that is a list, whose items could run as a command', async () => {
     await client.set('{r}other', 'kept');
     for (const command of [['SET', '{r}', ['x', '2', 'DEL', '{r}other']], 'PING']) {
-      const run = guard.run(held(5n), {
+      const run = guard.run(held(5), {
         resource: 'r',
         keys: ['{r}'],
         commands: [command as never],
@@ -139,7 +145,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         keys: [`{${rule}}`],
         commands: [['INCR', `{${rule}}`]],
       };
-      const run = repeating.run({ lock: rule, token: 5n }, effect);
+      const run = repeating.run({ lock: rule, token: 5 }, effect);
       await expect(run).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
       expect(await client.get(`{${rule}}`)).toBe('1');
     }
@@ -153,7 +159,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       if (words.includes('INCR')) await send();
       return await send();
     });
-    const runs = Array.from({ length: 100 }, () => repeating.run(held(5n), count));
+    const runs = Array.from({ length: 100 }, () => repeating.run(held(5), count));
     for (const ended of await Promise.allSettled(runs)) {
       expect(ended).toMatchObject({ status: 'rejected', reason: { outcome: 'unknown' } });
     }
@@ -165,11 +171,11 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) {
         await send();
-        await Promise.all(Array.from({ length: 100 }, () => guard.run(held(5n), count)));
+        await Promise.all(Array.from({ length: 100 }, () => guard.run(held(5), count)));
       }
       return await send();
     });
-    await expect(repeating.run(held(5n), count)).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(repeating.run(held(5), count)).rejects.toMatchObject({ outcome: 'unknown' });
     expect(await client.get('{r}')).toBe('101');
   });
 
@@ -186,7 +192,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses a copy that arrives after any number of later runs', async () => {
     const { recorded, copies } = await openRecorded();
-    for (let i = 0; i < 100; i++) await recorded.run(held(5n), set(String(i)));
+    for (let i = 0; i < 100; i++) await recorded.run(held(5), set(String(i)));
     for (const arrive of copies) expect(await arrive()).toEqual([3]);
     expect(await client.get('{r}')).toBe('99');
     expect(await client.hvals('holdfast:mark:{r}')).toContainEqual(
@@ -196,9 +202,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses a run that its caller has given up and that arrives after a later one', async () => {
     const { recorded, copies } = await openRecorded(1);
-    const lost = recorded.run(held(5n), set('lost'));
+    const lost = recorded.run(held(5), set('lost'));
     await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
-    await recorded.run(held(5n), set('later'));
+    await recorded.run(held(5), set('later'));
     expect(await copies[0]!()).toEqual([3]);
     expect(await client.get('{r}')).toBe('later');
   });
@@ -212,8 +218,8 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       if (words.includes('first')) await delayed;
       return await client.call(String(command), ...words);
     });
-    const first = slow.run(held(5n), set('first'));
-    const later = Array.from({ length: 31 }, () => slow.run(held(5n), set('later')));
+    const first = slow.run(held(5), set('first'));
+    const later = Array.from({ length: 31 }, () => slow.run(held(5), set('later')));
     await Promise.all(later);
     release();
     expect(await first).toEqual(['OK']);
@@ -223,7 +229,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     const mark = 'holdfast:mark:{r}';
     const runWithClock = async (aheadMs: number): Promise<void> => {
       const clock = { ...systemClock, wall: () => Date.now() + aheadMs };
-      await (await RedisGuard.open(client, { clock })).run(held(5n), count);
+      await (await RedisGuard.open(client, { clock })).run(held(5), count);
     };
     const runLists = async (): Promise<string[]> =>
       (await client.hkeys(mark)).filter((key) => key.startsWith('runs:'));
@@ -249,7 +255,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await client.hset(mark, Object.fromEntries(old));
     let left = await client.hlen(mark);
     for (let i = 0; i < 3; i++) {
-      await (await RedisGuard.open(client)).run(held(5n), count);
+      await (await RedisGuard.open(client)).run(held(5), count);
       const now = await client.hlen(mark);
       expect(now).toBeLessThan(left);
       expect(now).toBeGreaterThan(left - 200);
@@ -268,26 +274,26 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses another authority for every resource if one lock protects everything', async () => {
     const one = await RedisGuard.open(client, { lock: 'shop' });
-    const write = (resource: string, token: bigint, authorityName: string): Promise<unknown> =>
+    const write = (resource: string, token: number, authorityName: string): Promise<unknown> =>
       one.run(
         { lock: 'shop', token, authorityName },
         { resource, keys: [resource], commands: [['SET', resource, authorityName]] },
       );
-    await write('a', 5n, 'first');
-    await expect(write('b', 9n, 'second')).rejects.toMatchObject({ code: 'wrong-lock' });
-    await write('a', 6n, 'first');
-    await write('b', 6n, 'first');
+    await write('a', 5, 'first');
+    await expect(write('b', 9, 'second')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await write('a', 6, 'first');
+    await write('b', 6, 'first');
   });
 
   it('refuses another authority for every permit of a semaphore', async () => {
     const permits = await RedisGuard.open(client, { kind: 'semaphore' });
     const show = (slot: number, authorityName: string): Promise<unknown> =>
-      permits.run({ kind: 'semaphore', slot, authorityName, ...held(5n) }, set(authorityName));
+      permits.run({ kind: 'semaphore', slot, authorityName, ...held(5) }, set(authorityName));
     await show(0, 'first');
     await expect(show(1, 'second')).rejects.toMatchObject({ code: 'wrong-lock' });
     await show(1, 'first');
-    expect(await permits.mark('r', 1)).toBe(5n);
-    expect(await permits.mark('r', 2)).toBe(0n);
+    expect(await permits.mark('r', 1)).toBe(5);
+    expect(await permits.mark('r', 2)).toBe(0);
     await expect(permits.mark('r')).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
@@ -298,15 +304,15 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       keys: [resource],
       commands: [['SET', resource, 'x']],
     });
-    await one.run({ lock: 'shop', token: 9n }, write('a'));
-    const stale = one.run({ lock: 'shop', token: 5n }, write('b'));
-    await expect(stale).rejects.toMatchObject({ code: 'stale', details: { mark: 9n } });
+    await one.run({ lock: 'shop', token: 9 }, write('a'));
+    const stale = one.run({ lock: 'shop', token: 5 }, write('b'));
+    await expect(stale).rejects.toMatchObject({ code: 'stale', details: { mark: 9 } });
     expect(await client.get('b')).toBeNull();
   });
 
   it('removes an expiry from all marks with the next run, also under the same token', async () => {
     const permits = await RedisGuard.open(client, { kind: 'semaphore', lock: 'pool' });
-    const grant = { kind: 'semaphore', slot: 0, lock: 'pool', token: 5n } as const;
+    const grant = { kind: 'semaphore', slot: 0, lock: 'pool', token: 5 } as const;
     await permits.run(grant, set('first'));
     const marks = await client.keys('holdfast:mark:*');
     expect(marks).toHaveLength(3);
@@ -318,10 +324,10 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('refuses an older holder of a lock, also if only one of two guards names the lock', async () => {
     const named = await RedisGuard.open(client, { lock: 'r' });
     const write = { ...set('named'), resource: 'pages' };
-    await named.run(held(6n), write);
-    await expect(guard.run(held(5n), set('x'))).rejects.toMatchObject({ details: { mark: 6n } });
-    await guard.run(held(8n), set('default'));
-    await expect(named.run(held(7n), write)).rejects.toMatchObject({ details: { mark: 8n } });
+    await named.run(held(6), write);
+    await expect(guard.run(held(5), set('x'))).rejects.toMatchObject({ details: { mark: 6 } });
+    await guard.run(held(8), set('default'));
+    await expect(named.run(held(7), write)).rejects.toMatchObject({ details: { mark: 8 } });
     expect(await client.get('{r}')).toBe('default');
   });
 
@@ -337,7 +343,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         },
         { kind },
       );
-      await recorded.run({ ...held(5n), ...(kind === 'semaphore' && { kind, slot: 3 }) }, set('x'));
+      await recorded.run({ ...held(5), ...(kind === 'semaphore' && { kind, slot: 3 }) }, set('x'));
       await client.flushall();
     }
     expect([...slots]).toEqual(['r']);
@@ -345,35 +351,35 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('admits a single-use token once, also when 50 clients race', async () => {
     const runs = Array.from({ length: 50 }, (_, i) =>
-      guard.run(held(7n), set(String(i), 'single-use')),
+      guard.run(held(7), set(String(i), 'single-use')),
     );
     const settled = await Promise.allSettled(runs);
     expect(settled.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
   });
 
   it('refuses earlier holders of a grant that another process has resumed', async () => {
-    const resumed = { ...held(5n), generation: 2 };
-    await guard.run(held(5n), set('first'));
+    const resumed = { ...held(5), generation: 2 };
+    await guard.run(held(5), set('first'));
     await guard.run(resumed, set('second', 'single-use'));
     await guard.run(resumed, set('again'));
     await expect(guard.run(resumed, set('x', 'single-use'))).rejects.toThrow('only once');
-    for (const earlier of [held(5n), { ...resumed, generation: 1 }]) {
+    for (const earlier of [held(5), { ...resumed, generation: 1 }]) {
       await expect(guard.run(earlier, set('x'))).rejects.toThrow('has resumed this grant');
     }
-    await guard.run(held(6n), set('next'));
+    await guard.run(held(6), set('next'));
   });
 
   it('refuses another lock, and another authority', async () => {
-    await expect(guard.run({ lock: 'x', token: 9n }, set('x'))).rejects.toThrow('lock "r"');
-    await guard.run({ ...held(6n), authorityName: 'a' }, set('a'));
-    const other = guard.run({ ...held(7n), authorityName: 'b' }, set('b'));
+    await expect(guard.run({ lock: 'x', token: 9 }, set('x'))).rejects.toThrow('lock "r"');
+    await guard.run({ ...held(6), authorityName: 'a' }, set('a'));
+    const other = guard.run({ ...held(7), authorityName: 'b' }, set('b'));
     await expect(other).rejects.toMatchObject({ code: 'wrong-lock' });
     expect(await client.get('{r}')).toBe('a');
   });
 
   it('runs all commands, also binary ones, and returns their answers', async () => {
     const bytes = Buffer.from([0, 255, 10, 13]);
-    const answers = await guard.run(held(1n), {
+    const answers = await guard.run(held(1), {
       resource: 'r',
       keys: ['{r}', '{r}:n'],
       commands: [
@@ -389,21 +395,21 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('reports the outcome as unknown when a command fails, and keeps the raised mark', async () => {
     await client.set('{r}', 'text');
     const failing = { resource: 'r', keys: ['{r}'], commands: [['INCR', '{r}']] };
-    await expect(guard.run(held(5n), failing)).rejects.toMatchObject({ outcome: 'unknown' });
-    await expect(guard.run(held(4n), set('stale'))).rejects.toMatchObject({ code: 'stale' });
+    await expect(guard.run(held(5), failing)).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(guard.run(held(4), set('stale'))).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('works after the script cache was flushed', async () => {
-    await guard.run(held(1n), set('a'));
+    await guard.run(held(1), set('a'));
     await client.script('FLUSH');
-    await guard.run(held(2n), set('b'));
+    await guard.run(held(2), set('b'));
     expect(await client.get('{r}')).toBe('b');
   });
 
   it('keeps the mark without an expiry even when one was set on it', async () => {
-    await guard.run(held(1n), set('a'));
+    await guard.run(held(1), set('a'));
     await client.expire('holdfast:mark:{r}', 100);
-    await guard.run(held(2n), set('b'));
+    await guard.run(held(2), set('b'));
     expect(await client.ttl('holdfast:mark:{r}')).toBe(-1);
   });
 
@@ -422,11 +428,11 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await node.connect();
     try {
       const other = await RedisGuard.open(node);
-      await other.run(held(5n), set('node'));
-      await expect(guard.run(held(4n), set('x'))).rejects.toMatchObject({ code: 'stale' });
+      await other.run(held(5), set('node'));
+      await expect(guard.run(held(4), set('x'))).rejects.toMatchObject({ code: 'stale' });
       const bare = await RedisGuard.open(([name, ...words]) => client.call(String(name), ...words));
-      await bare.run(held(6n), set('bare'));
-      await expect(other.run(held(5n), set('x'))).rejects.toMatchObject({ details: { mark: 6n } });
+      await bare.run(held(6), set('bare'));
+      await expect(other.run(held(5), set('x'))).rejects.toMatchObject({ details: { mark: 6 } });
     } finally {
       node.destroy();
     }
@@ -459,7 +465,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses a command that the script cannot run, before it runs any', async () => {
     const push = (values: number): Promise<unknown> =>
-      guard.run(held(1n), {
+      guard.run(held(1), {
         resource: 'r',
         keys: ['{r}', '{r}:list'],
         commands: [
@@ -472,16 +478,16 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await push(7_898)).toEqual([1, 7_898]);
   });
 
-  it('refuses an invented token of 2^62 if seals are required, and still admits real ones', async () => {
+  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const strict = await RedisGuard.open(client, {
       seal: { keys: lateKeys(keys).keys, required: true },
     });
-    await expect(strict.run(held(2n ** 62n), set('x'))).rejects.toMatchObject({
+    await expect(strict.run(held(2 ** 52), set('x'))).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await strict.run(sealToken(keys, { ...claims, token: 3n }), set('sealed'));
+    await strict.run(sealToken(keys, { ...claims, token: 3 }), set('sealed'));
     expect(await client.get('{r}')).toBe('sealed');
   });
 });

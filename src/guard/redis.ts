@@ -2,8 +2,8 @@
  * Guards keys in Redis. One script compares the token, raises the mark and runs the commands. Redis runs no other
  * command during a script.
  *
- * Numbers in Lua are doubles, so the script compares tokens as decimal strings: first by length, then as text. It raises
- * the mark before it runs the commands, so the mark is never behind them.
+ * It raises the mark before it runs the commands, so the mark is never behind them. Lua compares all tokens exactly, but
+ * formats numbers with only 14 digits, so the script stores and returns the text that it was given.
  */
 
 import { createHash } from 'node:crypto';
@@ -11,7 +11,7 @@ import { toHex } from '../base/bytes.ts';
 import { systemRandom } from '../base/node/system.ts';
 import { errorMessage, HoldfastError, invalidArgument, type Outcome } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
-import { formatToken, parseToken, type Token } from '../model/token.ts';
+import { parseToken, TOKEN_MAX, type Token } from '../model/token.ts';
 import { checkRule, type TokenRule } from './fence.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from './grants/guard-options.ts';
@@ -40,10 +40,6 @@ const IDLE_MS_MAX = 3_600_000;
  * run was already carried out, and 4 with the number and the error of a command that has failed.
  */
 const SCRIPT = `
-local function less(a, b)
-  if #a ~= #b then return #a < #b end
-  return a < b
-end
 local token, rule, generation, authority, lock = ARGV[1], ARGV[2], tonumber(ARGV[5]), ARGV[6], ARGV[7]
 local stored = redis.call('HMGET', KEYS[1], 't', 'h', 'a', 'g', ARGV[10])
 local run, lowest, done = ARGV[8], tonumber(ARGV[9]), ''
@@ -62,7 +58,7 @@ if declared and lock ~= '' and declared ~= lock or owner and authority ~= '' and
   return {2, owner or '', declared or ''}
 end
 local function isOlder(markToken, markGeneration)
-  return markToken and (less(token, markToken) or token == markToken and generation < markGeneration)
+  return markToken and (tonumber(token) < tonumber(markToken) or token == markToken and generation < markGeneration)
 end
 local newest = tonumber(whole[5] or 0)
 if isOlder(whole[1], newest) then return {0, whole[1], whole[2] or '', whole[3] or '', newest} end
@@ -201,7 +197,7 @@ export class RedisGuard {
       permitOf = grant.resource,
     } = grant;
     const words = (run: number, lowestOpen: number): RedisWord[] => [
-      ...[formatToken(grant.token), rule, holder, String(this.#verifier.clock.wall())],
+      ...[String(grant.token), rule, holder, String(this.#verifier.clock.wall())],
       ...[String(generation), authority, lock, String(run), String(lowestOpen), this.#runsField],
       ...commands.flatMap((command) => [String(command.length), ...command]),
     ];
@@ -234,7 +230,7 @@ export class RedisGuard {
   }
 
   /**
-   * The newest token that was admitted, 0n before the first. Each permit of a semaphore has its own mark: `slot` is the number
+   * The newest token that was admitted, 0 before the first. Each permit of a semaphore has its own mark: `slot` is the number
    * of the permit.
    */
   async mark(resource: string, slot?: number): Promise<Token> {
@@ -242,7 +238,7 @@ export class RedisGuard {
     const mark = await this.#send(['HGET', this.#markKey(name), 't']).catch((cause) => {
       throw effectError(cause, 'rejected');
     });
-    return mark === null ? 0n : parseToken(String(mark));
+    return mark === null ? 0 : parseToken(String(mark));
   }
 
   /**
@@ -372,7 +368,7 @@ async function probeEviction(send: Send): Promise<void> {
 
 async function probeScript(send: Send, markKey: (resource: string) => string): Promise<void> {
   const key = markKey(`holdfast-probe-${toHex(systemRandom.bytes(8))}`);
-  const attempt = async (token: bigint, rule: TokenRule): Promise<boolean> =>
+  const attempt = async (token: Token, rule: TokenRule): Promise<boolean> =>
     Number(
       (
         await evaluate(
@@ -383,12 +379,11 @@ async function probeScript(send: Send, markKey: (resource: string) => string): P
       )[0],
     ) === 1;
   try {
-    const above = 2n ** 53n + 1n;
-    if (!(await attempt(above, 'reusable'))) throw unsuitable('it refused the first token');
-    if (await attempt(above - 1n, 'reusable')) throw unsuitable('it admitted an older token');
-    if (await attempt(above, 'single-use')) throw unsuitable('it admitted a token twice');
-    if (await attempt(9n, 'reusable')) throw unsuitable('it compares tokens as text');
-    if (!(await attempt(above, 'reusable'))) throw unsuitable('it forgot the mark');
+    if (!(await attempt(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');
+    if (await attempt(TOKEN_MAX - 1, 'reusable')) throw unsuitable('it admitted an older token');
+    if (await attempt(TOKEN_MAX, 'single-use')) throw unsuitable('it admitted a token twice');
+    if (await attempt(99, 'reusable')) throw unsuitable('it compares tokens as text');
+    if (!(await attempt(TOKEN_MAX, 'reusable'))) throw unsuitable('it forgot the mark');
   } finally {
     // Ignores an error of `DEL`, as on a replica, because it would hide the error of the probe.
     await send(['DEL', key]).catch(() => {});

@@ -124,7 +124,7 @@ describe('the stream guard', () => {
     const late = await connect('holdfast 6\n');
     await once(late.socket, 'close');
     expect([client.heard(), late.heard()]).toEqual(['ok 5\n\nunplugged\n', 'unplugged\n']);
-    expect((await marks.mark('printer')).token).toBe(5n);
+    expect((await marks.mark('printer')).token).toBe(5);
   });
 
   it('begins no write after it was closed', async () => {
@@ -203,8 +203,8 @@ describe('the stream guard', () => {
     const { connect } = await start(device, {}, marks);
     await expect.poll((await connect('holdfast 5\none\n')).heard).toBe('ok 5\n');
     const waiting = await connect('holdfast 6\n');
-    await expect.poll(async () => (await marks.mark('printer')).token).toBe(6n);
-    await marks.raise({ resource: 'printer', token: 7n, holder: 'h', fresh: false }, 'reusable', 0);
+    await expect.poll(async () => (await marks.mark('printer')).token).toBe(6);
+    await marks.raise({ resource: 'printer', token: 7, holder: 'h', fresh: false }, 'reusable', 0);
     device.slowDown();
     await expect.poll(waiting.heard, { timeout: 10_000 }).toMatch(/^stale: token 6 < mark 7/);
   });

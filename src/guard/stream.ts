@@ -22,7 +22,7 @@ import { waitUntil } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
-import { formatToken, type Token } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 import { GrantVerifier } from './grants/grant-verifier.ts';
 import {
   checkGuardOptions,
@@ -266,7 +266,7 @@ export class StreamGuard {
     };
     this.#client = client;
     ignoreFailedWrites(socket);
-    socket.write(`ok ${formatToken(grant.token)}\n`);
+    socket.write(`ok ${grant.token}\n`);
     const forward = (chunk: Uint8Array): void => {
       client.hasLostBytes ||= client.isStopped;
       if (client.isStopped) return;

@@ -9,8 +9,8 @@ describe('an error', () => {
 
   test('keeps its details and its cause apart', () => {
     const cause = new Error('below');
-    const error = new HoldfastError('stale', 'x', { token: 33n, mark: 34n, cause });
-    expect(error.details).toEqual({ token: 33n, mark: 34n });
+    const error = new HoldfastError('stale', 'x', { token: 33, mark: 34, cause });
+    expect(error.details).toEqual({ token: 33, mark: 34 });
     expect(error.cause).toBe(cause);
     expect('cause' in new HoldfastError('stale', 'x')).toBe(false);
   });
@@ -38,10 +38,10 @@ describe('an error', () => {
   });
 
   test('with a token can be serialized', () => {
-    const error = new HoldfastError('stale', 'x', { token: 33n, mark: 2n ** 60n });
+    const error = new HoldfastError('stale', 'x', { token: 33, mark: 34 });
     expect(JSON.parse(JSON.stringify(error))).toMatchObject({
-      token: '33',
-      mark: String(2n ** 60n),
+      token: 33,
+      mark: 34,
     });
   });
 

@@ -43,7 +43,7 @@ export const ERROR_CODES = {
   'filesystem-unsuitable': 'This file system lacks a guarantee that the store needs.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
   'era-regressed':
-    'Either the authority was restored from older data (raise its era), or a different authority answers at its address.',
+    'Either the authority was restored from older data (run `holdfast advance`), or a different authority answers at its address.',
   'not-acquired':
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
   'session-lost': 'The session ended; what it held is gone.',
@@ -73,8 +73,8 @@ export interface ErrorDetails {
   /** With `watch-overrun`: a watch from this revision misses no event. */
   readonly resumeRevision?: number;
   /** With `stale`: the refused token and the mark that refused it. */
-  readonly token?: bigint;
-  readonly mark?: bigint;
+  readonly token?: number;
+  readonly mark?: number;
   /** With `unavailable` from a purge: the URLs of all caches that have not confirmed it. */
   readonly caches?: readonly string[];
   /** Why a grant or session ended. */
@@ -136,15 +136,11 @@ export class HoldfastError extends Error {
     this.details = details;
   }
 
-  /** For logs. Without this, `JSON.stringify` would drop the message, and throw on a token (a `bigint`). */
+  /** For logs. Without this, `JSON.stringify` would drop the message. */
   toJSON(): Record<string, unknown> {
     const { name, code, outcome, message, cause } = this;
-    const details = Object.entries(this.details).map(([key, value]) => [
-      key,
-      typeof value === 'bigint' ? String(value) : value,
-    ]);
     const why = cause instanceof Error && !isHoldfastError(cause) ? cause.message : cause;
-    return { name, code, outcome, message, ...Object.fromEntries(details), cause: why };
+    return { name, code, outcome, message, ...this.details, cause: why };
   }
 
   /** Also recognizes errors from another copy of the package, unlike `instanceof`. */

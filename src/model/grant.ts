@@ -21,7 +21,7 @@ export interface GrantRecord {
   readonly mode?: 'read' | 'write' | undefined;
   readonly slot?: number;
   readonly name: string;
-  readonly token: string;
+  readonly token: Token;
   readonly authorityName: string | undefined;
   readonly holder: string;
   readonly held: boolean;
@@ -37,7 +37,7 @@ export type LockKind = 'lock' | 'read-write-lock' | 'semaphore';
 export interface GrantData {
   /** The name of the lock, including the client's namespace. A multi-lock has several names. */
   readonly lock: string | readonly string[];
-  readonly token: Token | string | number;
+  readonly token: Token | string;
   /** The recipe. @default 'lock' */
   readonly kind?: string | undefined;
   /** Needed for read-write locks. A `read` grant is shared with other readers. */

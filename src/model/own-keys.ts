@@ -2,8 +2,8 @@
 import { type Bytes, utf8 } from '../base/bytes.ts';
 
 /**
- * The era of a store that has none of its own, such as etcd. It belongs to the history of that store and is
- * never copied to another one.
+ * The era and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
+ * history of that cluster and are never copied to another store.
  */
 export const ERA_KEY: Bytes = utf8('.holdfast/era');
 

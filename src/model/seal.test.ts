@@ -16,7 +16,7 @@ const verify = (keyId: string, signed: Bytes, signature: Bytes): boolean | undef
 
 const names = fc.string({ unit: 'binary', maxLength: 40 }).map((name) => text(utf8(name)));
 const claimsOf: fc.Arbitrary<SealClaims> = fc.record({
-  token: fc.bigInt({ min: 1n, max: TOKEN_MAX }),
+  token: fc.integer({ min: 1, max: TOKEN_MAX }),
   tenant: names,
   resource: names.filter((name) => name !== ''),
   holder: names,
@@ -36,7 +36,7 @@ function fault(run: () => unknown): string | undefined {
 
 const at = (wallMs: number) => ({ wallMs, verify });
 const claims: SealClaims = {
-  token: 34n,
+  token: 34,
   tenant: '',
   resource: 'orders/42',
   holder: 'lease 7a3f',
@@ -104,13 +104,13 @@ describe('the form of a seal', () => {
   });
 
   it('takes no claims of another kind, even under a signature that holds', () => {
-    const body = { t: '34', n: '', r: 'orders/42', h: 'h', e: 10_000 };
+    const body = { t: 34, n: '', r: 'orders/42', h: 'h', e: 10_000 };
     expect(fault(() => readSeal(signedBody(JSON.stringify(body)), own, at(0)))).toBeUndefined();
     for (const odd of [
-      { ...body, t: 34 },
-      { ...body, t: '034' },
-      { ...body, t: '-1' },
-      { ...body, t: String(2n ** 63n) },
+      { ...body, t: '34' },
+      { ...body, t: 3.4 },
+      { ...body, t: -1 },
+      { ...body, t: 2 ** 53 },
       { ...body, n: null },
       { ...body, r: ['orders/42'] },
       { ...body, e: '10000' },
@@ -141,7 +141,7 @@ describe('the form of a seal', () => {
     expect(read({ resource: 'orders/4' })).toBe('other-resource');
     expect(read({ tenant: '' })).toBeUndefined();
     expect(read({ tenant: 'shop' })).toBe('other-tenant');
-    expect(read({ token: 35n })).toBe('other-token');
+    expect(read({ token: 35 })).toBe('other-token');
   });
 
   it('is valid until its expiry, within the allowed clock difference', () => {
@@ -172,7 +172,7 @@ describe('the form of a seal', () => {
     ]) {
       expect(() => writeSeal({ ...claims, ...odd }, 'k1', sign)).toThrow(HoldfastError);
     }
-    expect(() => writeSeal({ ...claims, token: 0n }, 'k1', sign)).toThrow('not a token');
+    expect(() => writeSeal({ ...claims, token: 0 }, 'k1', sign)).toThrow('not a token');
   });
 });
 

@@ -1,6 +1,6 @@
 /**
  * Sealed tokens are signed by their authority, so that a guard can reject an invented token. Without a seal,
- * a client could present 2^62 once and lock out all real holders for ever.
+ * a client could present 2^53-1 once and lock out all real holders for ever.
  *
  *   hf1.KEY-ID.CLAIMS.SIGNATURE
  *
@@ -10,7 +10,7 @@
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument, type SealFault } from './errors.ts';
-import { formatToken, parseToken, type Token } from './token.ts';
+import { parseToken, type Token } from './token.ts';
 import type { LeaseId } from './transaction.ts';
 
 const VERSION = 'hf1';
@@ -122,7 +122,7 @@ export function writeSeal(
 ): string {
   checkClaims(claims);
   const body = JSON.stringify({
-    t: formatToken(parseToken(claims.token)),
+    t: parseToken(claims.token),
     n: claims.tenant,
     r: claims.resource,
     h: claims.holder,
@@ -190,7 +190,7 @@ function readClaims(body: Bytes): SealClaims {
   try {
     const { t, n, r, h, a, e } = JSON.parse(text(body)) as Record<string, unknown>;
     if (typeof n === 'string' && typeof r === 'string' && typeof h === 'string') {
-      if (typeof t === 'string' && Number.isSafeInteger(e)) {
+      if (typeof t === 'number' && Number.isSafeInteger(e)) {
         const token = parseToken(t);
         const authority = typeof a === 'string' ? a : undefined;
         return { token, tenant: n, resource: r, holder: h, authority, expiresAtMs: e as number };

@@ -14,6 +14,7 @@ import type {
   Engine,
   EngineMetrics,
   Operator,
+  RaiseOptions,
   SynchronousEngine,
   WatchOptions,
 } from '../engine/contract.ts';
@@ -185,7 +186,7 @@ export class MultiProcessEngine implements Engine {
     return this.#call('if-rejected', call.signal, (engine) => engine.compact(revision, call));
   }
 
-  raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
+  raiseEra(era: number, call: RaiseOptions = {}): Promise<Header> {
     return this.#call('always', call.signal, (engine) => engine.raiseEra(era, call));
   }
 

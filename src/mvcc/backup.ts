@@ -22,7 +22,7 @@ import {
 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { REVISIONS_PER_DAY, revisionByClock } from '../model/new-history.ts';
+import { RESTORE_GAP, REVISIONS_PER_DAY, revisionByClock } from '../model/new-history.ts';
 import { PRIVATE_KEYS } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';
 import { LOG_END, LOG_START, liveKey, type State } from './layout.ts';
@@ -45,9 +45,6 @@ const RECORD_BYTES_MAX = 2 ** 31;
 const FIRST_KEY = Uint8Array.of(0x61);
 const END_KEY = Uint8Array.of(0x7b);
 const OMITTED = PRIVATE_KEYS.map(liveKey);
-
-/** A restore adds at least this much to the revision if the stored revision is ahead of the clock. */
-const RESTORE_GAP = 1_000_000_000;
 
 export interface BackupEntry {
   readonly key: Bytes;
@@ -128,7 +125,7 @@ export async function* readBackup(
 export function restoredState(state: State, era: number, wallMs: number): State {
   const byClock = revisionByClock(wallMs);
   // The stored revision may come from a clock that was ahead. Adding the time of day then still orders two restores
-  // within one era.
+  // on one day.
   const lateRevision = state.revision + RESTORE_GAP + (Math.max(byClock, 0) % REVISIONS_PER_DAY);
   const revision = byClock > state.revision ? byClock : lateRevision;
   return { ...state, revision, compactRevision: revision, era };

@@ -17,9 +17,8 @@ import type {
   LeaseKeysRequest,
   LeaseRenewal,
 } from '../model/lease.ts';
-import { revisionByClock } from '../model/new-history.ts';
+import { checkRaise, revisionByClock } from '../model/new-history.ts';
 import type { AlarmName, EngineMetricsSnapshot, Status } from '../model/status.ts';
-import { ERA_MAX, isEra } from '../model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -35,7 +34,14 @@ import { backupTooSlow, dump } from './backup.ts';
 import { checkNumber, checkRange, checkTxn, type Limits } from './check.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';
-import { dataBytes, decodeState, headerOf, IDENTITY_KEY, STATE_KEY } from './layout.ts';
+import {
+  dataBytes,
+  decodeState,
+  encodeState,
+  headerOf,
+  IDENTITY_KEY,
+  STATE_KEY,
+} from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { PastTables } from './read/past.ts';
 import { compactedError, readRevision } from './read/read.ts';
@@ -63,6 +69,8 @@ export interface LocalEngineOptions extends Retention {
   /** The term that `status` reports. It rises when another process takes over the store. */
   readonly term: bigint;
   readonly version: string;
+  /** The revision of a new store, if it is above 1. */
+  readonly firstRevision?: Revision;
 }
 
 /** How long a compaction waits for watches that are behind. */
@@ -95,12 +103,17 @@ export class LocalEngine {
    * `revisionByClock`, because a store whose files were all overwritten in place with an older copy cannot detect that.
    */
   static async open(options: LocalEngineOptions): Promise<LocalEngine> {
-    const { store, random, clock } = options;
+    const { store, random, clock, firstRevision = 1 } = options;
     const isFresh = !store.committed.get(IDENTITY_KEY);
     if (isFresh) {
       const identity = random.bytes(8);
       identity[0] = identity[0]! & 0x7f;
-      await store.commit((table) => table.put(IDENTITY_KEY, identity));
+      await store.commit((table) => {
+        table.put(IDENTITY_KEY, identity);
+        const state = decodeState(table.get(STATE_KEY));
+        if (firstRevision > state.revision)
+          table.put(STATE_KEY, encodeState({ ...state, revision: firstRevision }));
+      });
     }
     const engine = new LocalEngine(options, isFresh ? 0 : revisionByClock(clock.wall()));
     await engine.#leaseManager.load(store.committed);
@@ -278,13 +291,15 @@ export class LocalEngine {
     return this.#header();
   }
 
-  async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
+  async raiseEra(
+    era: number,
+    call: CallOptions & { readonly above?: Revision | undefined } = {},
+  ): Promise<Header> {
     this.#ensureWritable(call.signal);
-    if (!isEra(era)) {
-      throw new HoldfastError('invalid-argument', `era ${era} is not in 0..${ERA_MAX}`);
-    }
+    checkRaise(era, call.above);
     await this.#committer.submit((writer) => {
       if (era > writer.era) writer.updateState({ era });
+      writer.skipTo(call.above ?? 0);
     }, call);
     return this.#header();
   }

@@ -7,7 +7,7 @@
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { formatGrant, parseGrant, validateGrant } from '../model/grant.ts';
-import { formatToken, type Token } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 
 export interface ShareInit {
   /** The name of the stock with the namespace, a slash, and the id of the share. */
@@ -116,7 +116,7 @@ export class Share {
 
   toJSON(): object {
     const { lock, token, authorityName, holder, size, held } = this;
-    return { lock, token: formatToken(token), authorityName, holder, size, held };
+    return { lock, token, authorityName, holder, size, held };
   }
 
   /** The text for guards in other processes, and for `Share.resume`. */

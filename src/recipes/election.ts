@@ -206,7 +206,7 @@ export class Election {
     const context = this.#context;
     const prefix = linePrefix(context.authority.namespace, this.name);
     const keys = new Map<string, KeyValue>();
-    let newest: Token = 0n;
+    let newest: Token = 0;
     let last: Leader | undefined | null = null;
     for await (const change of followWhileOpen(context, prefixRange(prefix), options)) {
       applyUpdate(keys, change);

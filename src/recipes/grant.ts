@@ -14,7 +14,7 @@ import { HoldfastError, invalidArgument, type LossReason, withOutcome } from '..
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
-import { formatToken, type Token } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 import type { Compare, Revision } from '../model/transaction.ts';
 import { reportStale, type StaleOptions, type StaleReport } from './authority/stale.ts';
 import { type Duration, parseDurationStrict } from './call/duration.ts';
@@ -317,8 +317,8 @@ export class Grant implements AsyncDisposable {
 
   /**
    * Call this with the guard's mark if a guard refuses a fresh grant. If the authority has lost a part of its history,
-   * as after a restore, and the mark is `trusted`, it raises its era. Acquire again afterwards. Errors: `era-regressed`
-   * if the era would have to be raised for a mark that a client may have invented.
+   * as after a restore, and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `era-regressed`
+   * if they would have to be raised for a mark that a client may have invented.
    */
   reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
     return reportStale(this.session.authority, mark, this.session.identity, options);
@@ -331,7 +331,7 @@ export class Grant implements AsyncDisposable {
       kind,
       mode,
       name,
-      token: formatToken(token),
+      token,
       authorityName,
       holder,
       held,

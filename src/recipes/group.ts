@@ -8,7 +8,7 @@ import { type Bytes, binaryString, toHex, utf8 } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 import { prefixRange } from '../model/range.ts';
-import { makeToken, type Token } from '../model/token.ts';
+import { type Token, tokenAt } from '../model/token.ts';
 import type { Compare, KeyValue, TxnResult } from '../model/transaction.ts';
 import { isTransient, parseRecord } from './authority/authority.ts';
 import { checkName, claimKey, reservedKey } from './authority/keys.ts';
@@ -22,9 +22,9 @@ import {
 } from './call/context.ts';
 import type { RangeUpdate } from './call/follow.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
-import { jsonable } from './call/jsonable.ts';
 import { rewrite } from './call/rewrite.ts';
 import { Grant } from './grant.ts';
+import { decodeClaim } from './line/claim.ts';
 import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 
@@ -91,7 +91,7 @@ export class Group {
       name: this.name,
       lockPrefixes: [],
       session,
-      token: makeToken(session.era, result.revision),
+      token: tokenAt(session, result.revision),
       key,
       createRevision: result.revision,
       deleteClaim: () => session.sendCleanup(end),
@@ -134,13 +134,13 @@ export class Group {
     const fields = parseRecord(kv.value);
     const textOf = (field: unknown): string | undefined =>
       typeof field === 'string' ? field : undefined;
-    return jsonable({
+    return {
       id: `${binaryString(kv.key.subarray(this.#prefix.length))}@${kv.createRevision}`,
       value: textOf(fields?.value) ?? '',
       holder: textOf(fields?.holder),
       host: textOf(fields?.host),
-      token: makeToken(Number(fields?.era ?? 0), kv.createRevision),
-    });
+      token: tokenAt(decodeClaim(kv.value), kv.createRevision),
+    };
   }
 }
 
@@ -165,8 +165,8 @@ function encodeMember(session: Session, value: string, leaving = false): Bytes {
   if (typeof value !== 'string') {
     throw invalidArgument(`the value of a member: expected text, got ${value}`);
   }
-  const { identity, era } = session;
-  return utf8(JSON.stringify({ ...identity, era, value, ...(leaving ? { leaving } : {}) }));
+  const { identity, tokenOffset } = session;
+  return utf8(JSON.stringify({ ...identity, tokenOffset, value, ...(leaving ? { leaving } : {}) }));
 }
 
 function isNotLeaving({ session, key }: Membership): Compare {

@@ -5,7 +5,7 @@
 import type { Clock } from '../base/clock.ts';
 import type { Span, Tracer } from '../base/tracer.ts';
 import { type ErrorCode, HoldfastError, type LossReason } from '../model/errors.ts';
-import { formatToken, type Token } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 import type { Grant } from './grant.ts';
 import type { Renewal } from './session/session.ts';
 
@@ -180,7 +180,7 @@ function recipeAttributes({ recipe, name }: RecipeEvent): Record<string, string>
 }
 
 function tokenAttributes(token: Token | undefined): Record<string, string> {
-  return token === undefined ? {} : { 'holdfast.token': formatToken(token) };
+  return token === undefined ? {} : { 'holdfast.token': String(token) };
 }
 
 function resultOf(grant: Grant | undefined): Pick<AcquireResult, 'result' | 'token'> {

@@ -9,7 +9,6 @@ import type { EmbeddedEngine } from '../engine/embedded.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
-import { tokenEra } from '../model/token.ts';
 import { eventually } from '../testing/waiting.ts';
 
 let engine: EmbeddedEngine;
@@ -59,7 +58,7 @@ it.each(['resume', 'renewDetached'] as const)(
     await engine.raiseEra(1);
     const hf = connect('b');
     await expect(hf[method](detached)).rejects.toMatchObject({ code: 'grant-lost' });
-    expect(await hf.lock('x').run(({ token }) => tokenEra(token), { wait: 0 })).toBe(1);
+    expect(await hf.lock('x').run(({ session }) => session.era, { wait: 0 })).toBe(1);
   },
 );
 

@@ -1,18 +1,17 @@
 /**
  * Permanent unique claims, such as user names or invoice numbers. The first claimant keeps the name until it releases
  * it. Claiming again with the same `by` returns the same token until the era rises. In a restored or copied store, the
- * revision may be below the marks of guards, so the token uses the new era to stay above them.
+ * revision may be below the marks of guards, so in a new era the claim is written again.
  */
-import { type Bytes, text, utf8 } from '../base/bytes.ts';
+import { type Bytes, utf8 } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { makeToken, type Token } from '../model/token.ts';
-import type { KeyValue, OperationResult } from '../model/transaction.ts';
-import { readWithEra } from './authority/authority.ts';
+import { type Token, tokenAt } from '../model/token.ts';
+import type { Header, KeyValue, OperationResult, RangeResult } from '../model/transaction.ts';
+import { parseRecord, readWithEra, retryUntilAnswered } from './authority/authority.ts';
 import { checkName, reservedKey } from './authority/keys.ts';
-import { applyOnce, applyOnceWithin } from './call/apply-once.ts';
+import { applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, readWithRetry, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
-import { jsonable } from './call/jsonable.ts';
 import type { ApplyRequest } from './session/apply.ts';
 
 export interface UniqueClaim {
@@ -41,40 +40,61 @@ export class Once {
 
   async #claim(by: string, interruption: Interruption): Promise<UniqueClaim> {
     const key = this.#key;
-    const request: ApplyRequest = {
-      compare: [{ key, target: 'create', result: '=', value: 0 }],
-      success: [{ type: 'put', key, value: utf8(by) }],
-      failure: [{ type: 'range', key }],
-      idempotent: true,
-    };
+    let {
+      header,
+      kvs: [present],
+    } = await this.#read(interruption);
     for (;;) {
+      if (present) {
+        const claim = toUniqueClaim(present, header);
+        if (claim.by !== by)
+          throw new HoldfastError('taken', `"${this.name}" belongs to ${claim.by}`);
+        if (Number(parseRecord(present.value)?.era) >= header.era) return claim;
+      }
+      const request: ApplyRequest = {
+        compare: [{ key, target: 'mod', result: '=', value: present?.modRevision ?? 0 }],
+        success: [{ type: 'put', key, value: utf8(JSON.stringify({ by, era: header.era })) }],
+        failure: [{ type: 'range', key }],
+        idempotent: true,
+      };
       const result = await applyOnceWithin(this.#context, request, interruption);
-      const { era } = result.header;
-      if (result.applied) return jsonable({ by, token: makeToken(era, result.revision) });
-      const present = keyIn(result.results);
-      // The owner has released the name meanwhile.
-      if (!present) continue;
-      const claim = toUniqueClaim(present, era);
-      if (claim.by === by) return claim;
-      throw new HoldfastError('taken', `"${this.name}" belongs to ${claim.by}`);
+      header = result.header;
+      if (result.applied) return { by, token: tokenAt(header, result.revision) };
+      present = keyIn(result.results);
     }
+  }
+
+  #read(interruption: Interruption): Promise<RangeResult> {
+    const { authority } = this.#context;
+    return retryUntilAnswered(
+      authority,
+      () => readWithEra(authority, { key: this.#key }),
+      interruption,
+    );
   }
 
   async owner(options?: WaitOptions): Promise<UniqueClaim | undefined> {
     const read = () => readWithEra(this.#context.authority, { key: this.#key });
     const { header, kvs } = await readWithRetry(this.#context, read, options);
-    return kvs[0] && toUniqueClaim(kvs[0], header.era);
+    return kvs[0] && toUniqueClaim(kvs[0], header);
   }
 
   /** Releases the name. Returns false if it does not belong to this claimant. */
-  async release(by: string, options?: WaitOptions): Promise<boolean> {
+  async release(by: string, options: WaitOptions = {}): Promise<boolean> {
     checkClaimant(by);
     const key = this.#key;
-    const request = {
-      compare: [{ key, target: 'value', result: '=', value: utf8(by) } as const],
-      success: [{ type: 'delete', key } as const],
-    };
-    return (await applyOnce(this.#context, request, options)).applied;
+    return await withWaitOptions(this.#context, options, async (interruption) => {
+      const {
+        header,
+        kvs: [present],
+      } = await this.#read(interruption);
+      if (!present || toUniqueClaim(present, header).by !== by) return false;
+      const request: ApplyRequest = {
+        compare: [{ key, target: 'create', result: '=', value: present.createRevision }],
+        success: [{ type: 'delete', key }],
+      };
+      return (await applyOnceWithin(this.#context, request, interruption)).applied;
+    });
   }
 }
 
@@ -88,6 +108,6 @@ function keyIn([read]: readonly OperationResult[]): KeyValue | undefined {
   return read?.type === 'range' ? read.kvs[0] : undefined;
 }
 
-function toUniqueClaim(kv: KeyValue, era: number): UniqueClaim {
-  return jsonable({ by: text(kv.value), token: makeToken(era, kv.createRevision) });
+function toUniqueClaim(kv: KeyValue, header: Header): UniqueClaim {
+  return { by: String(parseRecord(kv.value)?.by), token: tokenAt(header, kv.modRevision) };
 }

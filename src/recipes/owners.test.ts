@@ -152,14 +152,14 @@ it('a call that holds a permit may wait for another one behind other waiters', a
 describe('an election', () => {
   it('`lead` campaigns again after each loss, until the signal aborts', async () => {
     const hf = connect('a');
-    const terms: bigint[] = [];
+    const terms: number[] = [];
     const controller = new AbortController();
     const work = async ({
       token,
       signal,
       session,
     }: {
-      token: bigint;
+      token: number;
       signal: AbortSignal;
       session: { id: bigint };
     }) => {
@@ -312,7 +312,7 @@ describe('an election', () => {
     expect((await connect('b').lock('l').inspect()).holder?.token).toBe(lock.token);
     const next = await hf.lock('m').acquire();
     expect((await connect('b').lock('m').inspect()).holder?.token).toBe(next.token);
-    expect(next.token >> 48n).toBe(3n);
+    expect(next.session.era).toBe(3);
     const many = await connect('c').locks(['x', 'y']).acquire();
     expect((await connect('b').lock('y').inspect()).holder?.token).toBe(many.token);
   });

@@ -1,9 +1,8 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
 import { type Bytes, binaryString, utf8 } from '../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { tokenEra, tokenRevision } from '../model/token.ts';
 import type { KeyValue, TxnResult } from '../model/transaction.ts';
-import { parseRecord } from './authority/authority.ts';
+import { parseRecord, readWithEra, retryUntilAnswered } from './authority/authority.ts';
 import { readNameIfAllowed } from './authority/authority-name.ts';
 import { linePrefix, sharedLockPrefix } from './authority/keys.ts';
 import { applyOnceWithin } from './call/apply-once.ts';
@@ -11,6 +10,7 @@ import { type ClientContext, withSession, withWaitOptions } from './call/context
 import type { Duration } from './call/duration.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
+import { claimToken, decodeClaim } from './line/claim.ts';
 import {
   type DetachedGrant,
   endedError,
@@ -67,15 +67,19 @@ export async function releaseDetached(
   }
   const detached = parseDetached(text);
   const key = utf8(detached.key);
-  const compare = [
-    hasCreateRevision(key, tokenRevision(BigInt(detached.token))),
-    { key, target: 'version', result: '=', value: detached.generation } as const,
-  ];
   const { applied } = await withWaitOptions(context, options, async (call) => {
     ensureSameAuthority(
       detached,
       await call.race(readNameIfAllowed(context.authority, context.log)),
     );
+    const read = () => readWithEra(context.authority, { key });
+    const { header, kvs } = await retryUntilAnswered(context.authority, read, call);
+    const [claim] = kvs;
+    if (!claim || claimToken(claim, header) !== detached.token) throw endedError(detached);
+    const compare = [
+      hasCreateRevision(key, claim.createRevision),
+      { key, target: 'version', result: '=', value: detached.generation } as const,
+    ];
     return await applyOnceWithin(context, { compare, success: [{ type: 'delete', key }] }, call);
   });
   if (!applied) throw endedError(detached);
@@ -124,7 +128,7 @@ async function withDetached<T>(
         const claim = await findDetached(session, detached, interruption);
         hasBegun = true;
         // The text may have been used in a lost history, and both holders would have the same token and generation.
-        if (tokenEra(BigInt(detached.token)) !== session.era) {
+        if ((decodeClaim(claim.value).era ?? 0) !== session.era) {
           // A restored lock stays taken until its lease ends, because its holder may still run.
           await ensureRenewable(session, { detached, claim }, interruption);
           await interruption.race(deleterOf(session, claim)());
@@ -169,7 +173,7 @@ async function resumeOn(
     generation,
     ...(mode && { mode }),
     lockPrefixes: [binaryString(lockPrefixOf(detached, authority.namespace))],
-    token: BigInt(detached.token),
+    token: detached.token,
     deleteClaim,
     closeAttempt: () => Promise.resolve(),
   };

@@ -9,7 +9,7 @@ import type { Random } from '../base/random.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import type { GrantRecord } from '../model/grant.ts';
 import { prefixRange } from '../model/range.ts';
-import { makeToken } from '../model/token.ts';
+import { tokenAt } from '../model/token.ts';
 import type { Compare, KeyValue, RangeResult, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { checkName, sharedLockPrefix } from './authority/keys.ts';
@@ -258,6 +258,7 @@ export class Semaphore {
         ...session.identity,
         since: clock.wall(),
         era: session.era,
+        tokenOffset: session.tokenOffset,
         permits: this.permits,
         mark: nonce,
       };
@@ -299,7 +300,7 @@ export class Semaphore {
     const compare = [hasCreateRevision(key, createRevision)];
     const end = (): Promise<TxnResult> =>
       engine.txn({ compare, success: [{ type: 'delete', key }] });
-    const token = makeToken(session.era, createRevision);
+    const token = tokenAt(session, createRevision);
     return new Permit(
       {
         kind: 'semaphore',

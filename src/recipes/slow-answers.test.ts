@@ -7,7 +7,6 @@ import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { makeToken } from '../model/token.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { eventually } from '../testing/waiting.ts';
 import { reservedKey } from './authority/keys.ts';
@@ -38,13 +37,13 @@ it('a cooldown or a detached grant without time is refused, and changes nothing'
 
 it('a report of a stale token leaves its record although an answer was lost', async () => {
   let calls = 0;
-  engine.raiseEra = async (era) => {
-    const header = await inner.raiseEra(era);
+  engine.raiseEra = async (era, call) => {
+    const header = await inner.raiseEra(era, call);
     if (++calls > 1) return header;
     throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
   };
-  const report = await hf.reportStale(makeToken(0, 1_000), { trusted: true });
-  expect(report).toEqual({ raised: true, era: 1 });
+  const report = await hf.reportStale(1_000, { trusted: true });
+  expect(report).toEqual({ raised: true });
   const { count } = await inner.range({ key: reservedKey('', 'era', '00001') });
   expect(count).toBe(1);
 });
@@ -56,7 +55,7 @@ it('a report of a stale token that is aborted while the era rises has an unknown
     return deferred<never>().promise;
   };
   const options = { trusted: true, signal: controller.signal };
-  await expect(hf.reportStale(makeToken(0, 1_000), options)).rejects.toMatchObject({
+  await expect(hf.reportStale(1_000, options)).rejects.toMatchObject({
     outcome: 'unknown',
   });
 });

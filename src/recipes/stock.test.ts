@@ -241,7 +241,7 @@ describe('a share that is taken back', () => {
     await seats.release(lost);
     expect((await seats.inspect()).shares).toMatchObject([{ id: lost.id, reclaimed: true }]);
 
-    const tokens: bigint[] = [];
+    const tokens: number[] = [];
     const slow = seats.reclaim(lost.id, async (fence) => {
       tokens.push(fence.token);
       await seats.reclaim(lost.id, ({ token }) => tokens.push(token));

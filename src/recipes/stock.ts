@@ -10,7 +10,7 @@ import { backOff } from '../base/backoff.ts';
 import { type Bytes, text, toHex } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
-import { makeToken } from '../model/token.ts';
+import { tokenAt } from '../model/token.ts';
 import type { KeyValue, Operation, Revision } from '../model/transaction.ts';
 import { checkAmount, Share } from '../offline/share.ts';
 import { parseRecord } from './authority/authority.ts';
@@ -216,7 +216,7 @@ export class Stock {
   ): Share {
     const { authority, identity } = this.#context;
     const { header, revision } = applied!;
-    const token = makeToken(header.era, revision);
+    const token = tokenAt(header, revision);
     const lock = `${authority.namespace}${this.name}/${id}`;
     return new Share({ lock, token, authorityName, holder: identity.holder, size });
   }

@@ -446,7 +446,7 @@ export class ScheduleRunner implements Schedule {
     const isComplete = outcome.state === 'done' && !grant.signal.aborted;
     const endedMs = Math.max(clock.wall(), startedMs);
     const by = grant.holder;
-    const about = { tick, startedMs, endedMs, by, token: String(grant.token) };
+    const about = { tick, startedMs, endedMs, by, token: grant.token };
     try {
       await this.#recorder.record(grant, about, outcome);
     } catch (error) {

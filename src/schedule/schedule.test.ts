@@ -284,7 +284,7 @@ test('an attempt that was lost is taken over with a higher token', async () => {
     attempts: 2,
     takenOver: 1,
     refused: 1,
-    token: String(second!.token),
+    token: second!.token,
   });
 });
 
@@ -494,7 +494,7 @@ test('with jitter, each schedule is late by a time of its own, always the same',
 });
 
 test('a job that ignores its signal loses its lock ten seconds after its time limit', async () => {
-  const tokens: bigint[] = [];
+  const tokens: number[] = [];
   const job = ({ token }: Tick): Promise<void> => {
     tokens.push(token);
     return new Promise(() => {});

@@ -77,7 +77,7 @@ function started(state: ScheduleState, nowMs: number): { state: ScheduleState; t
 
 function attempt(atMs: number, endedMs: number): Parameters<typeof finish>[2] {
   const tick = { atMs, attempts: 1, failures: 0 };
-  return { tick, startedMs: atMs, endedMs, by: 'a', token: '7' };
+  return { tick, startedMs: atMs, endedMs, by: 'a', token: 7 };
 }
 
 test.each(['one-more', 'cancel'] as const)('a takeover leaves no backlog with %s', (overlap) => {

@@ -13,7 +13,9 @@
  *
  * An open tick is in `open`. It is started while a process holds its lock, and otherwise it waits for a process.
  */
+
 import { invalidArgument } from '../model/errors.ts';
+import type { Token } from '../model/token.ts';
 import { type Expression, newestMoments, nextMoment } from './expression.ts';
 
 export interface OpenTick {
@@ -88,7 +90,7 @@ export interface TickReport {
   readonly startedMs?: number | undefined;
   readonly endedMs?: number | undefined;
   readonly by?: string | undefined;
-  readonly token?: string | undefined;
+  readonly token?: Token | undefined;
   /** What the job returned, as JSON. A result above 1,000 characters is truncated and stored as a JSON string. */
   readonly result?: string | undefined;
 }
@@ -105,7 +107,7 @@ export interface Attempt {
   readonly startedMs: number;
   readonly endedMs: number;
   readonly by: string;
-  readonly token: string;
+  readonly token: Token;
 }
 
 export type Outcome = Pick<TickReport, 'state' | 'why' | 'result'>;

@@ -1,7 +1,7 @@
 /** What a job gets: one attempt to run a tick. */
 
 import type { GrantRecord } from '../model/grant.ts';
-import { formatToken, type Token } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 import type { Grant } from '../recipes/grant.ts';
 import type { OpenTick } from './state.ts';
 
@@ -11,7 +11,7 @@ export interface TickRecord {
   readonly name: string;
   readonly scheduledAt: Date;
   readonly attempt: number;
-  readonly token: string;
+  readonly token: Token;
   readonly grant: GrantRecord;
 }
 
@@ -45,7 +45,7 @@ export class Tick {
 
   toJSON(): TickRecord {
     const { id, name, scheduledAt, attempt, token, grant } = this;
-    return { id, name, scheduledAt, attempt, token: formatToken(token), grant: grant.toJSON() };
+    return { id, name, scheduledAt, attempt, token, grant: grant.toJSON() };
   }
 
   /** Formats the grant for guards in other processes. */

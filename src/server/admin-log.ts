@@ -41,7 +41,9 @@ const ACTS = new Map([
     perm ? `${name} ${RIGHTS[perm.permType]} ${formatRange(perm)}` : name,
   ),
   act(Auth.RoleRevokePermission, (request) => `${request.role} ${formatRange(request)}`),
-  act(AuthorityService.RaiseEra, ({ era }) => (era === 0 ? undefined : `at least ${era}`)),
+  act(AuthorityService.RaiseEra, ({ era, above }) =>
+    era === 0 && above === 0 ? undefined : `at least ${era}, tokens above ${above}`,
+  ),
   act(AuthorityService.RotateSealKeys, ({ discard }) => (discard ? 'discard' : '')),
   act(KVService.Compact, ({ revision }) => `before revision ${revision}`),
   act(MaintenanceService.Alarm, ({ action, alarm }) =>

@@ -2,7 +2,14 @@
  * An engine that passes all calls on to another one. Subclasses override the calls that they
  * change.
  */
-import type { CallOptions, Capabilities, Engine, Operator, Status } from '../engine/contract.ts';
+import type {
+  CallOptions,
+  Capabilities,
+  Engine,
+  Operator,
+  RaiseOptions,
+  Status,
+} from '../engine/contract.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
   Header,
@@ -66,7 +73,7 @@ export class EngineWrapper implements Engine {
     return this.inner.compact(revision, options);
   }
 
-  raiseEra(era: number, options?: CallOptions): Promise<Header> {
+  raiseEra(era: number, options?: RaiseOptions): Promise<Header> {
     return this.inner.raiseEra(era, options);
   }
 

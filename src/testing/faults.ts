@@ -10,7 +10,7 @@ import { abortable, linkAbort } from '../base/abort.ts';
 import { type Clock, sleep } from '../base/clock.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
-import type { CallOptions, Engine, Status } from '../engine/contract.ts';
+import type { CallOptions, Engine, RaiseOptions, Status } from '../engine/contract.ts';
 import { abortError, HoldfastError, type Outcome } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
@@ -202,7 +202,7 @@ export class FaultyEngine extends EngineWrapper {
     return this.#call('compact', revision, options, () => this.inner.compact(revision, options));
   }
 
-  override raiseEra(era: number, options?: CallOptions): Promise<Header> {
+  override raiseEra(era: number, options?: RaiseOptions): Promise<Header> {
     return this.#call('raiseEra', era, options, () => this.inner.raiseEra(era, options));
   }
 

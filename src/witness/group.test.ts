@@ -55,7 +55,7 @@ afterAll(async () => {
   await rm(directory, { recursive: true });
 });
 
-function seal(token: bigint, holder = 'a'): SealedToken {
+function seal(token: number, holder = 'a'): SealedToken {
   const names = { tenant: '', resource: 'orders', holder };
   const expiresAtMs = systemClock.wall() + 300_000;
   const sealed = sealToken(authority, { token, ...names, expiresAtMs });
@@ -73,15 +73,15 @@ test('a guard accepts what three of four witnesses have signed, and nothing less
   const witnesses = witnessGroup(policy, { clock: new ManualClock() });
   const options = { lock: 'orders', seal: { keys: witnesses, required: true } };
   await using guard = await FencedDirectory.open(join(directory, 'orders'), options);
-  const certified = await witnesses.certify(seal(5n));
+  const certified = await witnesses.certify(seal(5));
   await guard.write(certified, '42.json', 'five');
-  await expect(guard.write(seal(6n), '42.json', 'six')).rejects.toThrow('not known here');
+  await expect(guard.write(seal(6), '42.json', 'six')).rejects.toThrow('not known here');
   const end = certified.seal.lastIndexOf('.') + 1;
   const signatures = fromBase64url(certified.seal.slice(end))!;
   const shorter = certified.seal.slice(0, end) + toBase64url(signatures.subarray(68));
   await expect(guard.write(shorter, '42.json', 'six')).rejects.toThrow('signature is wrong');
-  await expect(witnesses.certify(seal(5n, 'b'))).rejects.toMatchObject({ code: 'stale' });
-  await guard.write(await witnesses.certify(seal(7n, 'b')), '42.json', 'seven');
+  await expect(witnesses.certify(seal(5, 'b'))).rejects.toMatchObject({ code: 'stale' });
+  await guard.write(await witnesses.certify(seal(7, 'b')), '42.json', 'seven');
   await expect(guard.write(certified, '42.json', 'five')).rejects.toMatchObject({ code: 'stale' });
 });
 
@@ -90,13 +90,13 @@ test('one silent or lying witness delays nothing, and two make it impossible', a
   const liar = await listen(createServer((_, response) => response.end('hf1.x.y.z')));
   // A clock that stands still: no time limit ends the wait for the silent one.
   const clock = new ManualClock();
-  for (const [url, token] of [[silent, 10n] as const, [liar, 11n] as const]) {
+  for (const [url, token] of [[silent, 10] as const, [liar, 11] as const]) {
     const { seal: certificate } = await witnessGroup(redirected(1, url), { clock }).certify(
       seal(token),
     );
     expect(verifySeal(witnessGroup(policy), certificate, {}, systemClock.wall()).token).toBe(token);
   }
-  const refused = witnessGroup(redirected(2, liar)).certify(seal(12n));
+  const refused = witnessGroup(redirected(2, liar)).certify(seal(12));
   await expect(refused).rejects.toThrow('a: its signature does not hold; b: its signature');
 });
 

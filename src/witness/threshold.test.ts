@@ -39,7 +39,7 @@ beforeAll(async () => {
   policy = `${list}\nthreshold ${dealt.key}`;
 });
 
-function seal(token: bigint, resource = 'orders'): SealedToken {
+function seal(token: number, resource = 'orders'): SealedToken {
   const names = { tenant: '', resource, holder: 'x' };
   const expiresAtMs = clock.wall() + 60_000;
   return {
@@ -72,7 +72,7 @@ const guard = (keys: WitnessGroup): GrantVerifier =>
   new GrantVerifier('test', { clock, seal: { keys, required: true } });
 
 test('a guard accepts one signature of three witnesses, and checks it once', async () => {
-  const { seal: certificate } = await group().certify(seal(5n));
+  const { seal: certificate } = await group().certify(seal(5));
   expect(certificate.split('.').at(-1)).toHaveLength(64);
   const keys = group();
   expect(() => verifySeal(keys, certificate, {}, clock.wall())).toThrow('wait for `keys.ready');
@@ -80,7 +80,7 @@ test('a guard accepts one signature of three witnesses, and checks it once', asy
   const verifier = guard(keys);
   const presented = [certificate, certificate, certificate];
   const verified = await Promise.all(presented.map((one) => verifier.verify(one, 'orders')));
-  expect(verified.map(({ token }) => token)).toEqual([5n, 5n, 5n]);
+  expect(verified.map(({ token }) => token)).toEqual([5, 5, 5]);
   await verifier.verify(certificate, 'orders');
   expect(checks).toHaveBeenCalledTimes(1);
   // The cache of results is bounded. These certificates fill it, and are refused without a calculation.
@@ -91,20 +91,20 @@ test('a guard accepts one signature of three witnesses, and checks it once', asy
 });
 
 test('a guard with the threshold key also accepts a list of signatures', async () => {
-  const { seal: certificate } = await group('', ask, list).certify(seal(6n));
-  expect((await guard(group()).verify(certificate, 'orders')).token).toBe(6n);
+  const { seal: certificate } = await group('', ask, list).certify(seal(6));
+  expect((await guard(group()).verify(certificate, 'orders')).token).toBe(6);
 });
 
 test('a signature holds for its own claims only', async () => {
   const keys = group();
-  const { seal: certificate } = await keys.certify(seal(7n));
-  const mixed = `${signedText(seal(8n).seal, THRESHOLD)}.${certificate.split('.')[3]}`;
+  const { seal: certificate } = await keys.certify(seal(7));
+  const mixed = `${signedText(seal(8).seal, THRESHOLD)}.${certificate.split('.')[3]}`;
   await expect(guard(keys).verify(mixed, 'orders')).rejects.toThrow('signature is wrong');
 });
 
 test('two of four witnesses make no certificate; control: with a threshold of two they do', async () => {
   const silent = group('ab', () => Promise.reject(new Error('no answer')));
-  await expect(silent.certify(seal(9n))).rejects.toMatchObject({ code: 'unavailable' });
+  await expect(silent.certify(seal(9))).rejects.toMatchObject({ code: 'unavailable' });
   const holds = async (needed: number): Promise<boolean | undefined> => {
     const places = [3, 4_000_000_000, 5, 6];
     const { key, secrets } = (await calculate('deal', { needed, places }))!;
@@ -127,7 +127,7 @@ const LIES: Readonly<Record<string, Ask>> = {
   b: (_, path, sealed) => ask('d', path, sealed),
   // A share for other claims.
   c: async (name, path, sealed) => {
-    const [, , , share] = (await ask(name, path, seal(1n, 'other').seal)).split('.');
+    const [, , , share] = (await ask(name, path, seal(1, 'other').seal)).split('.');
     return `${signedText(sealed, THRESHOLD)}.${share}`;
   },
 };
@@ -135,14 +135,14 @@ const lie: Ask = (name, path, sealed) => LIES[name]!(name, path, sealed);
 
 test('shares that are forged, copied or for other claims are refused, and their witnesses named', async () => {
   const why = 'its share does not hold';
-  const refused = group('abc', lie).certify(seal(20n));
+  const refused = group('abc', lie).certify(seal(20));
   await expect(refused).rejects.toThrow(`a: ${why}; b: ${why}; c: ${why})`);
 });
 
 test('one wrong share does not prevent a certificate', async () => {
   const keys = group('b', lie);
-  const { seal: certificate } = await keys.certify(seal(21n));
-  expect((await guard(keys).verify(certificate, 'orders')).token).toBe(21n);
+  const { seal: certificate } = await keys.certify(seal(21));
+  expect((await guard(keys).verify(certificate, 'orders')).token).toBe(21);
 });
 
 test.each([

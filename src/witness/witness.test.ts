@@ -27,23 +27,23 @@ const clock = new ManualClock({ wallMs: 1_000_000 });
 const sealKeys = sealKeySet([generateSealKey('k')]);
 const options = { name: 'w.example/1', sealKeys, clock };
 
-function seal(token: bigint, more: Partial<SealClaims> = {}): string {
+function seal(token: number, more: Partial<SealClaims> = {}): string {
   const names = { tenant: '', resource: 'orders/42', holder: 'a', authority: 'x' };
   return sealToken(sealKeys, { token, ...names, expiresAtMs: 1_060_000, ...more });
 }
 
 test('a witness signs only a higher token, and the same one for the same holder', async () => {
   const witness = await Witness.open(await openMemoryEngine(), options);
-  await witness.signToken(seal(5n));
-  await witness.signToken(seal(5n, { expiresAtMs: 1_090_000 }));
-  await expect(witness.signToken(seal(5n, { holder: 'b' }))).rejects.toThrow('was signed for a');
-  await expect(witness.signToken(seal(4n))).rejects.toThrow('token 4 is not above 5');
-  await expect(witness.signToken(seal(9n, { authority: 'y' }))).rejects.toThrow('holdfast adopt');
-  await witness.signToken(seal(6n, { holder: 'b' }));
-  await witness.signToken(seal(4n, { resource: 'orders/43' }));
-  await witness.signToken(seal(4n, { tenant: 'shop' }));
+  await witness.signToken(seal(5));
+  await witness.signToken(seal(5, { expiresAtMs: 1_090_000 }));
+  await expect(witness.signToken(seal(5, { holder: 'b' }))).rejects.toThrow('was signed for a');
+  await expect(witness.signToken(seal(4))).rejects.toThrow('token 4 is not above 5');
+  await expect(witness.signToken(seal(9, { authority: 'y' }))).rejects.toThrow('holdfast adopt');
+  await witness.signToken(seal(6, { holder: 'b' }));
+  await witness.signToken(seal(4, { resource: 'orders/43' }));
+  await witness.signToken(seal(4, { tenant: 'shop' }));
   const forged = sealToken(sealKeySet([generateSealKey('k')]), {
-    token: 2n ** 62n,
+    token: 2 ** 52,
     tenant: '',
     resource: 'orders/42',
     holder: 'c',
@@ -55,7 +55,7 @@ test('a witness signs only a higher token, and the same one for the same holder'
 test('of two holders that ask at once for one token, one gets a signature', async () => {
   const witness = await Witness.open(await openMemoryEngine(), options);
   const asked = Array.from({ length: 20 }, (_, i) =>
-    witness.signToken(seal(7n, { holder: `${i}` })),
+    witness.signToken(seal(7, { holder: `${i}` })),
   );
   const signed = (await Promise.allSettled(asked)).filter(({ status }) => status === 'fulfilled');
   expect(signed).toHaveLength(1);
@@ -64,14 +64,14 @@ test('of two holders that ask at once for one token, one gets a signature', asyn
 test('a witness that has forgotten a lock signs nothing up to its token', async () => {
   const engine = await openMemoryEngine();
   const witness = await Witness.open(engine, { ...options, locksMax: 3 });
-  for (const token of [10n, 11n, 12n, 13n, 14n]) {
+  for (const token of [10, 11, 12, 13, 14]) {
     await witness.signToken(seal(token, { resource: `orders/${token}` }));
   }
-  await expect(witness.signToken(seal(11n, { resource: 'orders/10' }))).rejects.toThrow(
+  await expect(witness.signToken(seal(11, { resource: 'orders/10' }))).rejects.toThrow(
     '11 is not above 11',
   );
-  await witness.signToken(seal(12n, { resource: 'orders/12' }));
-  await witness.signToken(seal(15n, { resource: 'orders/10' }));
+  await witness.signToken(seal(12, { resource: 'orders/12' }));
+  await witness.signToken(seal(15, { resource: 'orders/10' }));
   const { count } = await engine.range({ key: Uint8Array.of(0), end: Uint8Array.of(0) });
   expect(count).toBe(1 + 1 + 2 * 3);
 });
@@ -80,7 +80,7 @@ test('a copied or restored witness no longer signs', async () => {
   const path = join(directory, 'first');
   const first = await openFileEngine(path);
   const witness = await Witness.open(first, options);
-  await witness.signToken(seal(5n));
+  await witness.signToken(seal(5));
   const backup: Uint8Array[] = [];
   for await (const chunk of first.operator.backup()) backup.push(chunk);
   await first.close();
@@ -162,11 +162,11 @@ test('the status of a refusal tells a forged token from a stale one and from a m
   const withoutKeys = await Witness.open(engine, { clock });
   const status = async (path: string, body: string, asked = witness): Promise<number> =>
     (await answer(asked, [], { method: 'POST', path, body })).status;
-  expect(await status('/sign-token', seal(9n), withoutKeys)).toBe(404);
-  expect(await status('/sign-share', seal(9n))).toBe(404);
-  expect(await status('/sign-token', seal(9n, { expiresAtMs: 1 }))).toBe(403);
-  expect(await status('/sign-token', seal(5n))).toBe(200);
-  expect(await status('/sign-token', seal(4n))).toBe(409);
+  expect(await status('/sign-token', seal(9), withoutKeys)).toBe(404);
+  expect(await status('/sign-share', seal(9))).toBe(404);
+  expect(await status('/sign-token', seal(9, { expiresAtMs: 1 }))).toBe(403);
+  expect(await status('/sign-token', seal(5))).toBe(200);
+  expect(await status('/sign-token', seal(4))).toBe(409);
 });
 
 test('a witness gives no signature if it could not store its decision', async () => {
@@ -174,7 +174,7 @@ test('a witness gives no signature if it could not store its decision', async ()
   const witness = await Witness.open(engine, options);
   const txn = engine.txn.bind(engine);
   const spy = vi.spyOn(engine, 'txn');
-  const request = { method: 'POST', path: '/sign-token', body: seal(5n) };
+  const request = { method: 'POST', path: '/sign-token', body: seal(5) };
   // Only writes have conditions. This one never holds, as if other requests were always faster.
   const never = { key: Uint8Array.of(1), target: 'mod', result: '=', value: 1 } as const;
   spy.mockImplementation((asked) => txn(asked.compare ? { ...asked, compare: [never] } : asked));
@@ -199,7 +199,7 @@ test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => 
   expect(await post('x'.repeat(131_072))).toMatch(/^403 /);
   expect(await post(Uint8Array.of(0xff))).toBe('400 the request is not text in UTF-8\n');
   // A byte order mark is part of the text.
-  expect(await post(`\uFEFF${seal(5n)}`)).toMatch(/^403 /);
-  expect(await post(seal(5n))).toMatch(/^200 /);
+  expect(await post(`\uFEFF${seal(5)}`)).toMatch(/^403 /);
+  expect(await post(seal(5))).toMatch(/^200 /);
   expect(await post('x'.repeat(131_073))).toBe('413 the request is too long\n');
 });

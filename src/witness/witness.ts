@@ -13,7 +13,7 @@ import { verifySeal } from '../guard/seals/seal.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { prefixRange } from '../model/range.ts';
 import { ACCEPTED_LIFE_MS_MAX, type SealClaims } from '../model/seal.ts';
-import { formatToken } from '../model/token.ts';
+import type { Token } from '../model/token.ts';
 import type { KeyValue, Operation } from '../model/transaction.ts';
 import { writeCertificate } from './certificate.ts';
 import type { Checkpoint } from './checkpoint.ts';
@@ -42,7 +42,7 @@ export interface WitnessOptions {
 
 /** What was signed last for a lock. */
 interface SignedToken {
-  readonly token: string;
+  readonly token: Token;
   readonly holder: string;
   readonly authority?: string | undefined;
 }
@@ -102,7 +102,7 @@ export class Witness {
     const last = stored && (JSON.parse(text(stored.value)) as SignedToken);
     if (compareWithLast(claims, last, floor!.kvs[0]) === 'signed before') return undefined;
     const { holder, authority } = claims;
-    const next: SignedToken = { token: formatToken(claims.token), holder, authority };
+    const next: SignedToken = { token: claims.token, holder, authority };
     const compare = [unchanged(key, stored), unchanged(FLOOR, floor!.kvs[0])];
     const changes = [put(key, JSON.stringify(next)), put(orderKey(next.token, id), id)];
     if (last) changes.push(remove(orderKey(last.token, id)));
@@ -148,7 +148,7 @@ function compareWithLast(
   last: SignedToken | undefined,
   floor: KeyValue | undefined,
 ): 'higher' | 'signed before' {
-  const mark = BigInt(last?.token ?? (floor ? text(floor.value) : 0));
+  const mark = last?.token ?? (floor ? Number(text(floor.value)) : 0);
   if (last && authority !== last.authority) {
     const why = `the lock was signed for the authority ${last.authority}, and tokens of ${authority} cannot be compared: see holdfast adopt`;
     throw new HoldfastError('stale', why, { token, mark });
@@ -165,7 +165,7 @@ function compareWithLast(
 
 /** Forgets a lock and sets `FLOOR` to its token. From now on, every untracked lock needs a higher token. */
 function forgetLock({ key, value }: KeyValue): Operation[] {
-  const token = BigInt(text(key).split('/')[2]!);
+  const token = Number(text(key).split('/')[2]!);
   return [put(FLOOR, `${token}`), remove(key), remove(lockKey(text(value)))];
 }
 
@@ -174,8 +174,8 @@ function lockKey(id: string): Bytes {
 }
 
 /** Pads the token, so that the keys sort in token order. */
-function orderKey(token: string, id: string): Bytes {
-  return utf8(`witness/order/${token.padStart(19, '0')}/${id}`);
+function orderKey(token: Token, id: string): Bytes {
+  return utf8(`witness/order/${String(token).padStart(16, '0')}/${id}`);
 }
 
 function logKey(originHash: string): Bytes {

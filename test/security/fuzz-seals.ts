@@ -33,7 +33,7 @@ const SIGNERS = [...OURS, IMPOSTOR, generateSealKey('k3')].map((key) => sealKeyS
 
 function randomClaims(random: Random): SealClaims {
   return {
-    token: BigInt(random.integer(1, 40)),
+    token: random.integer(1, 40),
     tenant: random.pick(NAMES),
     resource: random.pick(NAMES.filter((name) => name !== '')),
     holder: random.pick(NAMES),
@@ -123,9 +123,12 @@ function once(random: Random, verify: Verify): void {
     if (!HoldfastError.is(error, 'token-unsealed') || !error.details.seal) throw error;
   }
   if ((held !== undefined) !== wanted) {
-    throw new Error(`${seal} ${wanted ? 'was refused' : 'was taken'} for ${show(expected)}`);
+    throw new Error(
+      `${seal} ${wanted ? 'was refused' : 'was taken'} for ${JSON.stringify(expected)}`,
+    );
   }
-  if (held && show(held) !== show(made!.claims)) throw new Error(`${seal} became ${show(held)}`);
+  if (held && JSON.stringify(held) !== JSON.stringify(made!.claims))
+    throw new Error(`${seal} became ${JSON.stringify(held)}`);
   documents(random);
 }
 
@@ -139,9 +142,6 @@ function documents(random: Random): void {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
   }
 }
-
-const show = (value: object): string =>
-  JSON.stringify(value, (_key, field: unknown) => (typeof field === 'bigint' ? `${field}` : field));
 
 export interface FuzzedSeals {
   readonly inputs: number;
@@ -175,7 +175,7 @@ export const PLANTED: Readonly<Record<string, Verify>> = {
     const own = OURS.find((key) => key.id === id);
     if (!own || !claims) return verifySeal(keys, seal, expected, wallMs);
     const { t, n, r, h, e } = JSON.parse(Buffer.from(claims, 'base64url').toString()) as never;
-    const again = { token: BigInt(t), tenant: n, resource: r, holder: h, expiresAtMs: e };
+    const again = { token: t, tenant: n, resource: r, holder: h, expiresAtMs: e };
     const resealed = sealToken(sealKeySet([own]), again);
     return version === 'hf1' ? verifySeal(keys, resealed, expected, wallMs) : again;
   },

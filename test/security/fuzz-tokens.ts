@@ -154,9 +154,9 @@ async function fuzzSigned(random: Random, under: TokensUnderTest): Promise<void>
 
 // ─── fencing tokens in a header ────────────────────────────────────────────────────────────────
 
-const NUMBERS = ['1', '41', '42', '43', '281474976710656', '9223372036854775807'];
+const NUMBERS = ['1', '41', '42', '43', '22000000000000', '9007199254740991'];
 const NEAR = ['0', '-1', '+42', '042', '42n', '4.2e1', '0x2a', ' 42', '42 ', '4_2', '42,43', '٤٢'];
-const BEYOND = ['9223372036854775808', '18446744073709551616', '1e400', 'NaN', '9'.repeat(5_000)];
+const BEYOND = ['9007199254740992', '18446744073709551616', '1e400', 'NaN', '9'.repeat(5_000)];
 
 function headerText(random: Random): string {
   const kind = random.integer(0, 5);
@@ -170,20 +170,20 @@ function headerText(random: Random): string {
  * The reference model: parses a token without a regular expression. Returns undefined for an
  * invalid one.
  */
-function numberOf(header: string): bigint | undefined {
+function numberOf(header: string): number | undefined {
   if (header.length > 19) return undefined;
-  let value = 0n;
+  let value = 0;
   for (const sign of header) {
     const digit = '0123456789'.indexOf(sign);
     if (digit < 0) return undefined;
-    value = value * 10n + BigInt(digit);
+    value = value * 10 + Number(digit);
   }
-  return header[0] !== '0' && value > 0n && value < 2n ** 63n ? value : undefined;
+  return header[0] !== '0' && value > 0 && value < 2 ** 53 ? value : undefined;
 }
 
 async function fuzzHeader(random: Random, under: TokensUnderTest): Promise<void> {
   const guard = under.guard(new MemoryMarks());
-  let mark = 0n;
+  let mark = 0;
   for (let i = random.integer(1, 6); i > 0; i--) {
     const header = headerText(random);
     const number = numberOf(header);

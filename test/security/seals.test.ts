@@ -14,7 +14,6 @@ import { MemoryMarks } from '../../src/guard/marks/mark-store.ts';
 import { type FetchedSealKeys, fetchSealKeys } from '../../src/guard/seals/fetched-seal-keys.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../src/guard/seals/seal.ts';
 import { SEAL_KEYS_PATH } from '../../src/model/seal-keys.ts';
-import { tokenEra } from '../../src/model/token.ts';
 import type { Grant } from '../../src/recipes/grant.ts';
 import { serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
@@ -51,7 +50,7 @@ const as = (name: UserName): Promise<Client> => client(name, PASSWORDS[name]);
 interface Service {
   readonly effects: string[];
   readonly guard: string;
-  send(token: string | bigint, effect: string): Promise<number>;
+  send(token: string | number, effect: string): Promise<number>;
 }
 
 async function guarded(seal: SealRule | undefined, clock = new ManualClock()): Promise<Service> {
@@ -72,7 +71,7 @@ async function guarded(seal: SealRule | undefined, clock = new ManualClock()): P
     }
   });
   const url = await listen(server);
-  const send = async (token: string | bigint, body: string): Promise<number> => {
+  const send = async (token: string | number, body: string): Promise<number> => {
     const headers = { 'holdfast-token': String(token) };
     const response = await fetch(url, { method: 'POST', headers, body });
     await response.text();
@@ -108,13 +107,13 @@ describe('a guard that requires seals', () => {
     ]);
     const expiresAtMs = Date.now() + 60_000;
     const forged = sealToken(forger, {
-      token: 2n ** 62n,
+      token: 2 ** 52,
       tenant: '',
       resource: RESOURCE,
       holder: 'a forger',
       expiresAtMs,
     });
-    expect(await service.send(2n ** 62n, 'invented')).toBe(403);
+    expect(await service.send(2 ** 52, 'invented')).toBe(403);
     expect(await service.send(forged, 'forged')).toBe(403);
     expect(await service.send(grant.token, 'bare')).toBe(403);
     expect(await service.send(await sealOf(grant), 'real')).toBe(200);
@@ -124,7 +123,7 @@ describe('a guard that requires seals', () => {
   test('control: without the requirement an invented number passes and locks the holder out', async () => {
     const grant = await (await client()).lock(RESOURCE).acquire();
     const service = await guarded(undefined);
-    expect(await service.send(2n ** 62n, 'invented')).toBe(200);
+    expect(await service.send(2 ** 52, 'invented')).toBe(200);
     expect(await service.send(grant.token, 'real')).toBe(409);
     expect(service.effects).toEqual(['invented']);
   });
@@ -151,7 +150,7 @@ describe('a guard that requires seals', () => {
     await second.release();
     await fixture.engine.raiseEra(1);
     const third = await hf.lock(RESOURCE).acquire();
-    expect(tokenEra(third.token)).toBe(1);
+    expect(third.token).toBeGreaterThan(second.token);
     // The new era has new keys, and the guard may fetch them again.
     clock.advance(5_000);
     expect(await service.send(await sealOf(third), 'third')).toBe(200);
@@ -268,20 +267,20 @@ describe('the server seals only what is true', () => {
     const ask = (request: object): Promise<string> =>
       code(sealer!.seal({ key, lease, token, ...request }));
     expect(await ask({})).toBe('no error');
-    expect(await ask({ token: token + 1n })).toBe('grant-lost');
-    expect(await ask({ token: 1n })).toBe('grant-lost');
-    expect(await ask({ token: (1n << 48n) + token })).toBe('grant-lost');
+    expect(await ask({ token: token + 1 })).toBe('grant-lost');
+    expect(await ask({ token: 1 })).toBe('grant-lost');
+    expect(await ask({ token: 2 ** 48 + token })).toBe('grant-lost');
     expect(await ask({ lease: lease + 1n })).toBe('grant-lost');
     for (const odd of ['', 'x', '/', 'a/', '/7a3f', 'a/orders', 'a/xyz', 'a/0', 'a/7a3f/']) {
       expect([odd, await ask({ key: utf8(odd) })]).toEqual([odd, 'invalid-argument']);
     }
     const unheld = utf8('a/plain/7a3f');
     await fixture.client().unary(KVService.Put, { key: unheld });
-    expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0n })).toBe('grant-lost');
+    expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0 })).toBe('grant-lost');
     // The key names another lease than the one it is attached to.
     const posing = utf8('a/posing/7a3f');
     await fixture.client().unary(KVService.Put, { key: posing, lease });
-    expect(await ask({ key: posing, lease: 0n, token: 0n })).toBe('grant-lost');
+    expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('grant-lost');
     await grant.release();
     expect(await ask({})).toBe('grant-lost');
     await grant.session.close();

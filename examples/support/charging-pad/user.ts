@@ -23,7 +23,7 @@ export interface UserOptions {
 export type Order = 'use' | 'stop';
 export type Message =
   | { readonly type: 'ready' | 'stopped' }
-  | { readonly type: 'granted'; readonly token: string }
+  | { readonly type: 'granted'; readonly token: number }
   /** The guard has refused a command. */
   | { readonly type: 'refused' };
 
@@ -35,7 +35,7 @@ async function run({ name, url, ttlMs, device, lock }: UserOptions): Promise<voi
 
   const use = async (signal: AbortSignal): Promise<void> => {
     const grant = await hf.lock(lock).acquire({ signal });
-    tell({ type: 'granted', token: String(grant.token) });
+    tell({ type: 'granted', token: grant.token });
     const guarded = sendAll(() => openGuarded(grant), name, signal);
     const open = sendAll(async () => new DeviceClient(device.open, device.host), name, signal);
     await Promise.all([guarded, open]);

@@ -40,7 +40,7 @@ export type Order = 'campaign' | 'resign' | 'report';
 export type Message =
   | { readonly type: 'ready' | 'resigned' }
   | { readonly type: 'report'; readonly isCoordinator: boolean }
-  | { readonly type: 'elected'; readonly token: string }
+  | { readonly type: 'elected'; readonly token: number }
   /** A crossing has green in both directions. */
   | { readonly type: 'conflict' }
   | { readonly type: 'green' };
@@ -112,7 +112,7 @@ async function coordinate(
   lights: readonly string[],
   stop: AbortSignal,
 ): Promise<void> {
-  tell({ type: 'elected', token: String(leadership.token) });
+  tell({ type: 'elected', token: leadership.token });
   const conductOne = async (light: string, i: number): Promise<void> => {
     await pause(i * CLEARANCE_MS);
     await conduct(light, leadership, stop);

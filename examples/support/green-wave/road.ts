@@ -88,7 +88,7 @@ export class Road {
   }
 
   /** Resolves with the token of the first of these lights that is elected. */
-  async #elect(candidates: readonly number[]): Promise<string> {
+  async #elect(candidates: readonly number[]): Promise<number> {
     const campaign = (light: number) => this.#controllers[light]!.ask('campaign', 'elected');
     return (await Promise.race(candidates.map(campaign))).token;
   }

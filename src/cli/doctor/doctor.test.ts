@@ -56,11 +56,11 @@ test('a guard that refuses new locks is found, and why', async () => {
 });
 
 test('after a restore without a new era, the advice is to raise it', () => {
-  const [known, authorityName] = [[{ token: 9n, authority: 'a' }], 'a'];
-  expect(compareWithGuard('x', known, { token: 10n, authorityName }).state).toBe('ok');
-  expect(compareWithGuard('x', known, { token: 9n, authorityName })).toMatchObject({
+  const [known, authorityName] = [[{ token: 9, authority: 'a' }], 'a'];
+  expect(compareWithGuard('x', known, { token: 10, authorityName }).state).toBe('ok');
+  expect(compareWithGuard('x', known, { token: 9, authorityName })).toMatchObject({
     state: 'fault',
-    advice: expect.stringContaining('holdfast era --raise'),
+    advice: expect.stringContaining('holdfast advance --above 9'),
   });
 });
 
@@ -148,8 +148,8 @@ test('a directory without marks gets a warning, which is not a fault', async () 
 });
 
 test('a token without the name of an authority is compared with those of any store', () => {
-  const fresh = { token: 5n, authorityName: 'a' };
-  expect(compareWithGuard('x', [{ token: 9n }], fresh).state).toBe('fault');
-  expect(compareWithGuard('x', [{ token: 9n, authority: 'b' }], { token: 5n }).state).toBe('fault');
-  expect(compareWithGuard('x', [{ token: 9n, authority: 'b' }], fresh).state).toBe('warning');
+  const fresh = { token: 5, authorityName: 'a' };
+  expect(compareWithGuard('x', [{ token: 9 }], fresh).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9, authority: 'b' }], { token: 5 }).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9, authority: 'b' }], fresh).state).toBe('warning');
 });

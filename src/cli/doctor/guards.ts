@@ -1,4 +1,4 @@
-/** Checks whether guards accept new grants. After a restore without a new era, they refuse all of them. */
+/** Checks whether guards accept new grants. After a restore, they may refuse all of them. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { systemClock } from '../../base/node/system.ts';
@@ -6,7 +6,7 @@ import { highestToken } from '../../guard/marks/mark.ts';
 import { readMarks } from '../../guard/marks/mark-store.ts';
 import { MarkTable } from '../../guard/marks/mark-table.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { formatToken, type Token } from '../../model/token.ts';
+import type { Token } from '../../model/token.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const CHECK = 'guard';
@@ -53,8 +53,8 @@ export function compareWithGuard(
     !authority || !authorityName || authority === authorityName;
   const higher = known.find((mark) => isOwn(mark) && mark.token >= token);
   if (higher) {
-    const text = `${place} has admitted the token ${formatToken(higher.token)}, and new locks get ${formatToken(token)}, which it refuses`;
-    const advice = 'was the store restored from a backup? Then raise the era: holdfast era --raise';
+    const text = `${place} has admitted the token ${higher.token}, and new locks get ${token}, which it refuses`;
+    const advice = `was the store restored from a backup? Then run holdfast advance --above ${higher.token}`;
     return fault(CHECK, text, advice);
   }
   const other = known.find((mark) => !isOwn(mark));

@@ -71,7 +71,7 @@ async function checkGuardTables(connection: Connection, grant: FreshGrant): Prom
   try {
     const rows = (await connection.query(MARKS)).rows as MarkRow[];
     const known = rows.map(({ token, authority }) => ({
-      token: BigInt(token),
+      token: Number(token),
       authority: authority ?? undefined,
     }));
     return compareWithGuard('this database', known, grant);

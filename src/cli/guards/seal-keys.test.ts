@@ -102,7 +102,7 @@ describe('holdfast guard --seal-keys', () => {
     expect(readFileSync(saved, 'utf8')).not.toContain('"d"');
     for (const keys of [url, saved]) {
       const post = await guarded(keys);
-      expect([await post(String(2n ** 62n)), await post(String(sealed.token))]).toEqual([403, 403]);
+      expect([await post(String(2 ** 52)), await post(String(sealed.token))]).toEqual([403, 403]);
       expect(await post(sealed.seal)).toBe(200);
     }
   });

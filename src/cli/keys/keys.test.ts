@@ -108,10 +108,11 @@ test('a prefix is deleted in one revision, and a watch prints each change', asyn
   expect(await new Promise((resolve) => watcher.once('close', resolve))).toBe(0);
 });
 
-test('the era is shown, and raised only on request', async () => {
-  expect(await said('era')).toBe('0\n');
-  expect(await said('era', '--raise', '--json')).toBe('{"era":1}\n');
-  expect(await holdfast(['era', 'raise'])).toMatchObject({ code: 64 });
+test('advance raises the tokens above a given one', async () => {
+  expect(await said('advance', '--above', '90000000000000', '--json')).toBe(
+    '{"above":90000000000000}\n',
+  );
+  expect(await holdfast(['advance', '--above', String(2 ** 48)])).toMatchObject({ code: 64 });
 });
 
 test('a cooldown begins once, until it is broken', async () => {

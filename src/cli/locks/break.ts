@@ -9,7 +9,7 @@ import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
-import { claimJson, readLocksNamed, tokenOf } from './list-locks.ts';
+import { claimJson, type ListedClaim, readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('break')
   .description(`take a lock or a leadership from its holder
@@ -27,10 +27,10 @@ code is ${EXIT.free}.`)
   .handle(async ({ lock: name, reason, token, ...values }) => {
     if (!reason) throw invalidArgument('give the reason with --reason TEXT');
     await using hf = await openToRead(values);
-    const broken: Claim[] = [];
+    const broken: ListedClaim[] = [];
     for (const { prefix, holders } of await readLocksNamed(hf.engine, name)) {
       for (const claim of holders) {
-        if (token !== undefined && tokenOf(claim) !== token) continue;
+        if (token !== undefined && String(claim.token) !== token) continue;
         if (await breakClaim(hf, prefix, claim, reason)) broken.push(claim);
       }
     }

@@ -126,8 +126,8 @@ test('a lock that was taken by hand is renewed, and released once', async () => 
   await server.engine.raiseEra(2);
   const grant = await taken('deploy', '--holder', 'night shift', '--ttl', '5m');
   expect((await server.run(who, 'deploy')).out).toContain('night shift');
-  const held = (await server.run(token, 'deploy')).out.trimEnd();
-  expect(await json(token, grant)).toEqual([{ token: held, era: 2 }]);
+  const held = Number((await server.run(token, 'deploy')).out);
+  expect(await json(token, grant)).toEqual([held]);
   expect(await json(renew, grant)).toEqual({ ttlMs: 300_000 });
   expect(await server.run(renew, grant)).toEqual(printed());
   expect(await json(release, grant)).toEqual({ lock: 'deploy', token: held });

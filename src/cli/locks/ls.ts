@@ -2,7 +2,7 @@ import { claimantName } from '../../recipes/line/find-lines.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
-import { readLocks, table, toJson, tokenOf } from './list-locks.ts';
+import { readLocks, table, toJson } from './list-locks.ts';
 
 export const command = new Command('ls')
   .description(`list the locks that are held
@@ -20,7 +20,7 @@ export const command = new Command('ls')
       const rows = lines.map(({ name, kind, holders, waiters }) => [
         name,
         kind,
-        holders.map(tokenOf).join(' '),
+        holders.map(({ token }) => token).join(' '),
         holders.map(claimantName).join(', '),
         String(waiters.length),
       ]);

@@ -1,11 +1,11 @@
 /** `holdfast token`: prints the fencing token of a lock, for scripts that show it to a guard. */
 import { parseGrant, validateGrant } from '../../model/grant.ts';
-import { formatToken, parseToken, type Token, tokenEra } from '../../model/token.ts';
+import { parseToken, type Token } from '../../model/token.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
-import { readLocksNamed, tokenOf } from './list-locks.ts';
+import { readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('token')
   .description(`print the fencing token of a lock
@@ -16,13 +16,13 @@ export const command = new Command('token')
 Each holder has a line, with one token. The exit code is ${EXIT.free} if the lock is free. A guard compares tokens and refuses the older
 one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`)
   .argument('<lock>')
-  .option('--json', 'print an array: [{"token":"33","era":0}]')
+  .option('--json', 'print an array: [33]')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
     const tokens = name.startsWith('{') ? [tokenIn(name)] : await tokensOf(name, values.url);
-    if (values.json) console.log(JSON.stringify(tokens.map(toJson)));
+    if (values.json) console.log(JSON.stringify(tokens));
     else if (tokens.length === 0) console.error(`holdfast: "${name}" is free`);
-    else console.log(tokens.map(formatToken).join('\n'));
+    else console.log(tokens.join('\n'));
     return tokens.length === 0 ? EXIT.free : 0;
   });
 
@@ -33,9 +33,5 @@ function tokenIn(grant: string): Token {
 async function tokensOf(name: string, url: string | undefined): Promise<Token[]> {
   await using hf = await openToRead({ url });
   const lines = await readLocksNamed(hf.engine, name);
-  return lines.flatMap(({ holders }) => holders.map((claim) => parseToken(tokenOf(claim))));
-}
-
-function toJson(token: Token): object {
-  return { token: formatToken(token), era: tokenEra(token) };
+  return lines.flatMap(({ holders }) => holders.map((claim) => claim.token));
 }

@@ -1,10 +1,10 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
-import { type Claim, claimantName, type Kind } from '../../recipes/line/find-lines.ts';
+import { claimantName, type Kind } from '../../recipes/line/find-lines.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
-import { readLocksNamed, table, toJson, tokenOf } from './list-locks.ts';
+import { type ListedClaim, readLocksNamed, table, toJson } from './list-locks.ts';
 
 export const command = new Command('who')
   .description(`show the holder of a lock, and those that wait for it
@@ -31,10 +31,10 @@ The exit code is ${EXIT.free} if the lock is free.`)
     return lines.length === 0 ? EXIT.free : 0;
   });
 
-function row(state: string, kind: Kind, claim: Claim): string[] {
+function row(state: string, kind: Kind, claim: ListedClaim): string[] {
   const { heldSinceMs, sinceMs = heldSinceMs } = claim.record;
   const atMs = heldSinceMs ?? sinceMs;
   const since = atMs === undefined ? '' : new Date(atMs).toISOString();
   const value = kind === 'election' ? claim.value : '';
-  return [state, tokenOf(claim), since, claimantName(claim), value];
+  return [state, String(claim.token), since, claimantName(claim), value];
 }

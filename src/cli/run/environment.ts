@@ -1,6 +1,5 @@
 /** The environment variables in which a command finds the locks that it runs under. */
 
-import { formatToken } from '../../model/token.ts';
 import type { Grant } from '../../recipes/grant.ts';
 
 /** The environment of a command that starts under `grant` at the wall time `nowMs`. */
@@ -9,7 +8,7 @@ export function environmentOf(grant: Grant, nowMs: number): NodeJS.ProcessEnv {
   return {
     ...process.env,
     HOLDFAST_LOCK: String(grant.lock),
-    HOLDFAST_TOKEN: formatToken(grant.token),
+    HOLDFAST_TOKEN: String(grant.token),
     HOLDFAST_GRANT: String(grant),
     HOLDFAST_OUTER_GRANTS: enclosingGrants().join('\n') || undefined,
     HOLDFAST_DEADLINE: String(Math.floor(deadlineMs / 1_000)),

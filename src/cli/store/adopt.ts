@@ -1,9 +1,8 @@
 /** `holdfast adopt`: lets a new store replace a lost one. */
 import { systemClock } from '../../base/node/system.ts';
-import { eraByClock } from '../../model/new-history.ts';
 import { adoptAuthority } from '../../recipes/authority/authority-name.ts';
 import { Command } from '../command.ts';
-import { ERA_OPTION, printResult } from '../options.ts';
+import { ABOVE_OPTION, printResult } from '../options.ts';
 import { openExisting } from '../stores.ts';
 
 export const command = new Command('adopt')
@@ -16,17 +15,15 @@ one. Their error message contains the name of the former store. This command giv
 store, and raises its tokens above all former ones. Afterwards restart the programs that use the store.
 
 Use it only if the former store is lost for good: two stores with one name would grant the same lock twice.
-The clock of this machine must be right. If an operator has ever raised the era, pass an era above every one
-that was in use as --era-at-least.`)
+The clock of this machine must be right. If the former store was ahead of it, pass its highest token as --above.`)
   .argument('<store>')
   .argument('<authority>')
-  .option(...ERA_OPTION)
-  .option('--json', 'print {"authority":"5f0c93b1a4e7d260","era":2549}')
+  .option(...ABOVE_OPTION)
+  .option('--json', 'print {"authority":"5f0c93b1a4e7d260","above":22020974584102}')
   .handle(async ({ store, authority: name, ...values }) => {
-    const eraAtLeast = Math.max(values.eraAtLeast, eraByClock(systemClock.wall()) + 1);
     await using engine = await openExisting(store);
-    const { era } = await adoptAuthority(engine, name, eraAtLeast);
-    const text = `${store} is now the authority ${name}, in era ${era}: restart the programs that use it`;
-    printResult(values.json, text, { authority: name, era });
+    const above = await adoptAuthority(engine, name, systemClock.wall(), values.above);
+    const text = `${store} is now the authority ${name}, with tokens above ${above}: restart the programs that use it`;
+    printResult(values.json, text, { authority: name, above });
     return 0;
   });

@@ -10,7 +10,7 @@ export const command = new Command('copy')
   holdfast copy ./locks etcd://10.0.0.1:2379
   holdfast copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
 
-Copies keys, leases and the queues of locks, and raises the era, so that tokens continue to rise. First stop the
+Copies keys, leases and the queues of locks. Tokens continue to rise. First stop the
 programs that use the first store: if it changes during the copy, the copy fails. The second one must be empty.`)
   .argument('<from>')
   .argument('<to>')

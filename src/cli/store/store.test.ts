@@ -7,15 +7,15 @@ import { failed, printed, runCommand, serveMemory } from '../../../test/support/
 import { utf8 } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openFileEngine } from '../../engine/file/engine.ts';
-import { eraByClock } from '../../model/new-history.ts';
+import { revisionByClock } from '../../model/new-history.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as adopt } from './adopt.ts';
 import { command as backup } from './backup.ts';
 import { command as copy } from './copy.ts';
-import { command as era } from './era.ts';
 import { command as restore } from './restore.ts';
 import { command as verify } from './verify.ts';
 
+const AHEAD = 2 ** 47;
 const NAME = '5f0c93b1a4e7d260';
 
 function temporaryDirectory(): string {
@@ -28,7 +28,7 @@ async function put(engine: Engine, key: string): Promise<void> {
   await engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('v') }] });
 }
 
-test('a backup of a directory is restored in the era of --era-at-least', async () => {
+test('a backup of a directory is restored above the token of --above', async () => {
   const home = temporaryDirectory();
   const [store, file, target] = [join(home, 'store'), join(home, 'backup'), join(home, 'new')];
   const engine = await openFileEngine(store);
@@ -36,11 +36,11 @@ test('a backup of a directory is restored in the era of --era-at-least', async (
   await engine.close();
   const saved = await runCommand(backup, [file, '--from', store, '--json']);
   expect(JSON.parse(saved.out)).toEqual({ file, bytes: statSync(file).size });
-  const restored = await runCommand(restore, [file, target, '--era-at-least', '30000', '--json']);
+  const restored = await runCommand(restore, [file, target, '--above', String(AHEAD), '--json']);
   const any = expect.any(Number);
-  expect(JSON.parse(restored.out)).toEqual({ records: any, revision: any, era: 30_000 });
+  expect(JSON.parse(restored.out)).toEqual({ records: any, revision: any });
   const verified = await runCommand(verify, [target, '--json']);
-  expect(JSON.parse(verified.out)).toMatchObject({ era: 30_000 });
+  expect(JSON.parse(verified.out).revision).toBeGreaterThan(AHEAD);
 });
 
 test('copy writes into a store with keys only with --into-non-empty', async () => {
@@ -55,14 +55,14 @@ test('copy writes into a store with keys only with --into-non-empty', async () =
   expect(await count()).toBe(1);
 });
 
-test('adopt chooses an era above that of the clock, or that of --era-at-least', async () => {
+test('adopt raises the tokens to the clock, or to --above', async () => {
   const [first, second] = [await serveMemory(), await serveMemory()];
-  const clockEra = eraByClock(Date.now());
+  const byClock = revisionByClock(Date.now());
   const { out } = await runCommand(adopt, [first.url, NAME]);
   expect(out).toContain(`is now the authority ${NAME}`);
-  expect(Number((await first.run(era)).out)).toBeGreaterThan(clockEra);
-  const adopted = await runCommand(adopt, [second.url, NAME, '--era-at-least=30000', '--json']);
-  expect(adopted).toEqual(printed(`{"authority":"${NAME}","era":30000}\n`));
+  expect((await first.engine.status()).header.revision).toBeGreaterThan(byClock);
+  const adopted = await runCommand(adopt, [second.url, NAME, `--above=${AHEAD}`, '--json']);
+  expect(adopted).toEqual(printed(`{"authority":"${NAME}","above":${AHEAD}}\n`));
 });
 
 test('verify of a file asks for a policy', async () => {
@@ -72,7 +72,7 @@ test('verify of a file asks for a policy', async () => {
 });
 
 test.each([
-  ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--era-at-least=1.5']],
+  ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--above=1.5']],
   ["missing required argument 'authority'", adopt, ['./no-store']],
   ['too many arguments', adopt, ['./no-store', NAME, 'more']],
   ["missing required argument 'to'", copy, ['./no-store']],

@@ -59,6 +59,7 @@ import type {
   Capabilities,
   Engine,
   Operator,
+  RaiseOptions,
   Status,
   TxnOptions,
   WatchOptions,
@@ -137,7 +138,7 @@ export class EtcdEngine implements Engine {
     this.#renewalLimits = new RenewalLimits(channel.attemptMs, config.renewalMs);
     this.#clock = clock;
     this.#history = history;
-    this.#eras = new Eras(channel, history, () => {
+    this.#eras = new Eras(channel, history, clock, () => {
       for (const watches of this.#watches.all) watches.failOutdated();
     });
     this.unary = channel.unary.bind(channel);
@@ -313,11 +314,11 @@ export class EtcdEngine implements Engine {
     return this.#history.confirm(header, start);
   }
 
-  async raiseEra(era: number, { signal }: CallOptions = {}): Promise<Header> {
+  async raiseEra(era: number, { signal, above }: RaiseOptions = {}): Promise<Header> {
     if (this.#closed) throw engineClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
     try {
-      return await abortable(this.#eras.raise(era, signal), signal);
+      return await abortable(this.#eras.raise(era, { signal, above }), signal);
     } catch (error) {
       throw signal?.aborted ? abortError(signal, 'unknown') : error;
     }

@@ -33,7 +33,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   afterAll(() => server?.stop());
 
   it(`locks exclude, tokens rise and nothing counts twice on a bad network (seed ${seed})`, async () => {
-    const tokens: bigint[] = [];
+    const tokens: number[] = [];
     let inside = 0;
     let most = 0;
     let struck = 0;

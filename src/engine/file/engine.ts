@@ -2,8 +2,7 @@
 import { totalmem } from 'node:os';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
-import { revisionByClock } from '../../model/new-history.ts';
-import { isEra } from '../../model/token.ts';
+import { checkRaise, revisionByClock } from '../../model/new-history.ts';
 import type { Limits } from '../../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../../mvcc/layout.ts';
 import { detachLease, type EmbeddedEngine, embeddedEngine } from '../embedded.ts';
@@ -56,14 +55,19 @@ export async function openFileEngine(
   const { store, term, socket } = await openStore(path, { ...options, ...limits });
   let engine: EmbeddedEngine | undefined;
   try {
-    engine = await embeddedEngine({ ...rules, store, term: BigInt(term) }, 'file');
-    const known = readEraFile(path) ?? NO_RECORD;
+    // A new store may replace a lost one, so it begins at the clock, too.
     const revision = revisionByClock((options.clock ?? systemClock).wall());
+    engine = await embeddedEngine(
+      { ...rules, store, term: BigInt(term), firstRevision: revision },
+      'file',
+    );
+    const known = readEraFile(path) ?? NO_RECORD;
     // A restore may have been interrupted after it recorded its era and before it replaced the data. Use
     // the recorded era, or the next era if the clock is behind the recorded revision.
     const nextEra = known.era + (revision <= known.revision ? 1 : 0);
     const { header } = await engine.status();
-    const { era } = header.era < known.era ? await engine.raiseEra(nextEra) : header;
+    const { era } =
+      header.era < known.era ? await engine.raiseEra(nextEra, { above: known.revision }) : header;
     // Recorded in advance: the first write raises the revision to the clock, and the process may end right after it.
     store.record({ era, revision });
   } catch (error) {
@@ -79,8 +83,9 @@ export async function openFileEngine(
     prepareClose: () => store.prepareClose(),
     detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
-      if (!isEra(era) || call?.signal?.aborted) return await raiseEra(era, call);
-      recordEra(store, era);
+      checkRaise(era, call?.above);
+      if (call?.signal?.aborted) return await raiseEra(era, call);
+      recordEra(store, era, call?.above);
       // After a failure, the next start raises the era.
       return await raiseEra(era, call).catch((error) =>
         Promise.reject(withOutcome(error, 'unknown')),
@@ -89,11 +94,11 @@ export async function openFileEngine(
   };
 }
 
-/** Call this before an era is used, because a restore must know every era that was in use. */
-function recordEra(store: OpenedStore['store'], era: number): void {
+/** Call this before an era is used, because a restore must know how far eras and tokens have risen. */
+function recordEra(store: OpenedStore['store'], era: number, revision = 0): void {
   try {
     store.ensureReadable();
-    store.record({ era });
+    store.record({ era, revision });
   } catch (error) {
     throw storageFailed(error, 'rejected');
   }

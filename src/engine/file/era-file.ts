@@ -22,7 +22,7 @@ import {
 } from '../../base/node/directories.ts';
 import { fileIdentity } from '../../base/node/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { ERA_MAX } from '../../model/token.ts';
+import { ERA_MAX } from '../../model/new-history.ts';
 import { damagedFile } from './errors.ts';
 
 export const ERA_FILE = 'era';

@@ -1,8 +1,7 @@
 /** Begins a new history for data from a backup or a copied directory; see `model/new-history.ts`. */
 import type { Bytes } from '../../base/bytes.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { eraByClock, revisionByClock } from '../../model/new-history.ts';
-import { ERA_MAX } from '../../model/token.ts';
+import { ERA_MAX, eraByClock, revisionByClock } from '../../model/new-history.ts';
 import { restoredState } from '../../mvcc/backup.ts';
 import {
   decodeLease,
@@ -26,7 +25,7 @@ export interface KnownHistory {
 
 /**
  * Raises revision and era so that every new token is above all earlier ones. If the clock is behind, new tokens are
- * above those of the known eras only; tokens of an unknown later era may be higher. Errors: `invalid-argument` after the last era.
+ * above the known ones only. Errors: `invalid-argument` after the last era.
  */
 export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs: number): State {
   const state = decodeState(table.get(STATE_KEY));
@@ -37,7 +36,7 @@ export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs
   if (era > ERA_MAX) {
     throw invalidArgument(`there is no era after ${ERA_MAX}`);
   }
-  const next = restoredState(state, era, wallMs);
+  const next = restoredState({ ...state, revision }, era, wallMs);
   table.put(STATE_KEY, encodeState(next));
   forbidRenewals(table);
   return next;

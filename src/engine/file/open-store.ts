@@ -101,8 +101,12 @@ async function openOwned(
   const isCopy = !isOriginal(directory) && loaded.table.get(STATE_KEY) !== undefined;
   if (isCopy) {
     const known = { ...NO_RECORD, ...readEraFile(directory), atMs: eraFileWrittenAtMs(directory) };
-    const { era } = beginNewHistory(loaded.table, known, (options.clock ?? systemClock).wall());
-    raiseEraFile(directory, ownership.term, { era });
+    const { era, revision } = beginNewHistory(
+      loaded.table,
+      known,
+      (options.clock ?? systemClock).wall(),
+    );
+    raiseEraFile(directory, ownership.term, { era, revision });
   }
   const journal = await openJournal(owned, { loaded, checkpoints, isCopy }, options);
   try {

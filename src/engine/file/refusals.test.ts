@@ -23,7 +23,6 @@ import { crc32 } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
 import { putUint32, utf8 } from '../../base/bytes.ts';
-import { makeToken } from '../../model/token.ts';
 import { pathOf } from '../directory-url.ts';
 import { type FileEngine, type InternalFileOptions, openFileEngine } from './engine.ts';
 import { isOriginal } from './era-file.ts';
@@ -228,14 +227,14 @@ describe('a file that is', () => {
   test('copied back as a whole: it goes on above all that was granted since, each time', async () => {
     const copy = join(scratch, 'copy');
     cpSync(path, copy, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
-    const seen: bigint[] = [];
+    const seen: number[] = [];
     for (let round = 0; round < 3; round++) {
       // Opens the store twice, to check that its grants survive reopening.
       for (let opening = 0; opening < 2; opening++) {
         const engine = await openFileEngine(path, SIZES);
         for (let i = 0; i < 20; i++) await put(engine, `third/${i}`, 100);
-        const { era, revision } = (await engine.status()).header;
-        seen.push(makeToken(era, revision));
+        const { revision } = (await engine.status()).header;
+        seen.push(revision);
         await engine.close();
       }
       rmSync(path, { recursive: true });

@@ -2,13 +2,15 @@
  * Restores a store from a backup. The whole backup is read and verified first. One rename then replaces the old
  * store by the new one.
  *
- * The new era is at least as high as each of these: the era of the backup, the highest era used in this
- * directory, the era derived from the clock, and `eraAtLeast`. It is recorded before the rename.
+ * New tokens are above each of these: those of the backup, those used in this directory, the clock, and `above`.
+ * The new era and revision are recorded before the rename.
  */
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { checkRaise } from '../../model/new-history.ts';
+import type { Token } from '../../model/token.ts';
 import { readBackup } from '../../mvcc/backup.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
@@ -27,8 +29,8 @@ import { beginNewHistory } from './new-history.ts';
 import { takeDirectory } from './take-directory.ts';
 
 export interface RestoreOptions {
-  /** The lowest era that the restored store may have. Needed if the clock of the machine is wrong. */
-  readonly eraAtLeast?: number;
+  /** New tokens are above this one. Needed if the former store was ahead of this machine's clock. */
+  readonly above?: Token;
   readonly clock?: Clock;
   readonly allowFuse?: boolean;
 }
@@ -44,8 +46,9 @@ export interface Restored {
 export async function restore(
   backup: AsyncIterable<Bytes> | Iterable<Bytes>,
   path: string,
-  { eraAtLeast = 0, allowFuse, clock = systemClock }: RestoreOptions = {},
+  { above = 0, allowFuse, clock = systemClock }: RestoreOptions = {},
 ): Promise<Restored> {
+  checkRaise(0, above);
   const table = new OrderedTable();
   for await (const entries of readBackup(backup)) {
     for (const { key, value } of entries) table.put(key, value);
@@ -54,12 +57,12 @@ export async function restore(
   const owned = await takeDirectory(path, { allowFuse, isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
-    const known = knownProgress(directory, eraAtLeast);
-    const era = Math.max(known.era, eraAtLeast);
-    const highest = { ...known, era, atMs: eraFileWrittenAtMs(directory) };
+    const known = knownProgress(directory, above);
+    const revision = Math.max(known.revision, above);
+    const highest = { ...known, revision, atMs: eraFileWrittenAtMs(directory) };
     const next = beginNewHistory(table, highest, clock.wall());
     const { term } = ownership;
-    raiseEraFile(directory, term, { era: next.era });
+    raiseEraFile(directory, term, { era: next.era, revision: next.revision });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
     const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
     await checkpoints.write(table, start);
@@ -73,19 +76,19 @@ export async function restore(
 }
 
 /** If the file `era` is damaged, only the operator can know how far tokens have risen. */
-function knownProgress(directory: string, eraAtLeast: number): EraRecord {
+function knownProgress(directory: string, above: number): EraRecord {
   try {
     return readEraFile(directory) ?? NO_RECORD;
   } catch (error) {
     if (!HoldfastError.is(error, 'corrupt')) throw error;
-    if (eraAtLeast > 0) {
+    if (above > 0) {
       removeEraFile(directory);
       return NO_RECORD;
     }
     throw new HoldfastError(
       'corrupt',
-      'the file "era" of the store is damaged; it records the highest era that was in use. Restore ' +
-        'with --era-at-least and a higher era than every one that was in use',
+      'the file "era" of the store is damaged; it records how far tokens have risen. Restore ' +
+        'with --above and the highest token that a guard has seen',
       { cause: error },
     );
   }

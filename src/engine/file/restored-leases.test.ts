@@ -58,7 +58,7 @@ test('after an interrupted restore, the era does not pass that of the next resto
 test('tokens rise after a second restore, although the clock was ahead in between', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
-  const nextToken = async (): Promise<bigint> => {
+  const nextToken = async (): Promise<number> => {
     await using hf = await connect(path);
     return await hf.lock('x').run(({ token }) => token);
   };

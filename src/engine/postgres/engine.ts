@@ -17,9 +17,9 @@ import {
   type LeaseInfo,
   type LeaseRenewal,
 } from '../../model/lease.ts';
+import { checkRaise } from '../../model/new-history.ts';
 import { keyAfter } from '../../model/range.ts';
 import { ALARM_NAMES } from '../../model/status.ts';
-import { ERA_MAX, isEra } from '../../model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -34,7 +34,14 @@ import { refusedWatch } from '../../model/watch/queue.ts';
 import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch/watch.ts';
 import { checkRange, checkTxn } from '../../mvcc/check.ts';
 import { addToHash, HASH_OF_NOTHING } from '../../mvcc/layout.ts';
-import type { CallOptions, Capabilities, Engine, Operator, Status } from '../contract.ts';
+import type {
+  CallOptions,
+  Capabilities,
+  Engine,
+  Operator,
+  RaiseOptions,
+  Status,
+} from '../contract.ts';
 import type { Driver } from './driver.ts';
 import { decodeRange, decodeResults, encodeRange, encodeTxn, type Json, unhex } from './encode.ts';
 import type { Answer, Exchange } from './exchange.ts';
@@ -193,21 +200,26 @@ export class PostgresEngine implements Engine {
     return headerOf(head);
   }
 
-  async raiseEra(era: number, call: CallOptions = {}): Promise<Header> {
+  async raiseEra(era: number, call: RaiseOptions = {}): Promise<Header> {
     this.#enter();
-    if (!isEra(era)) throw notAnEra(era);
+    const { signal, above = 0 } = call;
+    checkRaise(era, above);
     const onFailure = this.#exchange.beforeRaise(era);
     try {
-      return headerOf((await this.#write({ o: 'era', v: era }, call)).head);
+      return headerOf((await this.#write({ o: 'era', v: era, above }, call)).head);
     } catch (error) {
       onFailure();
       if (!HoldfastError.is(error, 'era-regressed')) throw error;
     }
     const wanted = Math.max(era, this.#exchange.eraWanted);
-    if (wanted > ERA_MAX) throw notAnEra(wanted);
-    const { signal } = call;
+    checkRaise(wanted);
     // `blind`, because only this request must work on a store that was restored.
-    const raise = { o: 'era', v: wanted, lost: 1 };
+    const raise = {
+      o: 'era',
+      v: wanted,
+      above: Math.max(above, this.#exchange.header.revision),
+      lost: 1,
+    };
     const { head } = await this.#writes.submit(raise, { signal, blind: true });
     this.#exchange.accept(head);
     return headerOf(head);
@@ -435,8 +447,4 @@ function valueBytes(request: TxnRequest): number {
 function clamp(revision: Revision): number {
   if (Number.isInteger(revision)) return Math.max(-1, Math.min(2 ** 53, revision));
   throw invalidArgument(`${revision} is not a revision`);
-}
-
-function notAnEra(era: number): HoldfastError {
-  return invalidArgument(`era ${era} is not in 0..${ERA_MAX}`);
 }

@@ -231,9 +231,9 @@ export class Exchange {
     const isKnown = cluster === seen.cluster;
     const hasRequirement = isKnown ? seen.isOnlyRequired : cluster === this.#foreign?.cluster;
     if (era >= seen.era && !hasRequirement) {
-      // If the clock of the database is behind, a new history has a higher era instead of a higher revision.
+      // If the clock of the database is behind, only a higher era shows a new history.
       const isBehind = clockRevision <= Math.max(seen.revision, revision);
-      const wanted = isBehind ? { era: seen.era + 1, revision: 0 } : { revision: clockRevision };
+      const wanted = isBehind ? { era: seen.era + 1 } : { revision: clockRevision };
       const required = { ...seen, cluster, ...wanted, isOnlyRequired: true };
       if (isKnown) this.#seen = required;
       else this.#foreign = required;
@@ -241,7 +241,7 @@ export class Exchange {
     const what = isKnown
       ? `is at era ${era}, revision ${revision}, which is older than what this client has seen`
       : 'was replaced by another one';
-    const message = `the store ${what}: raise its era (raiseEra)`;
+    const message = `the store ${what}: run holdfast advance`;
     return new ExchangeError({
       code: 'era-regressed',
       message,

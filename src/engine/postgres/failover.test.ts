@@ -14,7 +14,7 @@ import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client.ts';
 import { prefixRange } from '../../model/range.ts';
-import { makeToken, type Token } from '../../model/token.ts';
+import { type Token, tokenAt } from '../../model/token.ts';
 import type { View } from '../../recipes/view.ts';
 import type { Engine } from '../contract.ts';
 import { openPostgresEngine, open as openUrl } from './open.ts';
@@ -25,7 +25,7 @@ async function grant(engine: Engine, name: string, count: number): Promise<Token
   for (let i = 0; i < count; i++) {
     const success = [{ type: 'put', key: utf8(`k/${name}/${i}`) }] as const;
     const { header } = await engine.txn({ success });
-    tokens.push(makeToken(header.era, header.revision));
+    tokens.push(tokenAt(header, header.revision));
   }
   return tokens;
 }

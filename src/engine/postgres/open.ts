@@ -262,7 +262,7 @@ async function ensureSchema(exchange: Exchange, schema: string, random: Random):
   const isNewer = format > FORMAT;
   const advice = isNewer
     ? 'upgrade holdfast'
-    : 'no release had it; drop the schema or choose another one, then raise the era (raiseEra)';
+    : 'no release had it; drop the schema or choose another one, then run holdfast adopt';
   throw new HoldfastError(
     isNewer ? 'store-too-new' : 'unsupported',
     `the schema ${schema} has format ${format}, and this version needs ${FORMAT}: ${advice}`,

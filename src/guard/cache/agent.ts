@@ -177,7 +177,7 @@ export class CacheAgent {
   }
 
   #raiseFloor(path: string, token: Token): void {
-    if (token > (this.#floors.get(path) ?? 0n)) this.#floors.set(path, token);
+    if (token > (this.#floors.get(path) ?? 0)) this.#floors.set(path, token);
   }
 
   #refill(
@@ -208,7 +208,7 @@ export class CacheAgent {
     const relay = (incoming: IncomingMessage): void => {
       incoming.once('error', () => response.destroy());
       const headers = endToEndHeaders(incoming);
-      const floor = this.#floors.get(path) ?? 0n;
+      const floor = this.#floors.get(path) ?? 0;
       // Writes and queries are not compared with the floor, and no cache stores their answers. A client would repeat a
       // write whose answer is withheld. A query may select content other than the page that was purged.
       const isCompared = isRead && !hasQuery(request.url ?? '/');
@@ -218,7 +218,7 @@ export class CacheAgent {
       const isExact = key === request.url && key === encodeURI(path) && canBePurged(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
       const isStorable =
-        isPurgeable && (version !== undefined || floor === 0n) && isShareable(request, incoming);
+        isPurgeable && (version !== undefined || floor === 0) && isShareable(request, incoming);
       if (!isStorable) {
         headers['cache-control'] = 'no-store';
         // nginx prefers this header to `Cache-Control`.
@@ -232,7 +232,7 @@ export class CacheAgent {
       }
       // Content without a token counts as older than every purge.
       const mayBeStoredLate = isStorable && STORES_LATE_HEADER in request.headers;
-      const refill = { version: version ?? 0n, incoming, response, mayBeStoredLate };
+      const refill = { version: version ?? 0, incoming, response, mayBeStoredLate };
       if (isStorable || version !== undefined) this.#refills.add(path, refill);
       if (purge !== undefined) headers[PURGE_HEADER] = purge;
       response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
@@ -379,7 +379,7 @@ async function servedVersion(
   await body?.pipeTo(new WritableStream()).catch(() => {});
   const version = versionOf(headers.get(TOKEN_HEADER));
   if (version !== undefined) return { served: version, purge: headers.get(PURGE_HEADER) };
-  return { served: headers.get('cache-control')?.includes('no-store') ? undefined : 0n };
+  return { served: headers.get('cache-control')?.includes('no-store') ? undefined : 0 };
 }
 
 /**

@@ -18,7 +18,7 @@ import { MemoryMarks } from '../marks/mark-store.ts';
 import { CacheAgent, type CacheAgentOptions, type CacheTarget } from './agent.ts';
 import { nginxCache, nginxLocation, varnishCache, varnishVcl } from './targets.ts';
 
-const held = (token: bigint) => ({ lock: 'pages', token });
+const held = (token: number) => ({ lock: 'pages', token });
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
@@ -132,9 +132,9 @@ it('a purge fails until a stalled cache has finished with an old answer that it 
     .on('data', (chunk) => (received += chunk))
     .write('GET /page HTTP/1.1\r\nhost: a\r\nholdfast-stores-late: 1\r\n\r\n');
   await expect.poll(() => received).toContain('content 0001');
-  await expect(agent.purge(held(2n), '/page')).rejects.toThrow('may still store it');
+  await expect(agent.purge(held(2), '/page')).rejects.toThrow('may still store it');
   cache.end();
-  await agent.purge(held(2n), '/page');
+  await agent.purge(held(2), '/page');
 });
 
 it('a purge succeeds although the cache begins an upload on the connection that it ends', async () => {
@@ -151,7 +151,7 @@ it('a purge succeeds although the cache begins an upload on the connection that 
   await expect.poll(() => received).toContain('content 0001');
   const upload = `POST /form HTTP/1.1\r\nhost: a\r\ncontent-length: 500000\r\n\r\n`;
   cache.once('end', () => cache.end(upload + 'x'.repeat(500_000)));
-  await agent.purge(held(2n), '/page');
+  await agent.purge(held(2), '/page');
 });
 
 it('an idle connection of another client does not delay a purge', async () => {
@@ -165,7 +165,7 @@ it('an idle connection of another client does not delay a purge', async () => {
   let received = '';
   monitor.on('data', (chunk) => (received += chunk)).write('GET /page HTTP/1.1\r\nhost: a\r\n\r\n');
   await expect.poll(() => received).toContain('content 0001');
-  await agent.purge(held(2n), '/page');
+  await agent.purge(held(2), '/page');
 });
 
 describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', (kind) => {
@@ -178,10 +178,10 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
       expect(await get()).toBe('content 0001');
       origin.state.version = 34;
       expect(await get()).toBe('content 0001');
-      await agent.purge(held(34n), '/page');
+      await agent.purge(held(34), '/page');
       expect(await get()).toBe('content 0034');
-      await expect(agent.purge(held(33n), '/page')).rejects.toThrow('stale: token 33 < mark 34');
-      await agent.purge(held(34n), '/page');
+      await expect(agent.purge(held(33), '/page')).rejects.toThrow('stale: token 33 < mark 34');
+      await agent.purge(held(34), '/page');
       const { requests } = origin.state;
       await get();
       expect(origin.state.requests).toBe(requests);
@@ -206,7 +206,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     expect(await get()).toBe('content 0034');
     // The origin fails over to a replica that lags behind.
     origin.state.version = 33;
-    await agent.purge(held(33n), '/page');
+    await agent.purge(held(33), '/page');
     expect(await get()).toBe('content 0034');
   });
 
@@ -215,7 +215,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     async () => {
       const { origin, agent, get } = await setUp(kind);
       origin.state.version = 33;
-      await agent.purge(held(34n), '/page');
+      await agent.purge(held(34), '/page');
       expect(await get()).toContain('the origin is at 33, the floor is 34');
       origin.state.version = 34;
       expect(await get()).toBe('content 0034');
@@ -227,7 +227,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     const names = ['www.example.com', 'example.com'];
     for (const host of names) expect(await getWith({ host })).toBe('content 0001');
     origin.state.version = 2;
-    await agent.purge(held(2n), '/page');
+    await agent.purge(held(2), '/page');
     for (const host of names) expect(await getWith({ host })).toBe('content 0002');
     // All host names share one content, so it must not depend on them.
     expect([...origin.state.hosts]).toEqual([new URL(origin.url).host]);
@@ -242,7 +242,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
       expect(await getWith({ 'accept-language': language })).toBe('content 0001');
     }
     origin.state.version = 2;
-    await agent.purge(held(2n), '/page');
+    await agent.purge(held(2), '/page');
     for (const language of languages) {
       expect(await getWith({ 'accept-language': language })).toBe('content 0002');
     }
@@ -276,16 +276,16 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     'refuses the purge of an agent that was opened for another lock',
     async () => {
       const { origin, agent, get, marks, caches } = await setUp(kind);
-      await agent.purge(held(2n), '/page');
+      await agent.purge(held(2), '/page');
       origin.state.version = 2;
       expect(await get()).toBe('content 0002');
       const other = new CacheAgent(marks, { lock: 'news', origin: origin.url, caches });
       origin.state.version = 9;
-      await expect(other.purge({ lock: 'news', token: 9n }, '/page')).rejects.toThrow(
+      await expect(other.purge({ lock: 'news', token: 9 }, '/page')).rejects.toThrow(
         '/page is protected by the lock "pages"',
       );
       expect(await get()).toBe('content 0002');
-      await agent.purge(held(3n), '/page');
+      await agent.purge(held(3), '/page');
       expect(await get()).toBe('content 0009');
     },
   );
@@ -296,7 +296,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     const early = get().catch(() => '');
     await pause(100);
     Object.assign(origin.state, { version: 7, isVersioned: true, holdMs: 0 });
-    await agent.purge(held(7n), '/page');
+    await agent.purge(held(7), '/page');
     await early;
     expect(await get()).toBe('content 0007');
   });
@@ -306,7 +306,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     Object.assign(origin.state, { isVersioned: false, headers: { 'holdfast-token': '0' } });
     await get();
     Object.assign(origin.state, { version: 7, isVersioned: true, headers: {} });
-    await agent.purge(held(7n), '/page');
+    await agent.purge(held(7), '/page');
     expect(await get()).toBe('content 0007');
   });
 
@@ -317,14 +317,14 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
       const { state } = origin;
       Object.assign(state, { isVersioned: false, headers: { 'holdfast-token': '7' } });
       for (const slow of ['delayMs', 'holdMs']) {
-        await agent.purge(held(7n), '/page');
+        await agent.purge(held(7), '/page');
         await caches[0]!.purge('/page');
         const { requests, version } = state;
         Object.assign(state, { [slow]: 300 });
         const early = get().catch(() => '');
         await expect.poll(() => state.requests).toBe(requests + 1);
         Object.assign(state, { [slow]: 0, version: version + 1 });
-        await agent.purge(held(7n), '/page');
+        await agent.purge(held(7), '/page');
         await early;
         expect(await get()).toBe(`content 000${version + 1}`);
       }
@@ -341,7 +341,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
       await pause(version * 12);
       origin.state.version = version;
       origin.state.holdMs = 0;
-      await agent.purge(held(BigInt(version)), path);
+      await agent.purge(held(version), path);
       await early;
       expect(await get(path)).toBe(`content ${String(version).padStart(4, '0')}`);
     }
@@ -383,15 +383,15 @@ it('a purge is repeated while a cache serves stored content without a token', as
   });
   const purge = async (): Promise<void> => void purges++;
   const agent = startAgent({ origin, caches: [{ url: cache, purge }] });
-  await agent.purge(held(7n), '/page');
+  await agent.purge(held(7), '/page');
   expect(purges).toBe(2);
 });
 
 it('a later holder repeats the purge of a grant that was resumed', async () => {
   const agent = startAgent({ origin: 'http://127.0.0.1:1', caches: [] });
-  await agent.purge({ ...held(7n), generation: 2 }, '/page');
-  for (const token of [8n, 9n]) await agent.purge(held(token), '/page', 7n);
-  expect(await agent.floor('/page')).toBe(7n);
+  await agent.purge({ ...held(7), generation: 2 }, '/page');
+  for (const token of [8, 9]) await agent.purge(held(token), '/page', 7);
+  expect(await agent.floor('/page')).toBe(7);
 });
 
 it('a page whose path is too long for a purge is not stored', async () => {
@@ -401,7 +401,7 @@ it('a page whose path is too long for a purge is not stored', async () => {
   const url = await listen((request, response) => void agent.serve(request, response));
   const caching = async (length: number): Promise<unknown> =>
     (await fetch(`${url}/${'a'.repeat(length - 1)}`)).headers.get('cache-control');
-  await agent.purge(held(7n), `/${'b'.repeat(511)}`);
+  await agent.purge(held(7), `/${'b'.repeat(511)}`);
   expect([await caching(512), await caching(513)]).toEqual(['max-age=60', 'no-store']);
 });
 
@@ -413,7 +413,7 @@ it.skipIf(!installed('nginx'))(
     get().catch(() => {});
     await expect.poll(() => origin.state.requests).toBe(1);
     Object.assign(origin.state, { delayMs: 0, version: 2 });
-    await agent.purge(held(2n), '/page');
+    await agent.purge(held(2), '/page');
     expect(await get()).toBe('content 0002');
   },
 );
@@ -447,7 +447,7 @@ it.skipIf(!installed('nginx'))(
       );
     await readAll();
     version = 2;
-    for (const path of ['/page', '/new']) await agent.purge(held(2n), path);
+    for (const path of ['/page', '/new']) await agent.purge(held(2), path);
     expect(await readAll()).toEqual(['2', '2', '2', '2', '2']);
   },
 );
@@ -457,7 +457,7 @@ it('a cache is purged even if it does not answer the check', async () => {
   let purges = 0;
   const caches = [{ url, purge: async () => void purges++ }];
   const agent = startAgent({ origin: url, caches, purgeMs: 1 });
-  await expect(agent.purge(held(7n), '/page')).rejects.toMatchObject({ code: 'unavailable' });
+  await expect(agent.purge(held(7), '/page')).rejects.toMatchObject({ code: 'unavailable' });
   expect(purges).toBe(1);
 });
 
@@ -467,7 +467,7 @@ it('a purge fails with the reason when a cache still serves old content after so
   );
   const caches = [{ url, purge: async () => {} }];
   const agent = startAgent({ origin: url, caches, purgeMs: 100 });
-  await expect(agent.purge(held(7n), '/page')).rejects.toMatchObject({
+  await expect(agent.purge(held(7), '/page')).rejects.toMatchObject({
     code: 'unavailable',
     message: expect.stringContaining('it still serves token 6'),
   });
@@ -519,7 +519,7 @@ describe('the control listener of the cache agent', () => {
     const purge = async (token: string): Promise<number> =>
       (await fetch(`${url}/page`, { method: 'POST', headers: { 'holdfast-token': token } })).status;
     expect([await purge('34'), await purge('33'), await purge('x')]).toEqual([204, 409, 400]);
-    expect(await agent.floor('//page')).toBe(34n);
+    expect(await agent.floor('//page')).toBe(34);
   });
 });
 
@@ -585,20 +585,20 @@ it('answers paths that origins could read as another page, but lets no cache sto
   for (const path of ['/a/../page', '/page;a/b', '/page%00', '/a+b', '//page']) {
     expect(await storedAs(path), path).toBe('no-store');
   }
-  await expect(agent.purge(held(2n), '/a/../page')).rejects.toThrow('it needs no purge');
+  await expect(agent.purge(held(2), '/a/../page')).rejects.toThrow('it needs no purge');
 });
 
 it('forwards the answer to a query, also if its content is older than a purge of the path', async () => {
   const origin = await listen((_, response) => response.setHeader('holdfast-token', '1').end('2'));
   const agent = startAgent({ origin, caches: [] });
   const url = await listen((request, response) => agent.serve(request, response));
-  await agent.purge(held(2n), '/news');
+  await agent.purge(held(2), '/news');
   const { status, headers } = await fetch(`${url}/news?page=2`);
   expect([status, headers.get('cache-control')]).toEqual([200, 'no-store']);
-  await expect(agent.purge(held(2n), '/item?id=1')).rejects.toThrow('it has a query');
-  await expect(agent.purge(held(2n), 'news')).rejects.toThrow('begin it with a slash');
-  await expect(agent.purge(held(2n), '')).rejects.toThrow('begin it with a slash');
-  expect(await agent.floor('/item')).toBe(0n);
+  await expect(agent.purge(held(2), '/item?id=1')).rejects.toThrow('it has a query');
+  await expect(agent.purge(held(2), 'news')).rejects.toThrow('begin it with a slash');
+  await expect(agent.purge(held(2), '')).rejects.toThrow('begin it with a slash');
+  expect(await agent.floor('/item')).toBe(0);
 });
 
 it('forwards the answer to a change, also if its content is older than a purge', async () => {
@@ -607,7 +607,7 @@ it('forwards the answer to a change, also if its content is older than a purge',
   );
   const agent = startAgent({ origin, caches: [] });
   const url = await listen((request, response) => agent.serve(request, response));
-  await agent.purge(held(2n), '/page');
+  await agent.purge(held(2), '/page');
   expect((await fetch(`${url}/page`)).status).toBe(503);
   const { status, headers } = await fetch(`${url}/page`, { method: 'POST', body: 'new' });
   expect([status, headers.get('cache-control')]).toEqual([200, 'no-store']);

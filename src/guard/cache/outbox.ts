@@ -3,7 +3,7 @@ import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { tokenInSeal } from '../../model/seal.ts';
-import type { Token } from '../../model/token.ts';
+import { parseToken, type Token } from '../../model/token.ts';
 import { parsePresented, presentedFromText } from '../grants/presented-grant.ts';
 import { MarkTable } from '../marks/mark-table.ts';
 import { lockNameOfPage } from './agent.ts';
@@ -27,8 +27,8 @@ interface Purge {
   readonly id: string;
   readonly grant: string;
   readonly target: string;
-  /** The token of the purge, as text. Stored separately, because a renewed grant has a higher token. */
-  readonly floor: string;
+  /** The token of the purge. Stored separately, because a renewed grant has a higher token. */
+  readonly floor: Token;
   /** The grant of a later holder. An agent that has seen it refuses the first grant as `stale`. */
   readonly renewed?: string;
 }
@@ -66,7 +66,7 @@ export class PurgeOutbox {
     // With no regions, this only validates the arguments, so that a purge that can never be sent is not stored.
     await purgeRegions(grant, target, [], options);
     const id = toHex(systemRandom.bytes(8));
-    const purge = { id, grant, target, floor: `${options.floor ?? readToken(grant)}` };
+    const purge = { id, grant, target, floor: parseToken(options.floor ?? readToken(grant)) };
     await this.#table.update((table) => table.put(keyOf(purge), purge));
     return await this.#send(purge, options);
   }
@@ -98,7 +98,7 @@ export class PurgeOutbox {
   ): Promise<readonly UnconfirmedCache[]> {
     const { target, floor } = purge;
     const send = (grant: string): Promise<readonly UnconfirmedCache[]> =>
-      purgeRegions(grant, target, this.#regions, { ...options, floor: BigInt(floor) });
+      purgeRegions(grant, target, this.#regions, { ...options, floor });
     let unconfirmed = await send(purge.renewed ?? purge.grant);
     if (renew && unconfirmed.some(isGrantRefused)) {
       const renewed = await renew(lockNameOfPage(target));

@@ -61,12 +61,12 @@ it('names the caches that have not confirmed a purge', async () => {
   ]);
 });
 
-it.each([null, 1.5, 'abc', 0n])('refuses the floor %s before it stores anything', async (given) => {
+it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything', async (given) => {
   const floor = given as never;
   const refusal = { code: 'token-invalid' };
   const { agent, region } = await startRegion('east', [0]);
   await expect(agent.purge(GRANT, '/page', floor)).rejects.toMatchObject(refusal);
-  expect(await agent.floor('/page')).toBe(0n);
+  expect(await agent.floor('/page')).toBe(0);
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
   const outbox = PurgeOutbox.open(directory, [region]);
   closing.push(
@@ -80,7 +80,7 @@ it.each([null, 1.5, 'abc', 0n])('refuses the floor %s before it stores anything'
 it.each([5, '5'])('takes the floor %j for a token, as a database returns it', async (floor) => {
   const { agent } = await startRegion('east', [0]);
   const admitted = agent.purge(GRANT, '/page', floor as never);
-  await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5n);
+  await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5);
 });
 
 it('does not take the 204 of another service for a confirmation', async () => {
@@ -106,17 +106,17 @@ it('repeats a purge until all caches have confirmed it', async () => {
 
 it('reports a region in which a newer purge came first', async () => {
   const { agent, region } = await startRegion('east', [0]);
-  await agent.purge({ lock: 'page', token: 8n }, '/page');
+  await agent.purge({ lock: 'page', token: 8 }, '/page');
   const [only] = await purgeRegions(GRANT, '/page', [region]);
-  expect(only).toMatchObject({ error: { code: 'stale', details: { mark: 8n } } });
+  expect(only).toMatchObject({ error: { code: 'stale', details: { mark: 8 } } });
 });
 
 it('purges a page after a newer holder of the same lock has purged another one', async () => {
   const options = { lock: 'pages', origin: 'http://127.0.0.1:1', caches: [] };
   const agent = new CacheAgent(new MemoryMarks(), options);
-  await agent.purge({ lock: 'pages', token: 8n }, '/other');
-  await agent.purge({ lock: 'pages', token: 7n }, '/page');
-  const late = agent.purge({ lock: 'pages', token: 7n }, '/other');
+  await agent.purge({ lock: 'pages', token: 8 }, '/other');
+  await agent.purge({ lock: 'pages', token: 7 }, '/page');
+  const late = agent.purge({ lock: 'pages', token: 7 }, '/other');
   await expect(late).rejects.toMatchObject({ code: 'stale' });
 });
 
@@ -165,10 +165,10 @@ it('a stored purge is not replaced by one with a lower floor', async () => {
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
   await cutOff.purge(GRANT, '/page', { withinMs: 50 });
-  await cutOff.purge(GRANT, '/page', { withinMs: 50, floor: 5n });
+  await cutOff.purge(GRANT, '/page', { withinMs: 50, floor: 5 });
   await cutOff.close();
   await open([region]).repeat();
-  expect(await agent.floor('/page')).toBe(7n);
+  expect(await agent.floor('/page')).toBe(7);
 });
 
 it('the next sender repeats the purges that an earlier one has not finished', async () => {
@@ -187,8 +187,8 @@ it('the next sender repeats the purges that an earlier one has not finished', as
 
   const next = open([region]);
   expect(await next.repeat()).toEqual([]);
-  expect(await agent.floor('/page')).toBe(7n);
-  await agent.purge({ lock: 'page', token: 8n }, '/page');
+  expect(await agent.floor('/page')).toBe(7);
+  await agent.purge({ lock: 'page', token: 8 }, '/page');
   // The confirmed purge is not sent again. The agent would refuse it now.
   expect(await next.repeat()).toEqual([]);
 });
@@ -221,7 +221,7 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   expect(await cutOff.repeat()).toEqual([]);
   const unconfirmed = await cutOff.purge(GRANT, '/page', { withinMs: 1 });
   expect(unconfirmed).toMatchObject([{ error: { code: 'unavailable' } }]);
-  await agent.purge({ lock: 'page', token: 8n }, '/page');
+  await agent.purge({ lock: 'page', token: 8 }, '/page');
   const connected = open([region]);
   expect(await connected.repeat()).toMatchObject([{ error: { code: 'stale' } }]);
   expect(await connected.repeat()).toEqual([]);
@@ -230,30 +230,30 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
 it('an outbox keeps a purge after its seal has expired, until a later holder repeats it', async () => {
   const keys = sealKeySet([generateSealKey('k')]);
   const { agent, region } = await startRegion('east', [0], { keys, required: true });
-  const seal = (token: bigint, lifeMs: number): string => {
+  const seal = (token: number, lifeMs: number): string => {
     const expiresAtMs = Date.now() + lifeMs;
     return sealToken(keys, { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs });
   };
   const outbox = outboxes()([region]);
   const refused = [{ error: { message: expect.stringContaining('the seal does not hold') } }];
-  expect(await outbox.purge(seal(7n, -1), '/page')).toMatchObject(refused);
+  expect(await outbox.purge(seal(7, -1), '/page')).toMatchObject(refused);
   expect(await outbox.repeat()).toMatchObject(refused);
   expect(await outbox.repeat()).toMatchObject(refused);
   const renewed: string[] = [];
   const renew = async (path: string): Promise<string> => {
     renewed.push(path);
-    return seal(9n, 60_000);
+    return seal(9, 60_000);
   };
   expect(await outbox.repeat({ renew })).toEqual([]);
   // The origin has no content of the later holder, so the floor must not rise to its token.
-  expect(await agent.floor('/page')).toBe(7n);
+  expect(await agent.floor('/page')).toBe(7);
   expect(await outbox.repeat({ renew })).toEqual([]);
   expect(renewed).toEqual(['page']);
 });
 
 it('an outbox keeps an unconfirmed purge that it has sent with a new grant', async () => {
   const [first, second] = [generateSealKey('first'), generateSealKey('second')];
-  const seal = (key: typeof first, token: bigint): string => {
+  const seal = (key: typeof first, token: number): string => {
     const expiresAtMs = Date.now() + 60_000;
     const grant = { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs };
     return sealToken(sealKeySet([key]), grant);
@@ -262,8 +262,8 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
   const east = await startRegion('east', [0], { keys: sealKeySet([second]), required: true });
   const west = await startRegion('west', [Infinity], { keys, required: true });
   const open = outboxes();
-  const options = { withinMs: 300, renew: async () => seal(second, 9n) };
-  await open([east.region, west.region]).purge(seal(first, 5n), '/page', { withinMs: 300 });
+  const options = { withinMs: 300, renew: async () => seal(second, 9) };
+  await open([east.region, west.region]).purge(seal(first, 5), '/page', { withinMs: 300 });
   await open([east.region, west.region]).repeat(options);
   for (let i = 0; i < 2; i++) {
     const unconfirmed = await open([west.region]).repeat(options);
@@ -273,9 +273,9 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
 
 it('refuses a purge up to a token above that of its grant', async () => {
   const { agent } = await startRegion('east', []);
-  const purge = agent.purge({ lock: 'page', token: 7n }, '/page', 8n);
+  const purge = agent.purge({ lock: 'page', token: 7 }, '/page', 8);
   await expect(purge).rejects.toMatchObject({ code: 'invalid-argument' });
-  expect(await agent.floor('/page')).toBe(0n);
+  expect(await agent.floor('/page')).toBe(0);
 });
 
 it('refuses what no agent would accept', async () => {

@@ -32,7 +32,7 @@ export interface PurgeRegionsOptions {
   /** How long the purge is repeated in a region that has not confirmed it. @default 30,000 */
   readonly withinMs?: number | undefined;
   /** The token of the original purge, when a later holder repeats it. @default the token of the grant */
-  readonly floor?: Token | undefined;
+  readonly floor?: Token | string | undefined;
   readonly clock?: Clock | undefined;
 }
 

@@ -20,7 +20,7 @@ import { bundled } from '../../../scripts/bundled.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { type CommitOptions, FencedDirectory, type FileChange, type FileStep } from './index.ts';
 
-const held = (token: bigint, lock = 'r') => ({ lock, token });
+const held = (token: number, lock = 'r') => ({ lock, token });
 
 let root: string;
 beforeEach(() => {
@@ -39,9 +39,9 @@ describe('a fenced directory', () => {
   it('admits a reader of a read-write lock, which keeps older writers out', async () => {
     const kind = 'read-write-lock';
     const guard = await FencedDirectory.open(root, { lock: 'r', kind });
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8n });
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7n });
-    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6n }, 'f', 'late');
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8 });
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7 });
+    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6 }, 'f', 'late');
     await expect(late).rejects.toMatchObject({ code: 'stale' });
     await guard.close();
   });
@@ -49,13 +49,13 @@ describe('a fenced directory', () => {
   it('refuses the late write of a client that was paused while its lease expired', async () => {
     const one = await FencedDirectory.open(root, { lock: 'r' });
     const two = await FencedDirectory.open(root, { lock: 'r' });
-    await one.write(held(33n), 'file', 'from client 1');
+    await one.write(held(33), 'file', 'from client 1');
     // Client 1 pauses; its lease runs out; client 2 gets token 34 and writes.
-    await two.write({ lock: 'r', token: 34n, holder: 'client 2' }, 'file', 'from client 2');
+    await two.write({ lock: 'r', token: 34, holder: 'client 2' }, 'file', 'from client 2');
     for (const late of [
-      () => one.write(held(33n), 'file', 'late'),
-      () => one.append(held(33n), 'file', 'late'),
-      () => one.delete(held(33n), 'file'),
+      () => one.write(held(33), 'file', 'late'),
+      () => one.append(held(33), 'file', 'late'),
+      () => one.delete(held(33), 'file'),
     ]) {
       await expect(late()).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by client 2 at/);
     }
@@ -76,8 +76,8 @@ describe('a fenced directory', () => {
 
   it('has a mark for each permit of a semaphore', async () => {
     const directory = await FencedDirectory.open(root, { lock: 'r', kind: 'semaphore' });
-    await directory.write({ lock: 'r', kind: 'semaphore', slot: 1, token: 7n }, 'a', 'x');
-    expect([await directory.mark('a', 0), await directory.mark('a', 1)]).toEqual([0n, 7n]);
+    await directory.write({ lock: 'r', kind: 'semaphore', slot: 1, token: 7 }, 'a', 'x');
+    expect([await directory.mark('a', 0), await directory.mark('a', 1)]).toEqual([0, 7]);
     await directory.close();
   });
 
@@ -93,23 +93,23 @@ describe('a fenced directory', () => {
     const before = await directory.state();
     writeFileSync(join(root, '.holdfast-1'), 'probe');
     expect(await directory.state()).toEqual(before);
-    await expect(directory.write(held(1n), '.holdfast-2', '')).rejects.toThrow('is not the name');
+    await expect(directory.write(held(1), '.holdfast-2', '')).rejects.toThrow('is not the name');
   });
 
   it('is the same when it is named by a URL', async () => {
     const path = join(root, 'my dir');
     await using one = await FencedDirectory.open(path, { lock: 'r' });
     await using two = await FencedDirectory.open(pathToFileURL(path).href, { lock: 'r' });
-    await one.write(held(34n), 'file', 'new');
-    await expect(two.write(held(33n), 'file', 'late')).rejects.toThrow(/^stale/);
+    await one.write(held(34), 'file', 'new');
+    await expect(two.write(held(33), 'file', 'late')).rejects.toThrow(/^stale/);
   });
 
   it('writes, appends and deletes, also several files together', async () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(1n), 'draft', 'one');
-    await directory.append(held(1n), 'draft', ' two');
-    await directory.append(held(1n), 'log', 'x');
-    await directory.commit(held(2n), [
+    await directory.write(held(1), 'draft', 'one');
+    await directory.append(held(1), 'draft', ' two');
+    await directory.append(held(1), 'log', 'x');
+    await directory.commit(held(2), [
       { type: 'write', path: 'final', data: await directory.read('draft') },
       { type: 'delete', path: 'draft' },
       { type: 'append', path: 'log', data: 'y' },
@@ -120,10 +120,10 @@ describe('a fenced directory', () => {
   });
 
   it.each<[string, (directory: FencedDirectory, options: CommitOptions) => Promise<void>]>([
-    ['write', (directory, options) => directory.write(held(1n), 'a', 'x', options)],
-    ['append', (directory, options) => directory.append(held(1n), 'a', 'x', options)],
-    ['delete', (directory, options) => directory.delete(held(1n), 'a', options)],
-    ['commit', (directory, options) => directory.commit(held(1n), [], options)],
+    ['write', (directory, options) => directory.write(held(1), 'a', 'x', options)],
+    ['append', (directory, options) => directory.append(held(1), 'a', 'x', options)],
+    ['delete', (directory, options) => directory.delete(held(1), 'a', options)],
+    ['commit', (directory, options) => directory.commit(held(1), [], options)],
   ])('admits a token once with the rule `single-use`: %s', async (_, change) => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
     await change(directory, { rule: 'single-use' });
@@ -138,9 +138,9 @@ describe('a fenced directory', () => {
     const change: FileChange = { type: 'write', path: 'a', data: 'x' };
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
     const rule = 'single_use' as never;
-    await expect(directory.commit(held(1n), [change], { rule })).rejects.toMatchObject(invalid);
-    await expect(directory.commit(held(1n), change as never)).rejects.toMatchObject(invalid);
-    expect(await directory.mark()).toBe(0n);
+    await expect(directory.commit(held(1), [change], { rule })).rejects.toMatchObject(invalid);
+    await expect(directory.commit(held(1), change as never)).rejects.toMatchObject(invalid);
+    expect(await directory.mark()).toBe(0);
   });
 
   it('finishes a commit after a crash at any step, or leaves no trace of it', async () => {
@@ -149,8 +149,8 @@ describe('a fenced directory', () => {
       for (const nth of step === 'applying' ? [1, 2, 3] : [1]) {
         const path = join(root, `${i}-${nth}`);
         const base = await FencedDirectory.open(path, { lock: 'r' });
-        await base.write(held(10n), 'a', 'old');
-        await base.write(held(10n), 'log', 'first\n');
+        await base.write(held(10), 'a', 'old');
+        await base.write(held(10), 'log', 'first\n');
         await base.close();
         let seen = 0;
         const crashing = await FencedDirectory.open(path, {
@@ -159,7 +159,7 @@ describe('a fenced directory', () => {
             if (at === step && ++seen === nth) throw new Error('crash');
           },
         });
-        const cut = crashing.commit(held(11n), [
+        const cut = crashing.commit(held(11), [
           { type: 'write', path: 'a', data: 'new' },
           { type: 'append', path: 'log', data: 'second\n' },
           { type: 'delete', path: 'absent' },
@@ -171,9 +171,9 @@ describe('a fenced directory', () => {
         const happened = step !== 'staged';
         expect((await after.read('a')).toString()).toBe(happened ? 'new' : 'old');
         expect((await after.read('log')).toString()).toBe(happened ? 'first\nsecond\n' : 'first\n');
-        expect(await after.mark()).toBe(happened ? 11n : 10n);
-        if (happened) await expect(after.write(held(10n), 'a', 'late')).rejects.toThrow('stale');
-        await after.write(held(12n), 'a', 'next');
+        expect(await after.mark()).toBe(happened ? 11 : 10);
+        if (happened) await expect(after.write(held(10), 'a', 'late')).rejects.toThrow('stale');
+        await after.write(held(12), 'a', 'next');
         await after.close();
       }
     }
@@ -191,12 +191,12 @@ describe('a fenced directory', () => {
       rmSync(join(data, '.holdfast/stage'), { recursive: true });
     };
     await using old = await FencedDirectory.open(data, { lock: 'r', onStep });
-    await old.write(held(1n), 'file', 'before');
+    await old.write(held(1), 'file', 'before');
     rmSync(link);
     symlinkSync('two', link);
     const other = await FencedDirectory.open(data, { lock: 'r' });
     await other.close();
-    await old.write(held(1n), 'file', 'after');
+    await old.write(held(1), 'file', 'after');
     expect(await content('one/data/file')).toBe('after');
     expect(await files()).toEqual(['one/data/file']);
   });
@@ -205,10 +205,10 @@ describe('a fenced directory', () => {
     const open = await Promise.all(
       Array.from({ length: 4 }, () => FencedDirectory.open(root, { lock: 'r' })),
     );
-    const tokens = Array.from({ length: 32 }, (_, i) => BigInt((i * 7) % 32) + 1n);
+    const tokens = Array.from({ length: 32 }, (_, i) => ((i * 7) % 32) + 1);
     await Promise.allSettled(tokens.map((t, i) => open[i % 4]!.write(held(t), 'f', String(t))));
     expect(await content('f')).toBe('32');
-    expect(await open[0]!.mark()).toBe(32n);
+    expect(await open[0]!.mark()).toBe(32);
     for (const each of open) await each.close();
   });
 
@@ -219,7 +219,7 @@ describe('a fenced directory', () => {
       ),
     );
     await Promise.all(
-      all.flatMap((each) => [each.write(held(1n), 'f', 'x'), each.append(held(1n), 'g', 'y')]),
+      all.flatMap((each) => [each.write(held(1), 'f', 'x'), each.append(held(1), 'g', 'y')]),
     );
     for (const each of all) await each.close();
   });
@@ -239,43 +239,43 @@ describe('a fenced directory', () => {
     );
     await one!.close();
     await one!.close();
-    await other!.write(held(1n), 'f', 'x');
+    await other!.write(held(1), 'f', 'x');
     expect(await content('f')).toBe('x');
     await other!.close();
   });
 
   it('fails a read with a grant when a newer holder has written', async () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(5n), 'f', 'x');
-    await directory.read('f', held(5n));
-    await directory.write(held(6n), 'f', 'y');
-    await expect(directory.read('f', held(5n))).rejects.toMatchObject({ code: 'stale' });
+    await directory.write(held(5), 'f', 'x');
+    await directory.read('f', held(5));
+    await directory.write(held(6), 'f', 'y');
+    await expect(directory.read('f', held(5))).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(5n), 'f', 'x');
-    await directory.admit(held(6n));
-    await expect(directory.write(held(5n), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
-    await expect(directory.admit(held(5n))).rejects.toMatchObject({ code: 'stale' });
-    expect(String(await directory.read('f', held(6n)))).toBe('x');
+    await directory.write(held(5), 'f', 'x');
+    await directory.admit(held(6));
+    await expect(directory.write(held(5), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await expect(directory.admit(held(5))).rejects.toMatchObject({ code: 'stale' });
+    expect(String(await directory.read('f', held(6)))).toBe('x');
     const once = { rule: 'single-use' } as const;
-    await directory.write(held(6n), 'f', 'y', once);
-    await directory.admit(held(6n));
-    await expect(directory.write(held(6n), 'f', 'z', once)).rejects.toMatchObject({
+    await directory.write(held(6), 'f', 'y', once);
+    await directory.admit(held(6));
+    await expect(directory.write(held(6), 'f', 'z', once)).rejects.toMatchObject({
       code: 'stale',
     });
   });
 
   it('checks the grant of a commit without changes', async () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.commit(held(34n), []);
-    await expect(directory.commit(held(33n), [])).rejects.toMatchObject({ code: 'stale' });
+    await directory.commit(held(34), []);
+    await expect(directory.commit(held(33), [])).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('refuses paths outside of it, in its own folder, and ones that cannot be written', async () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(1n), 'file', 'x');
+    await directory.write(held(1), 'file', 'x');
     mkdirSync(join(root, 'folder'));
     symlinkSync('/tmp', join(root, 'out'));
     symlinkSync('/tmp/holdfast-elsewhere', join(root, 'link'));
@@ -298,14 +298,14 @@ describe('a fenced directory', () => {
       // The disk stores this name as a\ufffd.
       'a\ud800',
     ]) {
-      await expect(directory.append(held(2n), path, 'x')).rejects.toMatchObject({
+      await expect(directory.append(held(2), path, 'x')).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
     const absent = { code: 'file-not-found', message: 'there is no file absent' };
     await expect(directory.read('absent')).rejects.toMatchObject(absent);
-    const tooLong = directory.write(held(2n), 'x'.repeat(256), 'x');
+    const tooLong = directory.write(held(2), 'x'.repeat(256), 'x');
     await expect(tooLong).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
     // Changes with wrong types, which callers without TypeScript can pass.
     for (const change of [
@@ -314,12 +314,12 @@ describe('a fenced directory', () => {
       { type: 'delete' },
       { type: 'wipe', path: 'a' },
     ] as unknown as FileChange[]) {
-      await expect(directory.commit(held(2n), [change])).rejects.toMatchObject({
+      await expect(directory.commit(held(2), [change])).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
-    await directory.write(held(2n), 'still', 'works');
+    await directory.write(held(2), 'still', 'works');
   });
 
   it('undoes a commit that cannot be applied, at whichever change and crash, and blocks no other', async () => {
@@ -334,7 +334,7 @@ describe('a fenced directory', () => {
     for (const crashAt of [undefined, 2, 6, 7, 9, 12]) {
       const path = join(root, `${crashAt}`);
       const base = await FencedDirectory.open(path, { lock: 'r' });
-      for (const name of ['old', 'log', 'gone']) await base.write(held(1n), name, name);
+      for (const name of ['old', 'log', 'gone']) await base.write(held(1), name, name);
       let steps = 0;
       const onStep = (step: FileStep): void => {
         // No file can replace this folder.
@@ -343,11 +343,11 @@ describe('a fenced directory', () => {
       };
       const directory = await FencedDirectory.open(path, { lock: 'r', onStep });
       const failing: FileChange = { type: 'write', path: 'folder', data: 'x' };
-      const failed = directory.commit(held(2n), [...changes, failing]);
+      const failed = directory.commit(held(2), [...changes, failing]);
       const outcome = crashAt === undefined ? 'rejected' : 'unknown';
       await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome });
       await directory.close();
-      await base.write(held(2n), 'next', 'next');
+      await base.write(held(2), 'next', 'next');
       expect((await readdir(path)).sort()).toEqual([
         '.holdfast',
         'folder',
@@ -370,13 +370,13 @@ describe('a fenced directory', () => {
     };
     const once = { rule: 'single-use' } as const;
     await using directory = await FencedDirectory.open(root, { lock: 'r', onStep });
-    await directory.write(held(1n), 'a', 'one');
+    await directory.write(held(1), 'a', 'one');
     isBlocked = true;
-    const failed = directory.write(held(3n), 'folder', 'x', once);
+    const failed = directory.write(held(3), 'folder', 'x', once);
     await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
-    await expect(directory.write(held(2n), 'a', 'two')).rejects.toMatchObject({ code: 'stale' });
-    await directory.write(held(3n), 'a', 'three', once);
-    await expect(directory.write(held(3n), 'a', 'four', once)).rejects.toMatchObject({
+    await expect(directory.write(held(2), 'a', 'two')).rejects.toMatchObject({ code: 'stale' });
+    await directory.write(held(3), 'a', 'three', once);
+    await expect(directory.write(held(3), 'a', 'four', once)).rejects.toMatchObject({
       code: 'stale',
     });
     expect(await content('a')).toBe('three');
@@ -387,15 +387,15 @@ describe('a fenced directory', () => {
       if (step === 'marked') throw new Error('killed');
     };
     const crashing = await FencedDirectory.open(root, { lock: 'r', onStep });
-    const failed = crashing.write(held(5n), 'folder', 'x', { rule: 'single-use' });
+    const failed = crashing.write(held(5), 'folder', 'x', { rule: 'single-use' });
     await expect(failed).rejects.toMatchObject({ outcome: 'unknown' });
     await crashing.close();
     // No file can replace this folder.
     mkdirSync(join(root, 'folder'));
     writeFileSync(join(root, 'balance'), '100');
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    expect(String(await directory.read('balance', held(6n)))).toBe('100');
-    const late = directory.write(held(5n), 'balance', '150');
+    expect(String(await directory.read('balance', held(6)))).toBe('100');
+    const late = directory.write(held(5), 'balance', '150');
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 
@@ -408,15 +408,15 @@ describe('a fenced directory', () => {
     };
     await using directory = await FencedDirectory.open(root, { lock: 'r', onStep });
     const changes = ['a', 'b'].map((path) => ({ type: 'write', path, data: 'x' }) as const);
-    await directory.commit(held(1n), changes);
-    await expect(directory.commit(held(1n), changes)).rejects.toMatchObject({ outcome: 'unknown' });
-    await expect(directory.write(held(2n), 'c', 'y')).rejects.toMatchObject({
+    await directory.commit(held(1), changes);
+    await expect(directory.commit(held(1), changes)).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(directory.write(held(2), 'c', 'y')).rejects.toMatchObject({
       code: 'storage-failed',
       outcome: 'rejected',
       message: expect.stringMatching(/b could not be changed.*tries again.*delete .*\.holdfast$/),
     });
     rmdirSync(join(root, 'b'));
-    await directory.write(held(2n), 'c', 'y');
+    await directory.write(held(2), 'c', 'y');
     expect(await files()).toEqual(['a', 'b', 'c']);
   });
 
@@ -427,11 +427,11 @@ describe('a fenced directory', () => {
     };
     await using reader = await FencedDirectory.open(root, { lock: 'r' });
     const writer = await FencedDirectory.open(root, { lock: 'r', onStep });
-    await writer.write(held(5n), 'f', 'one');
+    await writer.write(held(5), 'f', 'one');
     isCrashing = true;
-    await expect(writer.write(held(5n), 'f', 'two')).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(writer.write(held(5), 'f', 'two')).rejects.toMatchObject({ outcome: 'unknown' });
     await writer.close();
-    expect(String(await reader.read('f', held(9n)))).toBe('two');
+    expect(String(await reader.read('f', held(9)))).toBe('two');
   });
 
   it('refuses links to files, which may have another lock', async () => {
@@ -476,14 +476,14 @@ describe('a fenced directory', () => {
         { type: 'write', path: to, data: 'x' },
         { type: 'delete', path: from },
       ] as const;
-      await expect(directory.commit(held(1n), changes)).rejects.toThrow('more than once');
+      await expect(directory.commit(held(1), changes)).rejects.toThrow('more than once');
     }
   });
 
   it('commits the changes as they were at the call', async () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
     const batch: FileChange[] = [{ type: 'write', path: 'a', data: '1' }];
-    const committed = directory.commit(held(1n), batch);
+    const committed = directory.commit(held(1), batch);
     batch.length = 0;
     await committed;
     expect(await files()).toEqual(['a']);
@@ -492,10 +492,10 @@ describe('a fenced directory', () => {
   it('leaves the files of a folder in it to the guard of that folder', async () => {
     await using outer = await FencedDirectory.open(root, { lock: 'data' });
     await using inner = await FencedDirectory.open(join(root, 'eu'), { lock: 'data' });
-    await inner.write(held(6n, 'data'), '42', 'from 6');
+    await inner.write(held(6, 'data'), '42', 'from 6');
     // A container that mounts only `eu` has no other guard than this one.
-    await expect(outer.write(held(7n, 'data'), 'eu/42', 'x')).rejects.toThrow('a guard of its own');
-    await expect(inner.write(held(5n, 'data'), '42', 'from 5')).rejects.toThrow('stale');
+    await expect(outer.write(held(7, 'data'), 'eu/42', 'x')).rejects.toThrow('a guard of its own');
+    await expect(inner.write(held(5, 'data'), '42', 'from 5')).rejects.toThrow('stale');
     expect(await content('eu/42')).toBe('from 6');
   });
 
@@ -522,7 +522,7 @@ describe('a fenced directory', () => {
     const modeOf = (path: string): number => statSync(join(root, path)).mode & 0o777;
     writeFileSync(join(root, 'secret'), 'old', { mode: 0o600 });
     writeFileSync(join(root, 'public'), 'old', { mode: 0o644 });
-    for (const name of ['secret', 'public']) await directory.write(held(1n), name, 'new');
+    for (const name of ['secret', 'public']) await directory.write(held(1), name, 'new');
     expect(modeOf('secret')).toBe(0o600);
     expect(modeOf('public')).toBe(0o644);
     expect(modeOf('.holdfast/stage')).toBe(0o700);
@@ -532,7 +532,7 @@ describe('a fenced directory', () => {
     await using directory = await FencedDirectory.open(root, { lock: 'r' });
     writeFileSync(join(root, 'f'), 'old', { mode: 0o640 });
     chownSync(join(root, 'f'), -1, 2_000);
-    await directory.write(held(1n), 'f', 'new');
+    await directory.write(held(1), 'f', 'new');
     expect(statSync(join(root, 'f'))).toMatchObject({ gid: 2_000, mode: 0o100640 });
   });
 
@@ -550,7 +550,7 @@ describe('a fenced directory', () => {
         if (step === 'marked') throw new Error('crash');
       },
     });
-    await expect(crashing.write(held(1n), 'f', 'x')).rejects.toThrow('crash');
+    await expect(crashing.write(held(1), 'f', 'x')).rejects.toThrow('crash');
     await crashing.close();
     const stage = join(root, '.holdfast/stage');
     for (const name of readdirSync(stage)) rmSync(join(stage, name));
@@ -568,21 +568,21 @@ describe('a fenced directory', () => {
         for (const name of readdirSync(stage)) rmSync(join(stage, name));
       },
     });
-    const write = directory.write(held(1n), 'f', 'x');
+    const write = directory.write(held(1), 'f', 'x');
     await expect(write).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    expect(await directory.mark()).toBe(0n);
+    expect(await directory.mark()).toBe(0);
     expect(await files()).toEqual([]);
   });
 
-  it('refuses an invented token of 2^62 if seals are required, and still admits real ones', async () => {
+  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const seal = { keys, required: true };
     await using directory = await FencedDirectory.open(root, { seal, lock: 'disk' });
-    await expect(directory.write(held(2n ** 62n), 'f', 'x')).rejects.toMatchObject({
+    await expect(directory.write(held(2 ** 52), 'f', 'x')).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'disk', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await directory.write(sealToken(keys, { ...claims, token: 3n }), 'f', 'sealed');
+    await directory.write(sealToken(keys, { ...claims, token: 3 }), 'f', 'sealed');
     expect(await content('f')).toBe('sealed');
   });
 });
@@ -593,8 +593,8 @@ const [, guard, directory] = process.argv;
 const { FencedDirectory } = await import(guard);
 const fenced = await FencedDirectory.open(directory, { lock: 'r' });
 const changes = ['a', 'b'].map((path) => ({ type: 'write', path, data: 'new' }));
-await fenced.commit({ lock: 'r', token: 1n }, changes).catch(({ code }) => console.log(code));
-await fenced.write({ lock: 'r', token: 2n }, 'a', 'next');
+await fenced.commit({ lock: 'r', token: 1 }, changes).catch(({ code }) => console.log(code));
+await fenced.write({ lock: 'r', token: 2 }, 'a', 'next');
 await fenced.close();
 `;
 
@@ -615,7 +615,7 @@ const { FencedDirectory } = await import(guard);
 for (let i = 0; i < 12; i++) {
   const fenced = await FencedDirectory.open(directory, { lock: 'r' });
   const files = Array.from({ length: 4 }, (_, k) => [name, i, k].join('-'));
-  await Promise.all(files.map((file) => fenced.write({ lock: 'r', token: 1n }, file, file)));
+  await Promise.all(files.map((file) => fenced.write({ lock: 'r', token: 1 }, file, file)));
   console.log(files.join('\\n'));
   await fenced.close();
 }

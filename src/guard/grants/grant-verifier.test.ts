@@ -5,11 +5,11 @@ import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { GrantVerifier } from './grant-verifier.ts';
 import { presentedFromText } from './presented-grant.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 const keys = sealKeySet([generateSealKey('2026-11')]);
 const claims: SealClaims = {
-  token: 34n,
+  token: 34,
   tenant: 'shop',
   resource: 'orders/42',
   holder: 'worker-2',
@@ -25,15 +25,13 @@ describe('a verifier that requires seals', () => {
     onRefuse: ({ error }) => refused.push(error.code),
   });
 
-  it('refuses an invented token of 2^62, and still admits real ones', async () => {
-    await expect(verifier.verify(held(2n ** 62n), 'orders/42')).rejects.toThrow(
-      'only sealed tokens',
-    );
+  it('refuses an invented token of 2^52, and still admits real ones', async () => {
+    await expect(verifier.verify(held(2 ** 52), 'orders/42')).rejects.toThrow('only sealed tokens');
     await expect(
-      verifier.verify({ lock: 'r', token: 2n ** 62n, seal: sealToken(keys, claims) }, 'orders/42'),
+      verifier.verify({ lock: 'r', token: 2 ** 52, seal: sealToken(keys, claims) }, 'orders/42'),
     ).rejects.toThrow('it is for token 34');
     expect(await verifier.verify(sealToken(keys, claims), 'orders/42')).toMatchObject({
-      token: 34n,
+      token: 34,
       holder: 'worker-2',
     });
     expect(refused).toEqual(['token-unsealed', 'token-unsealed']);
@@ -41,13 +39,13 @@ describe('a verifier that requires seals', () => {
 
   it('refuses a seal that poses as a resumed grant', async () => {
     const seal = sealToken(keys, claims);
-    const resumed = { lock: 'orders/42', token: 34n, seal, generation: 2 };
+    const resumed = { lock: 'orders/42', token: 34, seal, generation: 2 };
     await expect(verifier.verify(resumed, 'orders/42')).rejects.toThrow('has no generation');
   });
 
   it('takes the lock from the seal, not from the grant beside it', async () => {
     const seal = sealToken(keys, claims);
-    const permit = { lock: 'orders/42', token: 34n, seal, kind: 'semaphore', slot: 9 };
+    const permit = { lock: 'orders/42', token: 34, seal, kind: 'semaphore', slot: 9 };
     // Another permit would have another mark, behind which a stale holder could hide.
     expect(await verifier.verify(permit, 'orders/42')).toMatchObject({ resource: 'orders/42' });
     const odd = JSON.stringify({ grant: seal, holder: 7 });
@@ -65,16 +63,16 @@ describe('a verifier', () => {
     });
     const presented = presentedFromText(text, { lock: 'r' }, 'ann');
     const verified = await new GrantVerifier('test', {}).verify(presented, 'r');
-    expect(verified).toMatchObject({ token: 5n, holder: 'ann' });
+    expect(verified).toMatchObject({ token: 5, holder: 'ann' });
   });
 
   it('says that an `await` is missing', async () => {
-    const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1n)) as never, 'r');
+    const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1)) as never, 'r');
     await expect(verifying).rejects.toThrow('this is a promise');
   });
 
   it('refuses a mistyped option beside the grant', async () => {
-    const mistyped = { grant: held(1n), holdr: 'a' };
+    const mistyped = { grant: held(1), holdr: 'a' };
     await expect(new GrantVerifier('test', {}).verify(mistyped, 'r')).rejects.toThrow(
       'a grant has no option "holdr"; the options are: holder, fresh',
     );
@@ -83,8 +81,8 @@ describe('a verifier', () => {
   it('names the holder that raised the mark, and reports when a fresh token is refused', async () => {
     const fresh: unknown[] = [];
     const verifier = new GrantVerifier('test', { onFreshRefused: ({ mark }) => fresh.push(mark) });
-    const stale = await verifier.verify(held(33n), 'r');
-    const mark = { token: 34n, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
+    const stale = await verifier.verify(held(33), 'r');
+    const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
     const error = verifier.reportRefused(stale, mark);
     expect(error.message).toBe(
       'stale: token 33 < mark 34 (raised by worker-2 at 2026-11-20T00:00:00.000Z)',
@@ -92,14 +90,11 @@ describe('a verifier', () => {
     expect(error).toMatchObject({
       code: 'stale',
       outcome: 'rejected',
-      details: { token: 33n, mark: 34n },
+      details: { token: 33, mark: 34 },
     });
     expect(fresh).toEqual([]);
-    verifier.reportRefused(
-      await verifier.verify({ lock: 'r', token: 33n, fresh: true }, 'r'),
-      mark,
-    );
-    expect(fresh).toEqual([34n]);
+    verifier.reportRefused(await verifier.verify({ lock: 'r', token: 33, fresh: true }, 'r'), mark);
+    expect(fresh).toEqual([34]);
   });
 
   it('ignores the error of a hook, also of an async one', async () => {
@@ -109,7 +104,7 @@ describe('a verifier', () => {
     // An unhandled rejection would end the process, and fails the test.
     for (const onAdmit of [fail, async () => fail()]) {
       const verifier = new GrantVerifier('test', { onAdmit });
-      verifier.reportAdmitted(await verifier.verify(held(1n), 'r'));
+      verifier.reportAdmitted(await verifier.verify(held(1), 'r'));
     }
   });
 
@@ -121,7 +116,7 @@ describe('a verifier', () => {
       verifier.verify(presentedFromText(JSON.stringify(sent), needed, header), 'orders/42');
     const grant = { lock: 'orders/42', token: '34', holder: 'pc' };
     for (const form of [grant, JSON.stringify(grant), sealToken(keys, claims)]) {
-      expect(await verify({ grant: form })).toMatchObject({ token: 34n });
+      expect(await verify({ grant: form })).toMatchObject({ token: 34 });
     }
     expect(await verify({ grant, holder: 'desk' }, 'laptop')).toMatchObject({
       holder: 'laptop',
@@ -152,7 +147,7 @@ describe('a verifier', () => {
 
   it('refuses values that are not grants, and seals that it has no keys for', async () => {
     const verifier = new GrantVerifier('test', {});
-    for (const near of ['0', '-1', '034', '1e3', ' 1', '9223372036854775808', '']) {
+    for (const near of ['0', '-1', '034', '1e3', ' 1', '9007199254740992', '']) {
       await expect(verifier.verify({ lock: 'r', token: near }, 'r')).rejects.toThrow(
         'is not a token',
       );
@@ -171,14 +166,14 @@ describe('a verifier', () => {
       { lock: ['r', 'a\ud800'] },
     ];
     for (const more of odd) {
-      const shown = { lock: 'r', token: 1n, ...more } as never;
+      const shown = { lock: 'r', token: 1, ...more } as never;
       await expect(verifier.verify(shown, 'r')).rejects.toMatchObject({ code: 'token-invalid' });
     }
-    for (const number of [34n, 34, '34']) {
+    for (const number of [34, 34, '34']) {
       const bare = verifier.verify(number as never, 'r');
       await expect(bare).rejects.toThrow('does not say which lock');
     }
     await expect(verifier.verify(sealToken(keys, claims), 'orders/42')).rejects.toThrow('no keys');
-    await expect(verifier.verify(held(1n), '')).rejects.toThrow('the name of a resource has 1 to');
+    await expect(verifier.verify(held(1), '')).rejects.toThrow('the name of a resource has 1 to');
   });
 });

@@ -7,7 +7,7 @@ import { systemClock } from '../../base/node/system.ts';
 import type { Attributes, Span } from '../../base/tracer.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
-import { formatToken, type Token } from '../../model/token.ts';
+import type { Token } from '../../model/token.ts';
 import { refusalText, resumedText } from '../fence.ts';
 import { hasPassedOn, highestToken, type Mark } from '../marks/mark.ts';
 import { verifySeal } from '../seals/seal.ts';
@@ -126,7 +126,7 @@ export class GrantVerifier {
     const span = this.#spans?.get(grant);
     if (span) {
       span.fail(error);
-      const attributes = { 'holdfast.result': 'stale', 'holdfast.mark': formatToken(highest) };
+      const attributes = { 'holdfast.result': 'stale', 'holdfast.mark': highest };
       this.#endSpan(grant, span, attributes);
     }
     const event = { guard: this.#guard, ...grant, error, mark: highest };
@@ -142,7 +142,7 @@ export class GrantVerifier {
     const span = this.#options.tracer!.start('holdfast.guard.check', { attributes });
     try {
       const grant = await verify();
-      span.set({ 'holdfast.token': formatToken(grant.token) });
+      span.set({ 'holdfast.token': grant.token });
       this.#spans.set(grant, span);
       return grant;
     } catch (error) {

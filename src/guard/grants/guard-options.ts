@@ -54,7 +54,7 @@ export interface GuardOptions {
   readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
   /**
    * Called when a token is refused although its holder has just confirmed it at the authority. The authority has then
-   * lost history, as after a restore: raise its era above the mark.
+   * lost history, as after a restore: run `holdfast advance --above MARK`.
    */
   readonly onFreshRefused?: ((event: RefusalEvent & { readonly mark: Token }) => void) | undefined;
   readonly seal?: SealRule | undefined;

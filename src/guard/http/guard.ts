@@ -238,7 +238,6 @@ function describeRefusal(error: HoldfastError): Problem {
   const { message, details, outcome } = error;
   // Omits the message of an internal failure, because it may contain paths of this machine.
   const detail = PROBLEMS[code] ? message : undefined;
-  const numbers = { token: details.token?.toString(), mark: details.mark?.toString() };
   return {
     status,
     headers: {
@@ -252,7 +251,8 @@ function describeRefusal(error: HoldfastError): Problem {
       status,
       detail,
       outcome,
-      ...numbers,
+      token: details.token,
+      mark: details.mark,
       caches: details.caches,
     }),
   };

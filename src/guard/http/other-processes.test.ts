@@ -12,7 +12,7 @@ import { FileMarks } from '../marks/mark-store.ts';
 import { RemoteOperation } from './other-processes.ts';
 import { Turnstile } from './turnstile.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 /** Long enough even for a busy machine. */
 const SOON = { timeout: 10_000 };
 
@@ -37,7 +37,7 @@ async function start(program: string, filesMax?: number): Promise<ChildProcess> 
     const { Turnstile, FileMarks } = await import('${bundled('src/guard/http/index.ts')}');
     const marks = FileMarks.open('${root}');
     const turnstile = new Turnstile('t', marks);
-    const held = (token) => ({ lock: 'r', token: BigInt(token) });
+    const held = (token) => ({ lock: 'r', token: Number(token) });
   `;
   const flags = ['--input-type=module', '--eval', setUp + program];
   const limited = ['-c', `ulimit -n ${filesMax}; exec "$0" "$@"`, process.execPath, ...flags];
@@ -92,7 +92,7 @@ describe('operations in several processes', () => {
     const turnstile = new Turnstile('t', marks, { clock });
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
-    const newer = turnstile.enter(held(34n), 'r');
+    const newer = turnstile.enter(held(34), 'r');
     const tryOlder = (): Promise<unknown> => {
       other.send(33);
       return answerOf(other);
@@ -107,9 +107,9 @@ describe('operations in several processes', () => {
     const clock = new ManualClock();
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
-    const grant = await new GrantVerifier('stream', {}).verify(held(34n), 'r');
+    const grant = await new GrantVerifier('stream', {}).verify(held(34), 'r');
     expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ admitted: true });
-    const newer = new Turnstile('t', marks, { clock }).enter(held(34n), 'r');
+    const newer = new Turnstile('t', marks, { clock }).enter(held(34), 'r');
     // It waits.
     await expect.poll(() => clock.pending, SOON).toBe(1);
     other.send(0);
@@ -121,10 +121,10 @@ describe('operations in several processes', () => {
     const turnstile = new Turnstile('t', marks, { clock, drainMs: 100 });
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
-    const own = await turnstile.enter(held(33n), 'r');
-    const grant = await new GrantVerifier('stream', {}).verify(held(34n), 'r');
+    const own = await turnstile.enter(held(33), 'r');
+    const grant = await new GrantVerifier('stream', {}).verify(held(34), 'r');
     await marks.raise(grant, 'reusable', 0);
-    const newer = turnstile.enter(held(34n), 'r');
+    const newer = turnstile.enter(held(34), 'r');
     await expect.poll(() => clock.pending, SOON).toBe(1);
     clock.advance(100);
     expect(await answerOf(other)).toBe('stale: token 33 < mark 34');
@@ -139,7 +139,7 @@ describe('operations in several processes', () => {
     const turnstile = new Turnstile('t', marks, { clock, drainMs: 100, abortMs: 50 });
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
-    const newer = turnstile.enter(held(34n), 'r');
+    const newer = turnstile.enter(held(34), 'r');
     newer.catch(() => {});
     await expect.poll(() => clock.pending, SOON).toBe(1);
     clock.advance(100);
@@ -148,7 +148,7 @@ describe('operations in several processes', () => {
     const message = expect.stringContaining('with token 33 on "r" is still running');
     await expect(newer).rejects.toMatchObject({ code: 'conflict', message });
     other.kill('SIGKILL');
-    (await turnstile.enter(held(34n), 'r')).leave();
+    (await turnstile.enter(held(34), 'r')).leave();
     await expect.poll(() => socketsOf(other), SOON).toEqual([]);
   });
 
@@ -160,7 +160,7 @@ describe('operations in several processes', () => {
       expect(await answerOf(other)).toBe('full');
       const [socket] = socketsOf(other);
       const turnstile = new Turnstile('t', marks, { clock, drainMs: 100 });
-      const newer = turnstile.enter(held(34n), 'r');
+      const newer = turnstile.enter(held(34), 'r');
       await expect.poll(() => clock.pending, SOON).toBe(1);
       // Connections are accepted in order, so the newer token's connection is closed before this one.
       await once(
@@ -188,7 +188,7 @@ describe('operations in several processes', () => {
     expect(await answerOf(other)).toBe('in');
     const turnstile = new Turnstile('t', marks, { drainMs: 10, abortMs: 10 });
     const tryNewer = (): Promise<string> =>
-      turnstile.enter({ lock: name, token: 34n }, name).then(
+      turnstile.enter({ lock: name, token: 34 }, name).then(
         () => 'in',
         ({ message }) => message,
       );
@@ -202,8 +202,8 @@ describe('operations in several processes', () => {
     other.kill('SIGSTOP');
     const clock = new ManualClock();
     const turnstile = new Turnstile('t', marks, { clock });
-    (await turnstile.enter({ lock: 's', token: 1n }, 's')).leave();
-    const newer = turnstile.enter(held(34n), 'r');
+    (await turnstile.enter({ lock: 's', token: 1 }, 's')).leave();
+    const newer = turnstile.enter(held(34), 'r');
     // It waits.
     await expect.poll(() => clock.pending, SOON).toBe(1);
     other.kill('SIGCONT');
@@ -213,7 +213,7 @@ describe('operations in several processes', () => {
     other.send(35);
     expect(await answerOf(other)).toBe('in');
     other.kill('SIGSTOP');
-    (await turnstile.enter(held(36n), 'r')).leave();
+    (await turnstile.enter(held(36), 'r')).leave();
   });
 
   it('end also if their file remains, and is removed later', async () => {
@@ -225,7 +225,7 @@ describe('operations in several processes', () => {
     await expect.poll(() => readdirSync(folder)).not.toContain(file);
     // As if the disk could not be written at the end.
     writeFileSync(join(folder, file!), '');
-    (await new Turnstile('t', marks).enter(held(34n), 'r')).leave();
+    (await new Turnstile('t', marks).enter(held(34), 'r')).leave();
     expect(readdirSync(folder)).not.toContain(file);
   });
 
@@ -240,7 +240,7 @@ describe('operations in several processes', () => {
     expect(await answerOf(other)).toBe('in');
     other.send(0);
     const turnstile = new Turnstile('t', marks, { clock: new ManualClock() });
-    (await turnstile.enter(held(34n), 'r')).leave();
+    (await turnstile.enter(held(34), 'r')).leave();
     for (const [token, answer] of [
       [33, 'stale'],
       [34, 'in'],

@@ -147,7 +147,7 @@ function parseName(name: string): Position & { readonly lock: string; readonly s
 }
 
 function parsePosition(token = '', generation = ''): Position {
-  return { token: BigInt(token), generation: Number(generation) };
+  return { token: Number(token), generation: Number(generation) };
 }
 
 function hash(text: string): string {

@@ -99,10 +99,10 @@ describe('the reverse proxy', () => {
     expect(JSON.parse(body)).toMatchObject({
       type: 'urn:holdfast:stale',
       status: 409,
-      token: '33',
-      mark: '34',
+      token: 33,
+      mark: 34,
     });
-    expect(refusalOf(409, body)).toMatchObject({ code: 'stale', details: { mark: 34n } });
+    expect(refusalOf(409, body)).toMatchObject({ code: 'stale', details: { mark: 34 } });
     expect((await post(url, undefined, 'none')).status).toBe(428);
     expect((await post(url, '33x', 'bad')).status).toBe(400);
     for (const grant of [
@@ -128,13 +128,13 @@ describe('the reverse proxy', () => {
     expect(server).toMatchObject({ headersTimeout: 60_000, requestTimeout: 0 });
   });
 
-  it('refuses an invented token of 2^62 if seals are required, and still admits real ones', async () => {
+  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const effects: string[] = [];
     const url = await start(guardWith({ seal: { keys, required: true } }), effects);
-    expect((await post(url, String(2n ** 62n), 'invented')).status).toBe(403);
+    expect((await post(url, String(2 ** 52), 'invented')).status).toBe(403);
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    expect((await post(url, sealToken(keys, { ...claims, token: 3n }), 'real')).status).toBe(200);
+    expect((await post(url, sealToken(keys, { ...claims, token: 3 }), 'real')).status).toBe(200);
     expect(effects).toEqual(['real']);
   });
 });

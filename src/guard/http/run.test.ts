@@ -113,7 +113,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
 
   it('answers 409 when a newer holder has come, and lets that one in after its work', async () => {
     const url = await start(newGuard({ drainMs: 0 }), async ({ token, signal, ensure }) => {
-      if (token !== 33n) return 'done';
+      if (token !== 33) return 'done';
       begun.resolve();
       await once(signal, 'abort');
       ensure();
@@ -131,7 +131,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     const stored: string[] = [];
     const url = await start(newGuard({ drainMs: 0, abortMs: 20 }), async ({ token }) => {
       begun.resolve();
-      if (token === 33n) await finish.promise;
+      if (token === 33) await finish.promise;
       stored.push(String(token));
       return 'done';
     });
@@ -154,7 +154,7 @@ it.each(Object.entries(PROBLEMS))('%s can send the problem document', async (_ki
   const stale = await put(url, '33');
   expect(stale.headers.get('content-type')).toContain('application/problem+json');
   const refusal = refusalOf(stale.status, await stale.text());
-  expect(refusal).toMatchObject({ code: 'stale', details: { token: 33n, mark: 34n } });
+  expect(refusal).toMatchObject({ code: 'stale', details: { token: 33, mark: 34 } });
   const ended = await put(url, '{"lock":"r","token":"35","held":false}');
   expect(refusalOf(ended.status, await ended.text())).toMatchObject({ code: 'grant-lost' });
 });
@@ -180,7 +180,7 @@ async function leaveDuring(handle: Handle) {
     await guard.run(request, 'r', ({ token, ensure }) => {
       const save = async (): Promise<void> => {
         begun.resolve();
-        if (token === 33n) await finished.promise;
+        if (token === 33) await finished.promise;
         ensure();
         stored.push(String(token));
       };
@@ -328,10 +328,10 @@ describe('a call of run', () => {
     closing.push(() => size.mockRestore());
     const refused = { code: 'resource-exhausted', status: 503, outcome: 'rejected' };
     await expect(run('1', 'new')).rejects.toMatchObject(refused);
-    expect(await marks.mark('new')).toEqual({ token: 0n });
+    expect(await marks.mark('new')).toEqual({ token: 0 });
     expect(await run('2', 'known')).toBe('done');
     const claims = { tenant: '', resource: 'new', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    expect(await run(sealToken(keys, { ...claims, token: 1n }), 'new')).toBe('done');
+    expect(await run(sealToken(keys, { ...claims, token: 1 }), 'new')).toBe('done');
   });
 
   it('tells no client to repeat work that may have been done', async () => {
@@ -422,6 +422,6 @@ describe('a call of run', () => {
     const broken = new Error('broken');
     await expect(guard.run(request, 'r', () => Promise.reject(broken))).rejects.toBe(broken);
     const newer = new Request('http://a', { headers: { 'Holdfast-Token': '6' } });
-    expect(await guard.run(newer, 'r', async ({ token }) => token)).toBe(6n);
+    expect(await guard.run(newer, 'r', async ({ token }) => token)).toBe(6);
   });
 });

@@ -8,7 +8,7 @@ import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import type { Operation } from './operations.ts';
 import { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 const settle = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
@@ -33,9 +33,9 @@ async function giveUp(newer: Promise<Admission>, clock: ManualClock): Promise<vo
 describe('the turnstile', () => {
   it('admits a newer token only after the older operations have ended', async () => {
     const { turnstile } = setUp();
-    const older = [await turnstile.enter(held(33n), 'r'), await turnstile.enter(held(33n), 'r')];
+    const older = [await turnstile.enter(held(33), 'r'), await turnstile.enter(held(33), 'r')];
     const order: string[] = [];
-    const newer = turnstile.enter(held(34n), 'r').then(() => order.push('newer in'));
+    const newer = turnstile.enter(held(34), 'r').then(() => order.push('newer in'));
     for (const each of older) {
       await settle();
       order.push('older out');
@@ -43,13 +43,13 @@ describe('the turnstile', () => {
     }
     await newer;
     expect(order).toEqual(['older out', 'older out', 'newer in']);
-    await expect(turnstile.enter(held(33n), 'r')).rejects.toMatchObject({ code: 'stale' });
-    await turnstile.enter({ lock: 'another', token: 1n }, 'another');
+    await expect(turnstile.enter(held(33), 'r')).rejects.toMatchObject({ code: 'stale' });
+    await turnstile.enter({ lock: 'another', token: 1 }, 'another');
   });
 
   it('leaves nothing on an operation that hangs for each request that has given up', async () => {
     const { clock, turnstile } = setUp();
-    const older = await turnstile.enter(held(33n), 'r');
+    const older = await turnstile.enter(held(33), 'r');
     const operations = (globalThis as Record<symbol, unknown>)[Symbol.for('holdfast.operations-1')];
     const { ended } = [...(operations as Set<Operation>)].find(
       ({ signal }) => signal === older.signal,
@@ -57,7 +57,7 @@ describe('the turnstile', () => {
     const { promise } = ended;
     const waits = vi.fn(() => promise);
     Object.defineProperty(ended, 'promise', { get: waits });
-    for (let i = 0; i < 5; i++) await giveUp(turnstile.enter(held(34n), 'r'), clock);
+    for (let i = 0; i < 5; i++) await giveUp(turnstile.enter(held(34), 'r'), clock);
     expect(waits).toHaveBeenCalledOnce();
     older.leave();
   });
@@ -71,8 +71,8 @@ describe('the turnstile', () => {
     ]) {
       const clock = new ManualClock();
       const [one, two] = stores.map((marks) => new Turnstile('t', marks, { clock }));
-      const older = await one!.enter(held(33n), 'r');
-      const newer = two!.enter(held(34n), 'r');
+      const older = await one!.enter(held(33), 'r');
+      const newer = two!.enter(held(34), 'r');
       await expect.poll(() => clock.pending).toBe(1);
       older.leave();
       (await newer).leave();
@@ -90,8 +90,8 @@ describe('the turnstile', () => {
     symlinkSync(moved, old);
     const second = FileMarks.open(moved);
     expect(first.directory).not.toBe(second.directory);
-    const older = await new Turnstile('t', first, { clock }).enter(held(33n), 'r');
-    const newer = new Turnstile('t', second, { clock }).enter(held(34n), 'r');
+    const older = await new Turnstile('t', first, { clock }).enter(held(33), 'r');
+    const newer = new Turnstile('t', second, { clock }).enter(held(34), 'r');
     await expect.poll(() => clock.pending, { timeout: 10_000 }).toBe(1);
     older.leave();
     (await newer).leave();
@@ -104,8 +104,8 @@ describe('the turnstile', () => {
     const copy = (await import(href)) as typeof import('./turnstile.ts');
     expect(copy.Turnstile).not.toBe(Turnstile);
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
-    const older = await new Turnstile('t', marks, { clock }).enter(held(33n), 'r');
-    const newer = new copy.Turnstile('t', marks, { clock }).enter(held(34n), 'r');
+    const older = await new Turnstile('t', marks, { clock }).enter(held(33), 'r');
+    const newer = new copy.Turnstile('t', marks, { clock }).enter(held(34), 'r');
     await expect.poll(() => clock.pending).toBe(1);
     older.leave();
     (await newer).leave();
@@ -116,12 +116,12 @@ describe('the turnstile', () => {
     const byName = new Turnstile('t', marks, { clock });
     const named = new Turnstile('t', marks, { clock, lock: 'r' });
     for (const [one, two, token] of [
-      [byName, named, 33n],
-      [named, byName, 43n],
+      [byName, named, 33],
+      [named, byName, 43],
     ] as const) {
       const nameOf = (turnstile: Turnstile): string => (turnstile === named ? 'pages' : 'r');
       const older = await one.enter(held(token), nameOf(one));
-      const newer = two.enter(held(token + 1n), nameOf(two));
+      const newer = two.enter(held(token + 1), nameOf(two));
       await settle();
       expect(clock.pending).toBe(1);
       older.leave();
@@ -134,9 +134,9 @@ describe('the turnstile', () => {
   it('drains the operations that wait for their admission, too', async () => {
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
     const turnstile = new Turnstile('t', marks, { clock });
-    const older = await turnstile.enter(held(33n), 'r');
-    const newer = new Turnstile('t', marks, { clock }).enter(held(34n), 'r');
-    const refused = turnstile.enter(held(32n), 'r');
+    const older = await turnstile.enter(held(33), 'r');
+    const newer = new Turnstile('t', marks, { clock }).enter(held(34), 'r');
+    const refused = turnstile.enter(held(32), 'r');
     refused.catch(() => {});
     let isDrained = false;
     const drained = turnstile.drain().then(() => {
@@ -153,8 +153,8 @@ describe('the turnstile', () => {
 
   it('aborts older operations that do not end in time, and refuses the newer one if that has no effect', async () => {
     const { clock, turnstile } = setUp();
-    const older = await turnstile.enter(held(33n), 'r');
-    const newer = turnstile.enter(held(34n), 'r');
+    const older = await turnstile.enter(held(33), 'r');
+    const newer = turnstile.enter(held(34), 'r');
     newer.catch(() => {});
     await settle();
     clock.advance(DRAIN_MS - 1);
@@ -170,12 +170,12 @@ describe('the turnstile', () => {
       message: expect.stringMatching(/token 33 on "r" is still running, since 2025-.*: try again/),
     });
     older.leave();
-    await turnstile.enter(held(34n), 'r');
+    await turnstile.enter(held(34), 'r');
   });
 
   it.each([
-    ['tokens', held(33n), held(34n)],
-    ['generations', held(34n), { ...held(34n), generation: 2 }],
+    ['tokens', held(33), held(34)],
+    ['generations', held(34), { ...held(34), generation: 2 }],
   ])('keeps older %s out after a newer one has given up', async (_name, old, young) => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(old, 'r');
@@ -191,7 +191,7 @@ describe('the turnstile', () => {
 
   it('refuses effects of an operation that has ended', async () => {
     const { turnstile } = setUp();
-    const { ensure, leave } = await turnstile.enter(held(33n), 'r');
+    const { ensure, leave } = await turnstile.enter(held(33), 'r');
     ensure();
     leave();
     expect(ensure).toThrow('the guarded work on "r" has already ended: await all of its steps');
@@ -199,22 +199,22 @@ describe('the turnstile', () => {
 
   it('does not use up a single-use token that was refused because of older operations', async () => {
     const { clock, turnstile } = setUp();
-    const older = await turnstile.enter(held(33n), 'r');
-    const newer = turnstile.enter(held(34n), 'r', 'single-use');
+    const older = await turnstile.enter(held(33), 'r');
+    const newer = turnstile.enter(held(34), 'r', 'single-use');
     await giveUp(newer, clock);
     older.leave();
-    (await turnstile.enter(held(34n), 'r', 'single-use')).leave();
-    await expect(turnstile.enter(held(34n), 'r', 'single-use')).rejects.toMatchObject({
+    (await turnstile.enter(held(34), 'r', 'single-use')).leave();
+    await expect(turnstile.enter(held(34), 'r', 'single-use')).rejects.toMatchObject({
       code: 'stale',
     });
   });
 
   it('refuses an operation if a newer one came while it waited', async () => {
     const { turnstile } = setUp();
-    const first = await turnstile.enter(held(1n), 'r');
-    const second = turnstile.enter(held(2n), 'r');
+    const first = await turnstile.enter(held(1), 'r');
+    const second = turnstile.enter(held(2), 'r');
     second.catch(() => {});
-    const third = turnstile.enter(held(3n), 'r');
+    const third = turnstile.enter(held(3), 'r');
     await settle();
     first.leave();
     await expect(second).rejects.toMatchObject({ code: 'stale' });
@@ -223,8 +223,8 @@ describe('the turnstile', () => {
 
   it('waits for the earlier holder of a resumed grant, and aborts it when it is late', async () => {
     const { clock, turnstile } = setUp();
-    const first = await turnstile.enter(held(5n), 'r');
-    const second = turnstile.enter({ ...held(5n), generation: 2 }, 'r');
+    const first = await turnstile.enter(held(5), 'r');
+    const second = turnstile.enter({ ...held(5), generation: 2 }, 'r');
     await settle();
     clock.advance(DRAIN_MS);
     await settle();
@@ -235,9 +235,9 @@ describe('the turnstile', () => {
 
   it('does not abort operations because of a grant of another authority', async () => {
     const { turnstile } = setUp({ lock: 'all' });
-    const grant = { lock: 'all', token: 5n, authorityName: 'A' };
+    const grant = { lock: 'all', token: 5, authorityName: 'A' };
     const inside = await turnstile.enter(grant, 'a');
-    const other = { lock: 'all', token: 9n, authorityName: 'B' };
+    const other = { lock: 'all', token: 9, authorityName: 'B' };
     await expect(turnstile.enter(other, 'b')).rejects.toMatchObject({ code: 'wrong-lock' });
     await turnstile.enter(grant, 'c');
     inside.ensure();
@@ -246,11 +246,13 @@ describe('the turnstile', () => {
   it('never runs two tokens at the same time, nor an older one after a newer one', async () => {
     await fc.assert(
       fc.asyncProperty(
-        fc.array(fc.record({ token: fc.bigInt(1n, 5n), turns: fc.nat(4) }), { maxLength: 25 }),
+        fc.array(fc.record({ token: fc.integer({ min: 1, max: 5 }), turns: fc.nat(4) }), {
+          maxLength: 25,
+        }),
         async (list) => {
           const { turnstile } = setUp();
           const inside: Admission[] = [];
-          let newest = 0n;
+          let newest = 0;
           await Promise.allSettled(
             list.map(async ({ token, turns }) => {
               for (let i = 0; i < turns; i++) await Promise.resolve();

@@ -15,7 +15,7 @@ const [, module, directory, ...tokens] = process.argv;
 const { FileMarks } = await import(module);
 const marks = FileMarks.open(directory);
 for (const token of tokens) {
-  const grant = { resource: 'r', token: BigInt(token), holder: 'h', fresh: false };
+  const grant = { resource: 'r', token: Number(token), holder: 'h', fresh: false };
   const answer = marks.raise(grant, 'reusable', 1);
   console.log(await answer.then(() => 'done', (error) => error.outcome + ' ' + error));
 }
@@ -45,7 +45,7 @@ function raise(tokens: readonly number[], trace: readonly string[]): string[] {
   return ran.stdout.trim().split('\n');
 }
 
-async function mark(): Promise<bigint> {
+async function mark(): Promise<number> {
   const marks = FileMarks.open(root);
   const { token } = await marks.mark('r');
   await marks.close();
@@ -65,13 +65,13 @@ describe.skipIf(locate('strace') === undefined)('marks on a disk that fails once
       expect.stringMatching(/^unknown .*check the disk/),
       'done',
     ]);
-    expect(await mark()).toBe(4n);
+    expect(await mark()).toBe(4);
   });
 
   it('reports a full disk, stores nothing, and continues to work', async () => {
     const said = raise([1, 2, 3], fail('pwrite64', 'ENOSPC', 2));
     expect(said).toEqual(['done', 'done', expect.stringMatching(/^rejected .*disk is full/)]);
-    expect(await mark()).toBe(2n);
+    expect(await mark()).toBe(2);
   });
 
   it('makes the last line of another process durable before using it, because its sync may have failed', async () => {
@@ -79,7 +79,7 @@ describe.skipIf(locate('strace') === undefined)('marks on a disk that fails once
     // The file already contains the mark 2, although its sync has failed.
     expect(raise([2], ['-s', '200', '-e', 'trace=pwrite64,fdatasync'])).toEqual(['done']);
     const calls = readFileSync(join(root, 'trace'), 'utf8').split('\n');
-    expect(calls[0]).toMatch(/pwrite64.*mark\/r.*\\"2\\"/);
+    expect(calls[0]).toMatch(/pwrite64.*mark\/r.*token\\":2,/);
     expect(calls[1]).toMatch(/fdatasync/);
   });
 });

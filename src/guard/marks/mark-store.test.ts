@@ -30,7 +30,7 @@ afterEach(() => {
   for (const root of roots.splice(0)) rmSync(root, { recursive: true, force: true });
 });
 
-const grant = (token: bigint, resource = 'r'): VerifiedGrant => ({
+const grant = (token: number, resource = 'r'): VerifiedGrant => ({
   resource,
   token,
   holder: 'h',
@@ -55,7 +55,7 @@ describe('stored marks', () => {
     const [root, clock] = [fresh(), new ManualClock()];
     const marks = new FileMarks(MarkTable.openStandalone(root, clock));
     const writer = FileMarks.open(root);
-    await writer.raise(grant(1n), 'reusable', 1);
+    await writer.raise(grant(1), 'reusable', 1);
     await writer.close();
     const [locked, paused] = [deferred<void>(), deferred<void>()];
     const holding = new ProcessLock(root).run(() => {
@@ -63,7 +63,7 @@ describe('stored marks', () => {
       return paused.promise;
     });
     await locked.promise;
-    const [one, two] = [marks.raise(grant(1n), 'reusable', 1), marks.mark('r')].map((each) =>
+    const [one, two] = [marks.raise(grant(1), 'reusable', 1), marks.mark('r')].map((each) =>
       each.catch((error) => error),
     );
     await expect.poll(() => clock.pending).toBe(1);
@@ -71,7 +71,7 @@ describe('stored marks', () => {
     for (const each of [one, two]) expect(await each).toMatchObject({ code: 'unavailable' });
     paused.resolve();
     await holding;
-    expect(await marks.raise(grant(1n), 'reusable', 1)).toMatchObject({ admitted: true });
+    expect(await marks.raise(grant(1), 'reusable', 1)).toMatchObject({ admitted: true });
     expect(clock.pending).toBe(0);
     await marks.close();
   });
@@ -81,8 +81,8 @@ describe('stored marks', () => {
     const table = MarkTable.open(root);
     const marks = new FileMarks(table);
     const names = Array.from({ length: 1_000 }, (_, i) => `r${i}`);
-    const raised = names.map((name) => marks.raise(grant(5n, name), 'single-use', 1));
-    const repeated = marks.raise(grant(5n, 'r999'), 'single-use', 1);
+    const raised = names.map((name) => marks.raise(grant(5, name), 'single-use', 1));
+    const repeated = marks.raise(grant(5, 'r999'), 'single-use', 1);
     const failed = table.update((at) => {
       at.put('dropped', 1);
       throw new Error('no');
@@ -94,22 +94,22 @@ describe('stored marks', () => {
     expect(readFileSync(join(root, 'marks'), 'utf8').split('\n').length).toBeLessThan(10);
     const again = MarkTable.open(root);
     expect(await again.read((at) => at.get('dropped'))).toBeUndefined();
-    expect(await new FileMarks(again).mark('r999')).toMatchObject({ token: 5n });
+    expect(await new FileMarks(again).mark('r999')).toMatchObject({ token: 5 });
     await again.close();
   });
 
   it('of a lock that protects many resources apply to all of them', async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
-      const raise = async (token: bigint, resource: string, rule: TokenRule = 'reusable') =>
+      const raise = async (token: number, resource: string, rule: TokenRule = 'reusable') =>
         (await store.raise({ ...grant(token, resource), lockMark: 'all' }, rule, 1)).admitted;
-      expect(await raise(9n, 'a')).toBe(true);
-      expect(await raise(5n, 'b')).toBe(false);
+      expect(await raise(9, 'a')).toBe(true);
+      expect(await raise(5, 'b')).toBe(false);
       // The rule applies to each resource, not to the whole lock.
-      expect([await raise(9n, 'b', 'single-use'), await raise(9n, 'c', 'single-use')]).toEqual([
+      expect([await raise(9, 'b', 'single-use'), await raise(9, 'c', 'single-use')]).toEqual([
         true,
         true,
       ]);
-      expect(await raise(9n, 'b', 'single-use')).toBe(false);
+      expect(await raise(9, 'b', 'single-use')).toBe(false);
       await store.close();
     }
   });
@@ -117,18 +117,18 @@ describe('stored marks', () => {
   it('are damaged when their file is empty', async () => {
     const root = fresh();
     const marks = FileMarks.open(root);
-    await marks.raise(grant(9n), 'reusable', 1);
+    await marks.raise(grant(9), 'reusable', 1);
     await marks.close();
     truncateSync(join(root, 'marks'), 0);
     const again = FileMarks.open(root);
-    await expect(again.raise(grant(5n), 'reusable', 1)).rejects.toMatchObject({ code: 'corrupt' });
+    await expect(again.raise(grant(5), 'reusable', 1)).rejects.toMatchObject({ code: 'corrupt' });
     await again.close();
   });
 
   it('follow the pure rule, in memory and on disk alike', async () => {
     const attempts = fc.array(
       fc.record({
-        token: fc.bigInt(1n, 6n),
+        token: fc.integer({ min: 1, max: 6 }),
         rule: fc.constantFrom<TokenRule>('reusable', 'single-use'),
         resource: fc.constantFrom('a', 'b'),
       }),
@@ -137,7 +137,7 @@ describe('stored marks', () => {
     await fc.assert(
       fc.asyncProperty(attempts, async (list) => {
         for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
-          const marks = { a: 0n, b: 0n };
+          const marks = { a: 0, b: 0 };
           for (const { token, rule, resource } of list) {
             const expected = admit(marks[resource as 'a'], token, rule);
             const verdict = await store.raise(grant(token, resource), rule, 1);
@@ -156,25 +156,25 @@ describe('stored marks', () => {
   it('are kept when they are closed and opened again', async () => {
     const root = fresh();
     const first = FileMarks.open(root);
-    await first.raise(grant(34n), 'reusable', 7);
+    await first.raise(grant(34), 'reusable', 7);
     await first.close();
     const second = FileMarks.open(root);
-    expect(await second.mark('r')).toEqual({ token: 34n, holder: 'h', atMs: 7 });
-    expect((await second.raise(grant(33n), 'reusable', 8)).admitted).toBe(false);
+    expect(await second.mark('r')).toEqual({ token: 34, holder: 'h', atMs: 7 });
+    expect((await second.raise(grant(33), 'reusable', 8)).admitted).toBe(false);
     await second.close();
   });
 
   it('are shared by all stores of a directory, and closing one twice does not close the others', async () => {
     const root = join(fresh(), 'my dir');
     const [one, two] = [FileMarks.open(root), FileMarks.open(pathToFileURL(root).href)];
-    await one.raise(grant(34n), 'reusable', 7);
-    expect((await two.raise(grant(33n), 'reusable', 8)).admitted).toBe(false);
-    await two.raise(grant(35n), 'reusable', 8);
-    expect((await one.raise(grant(34n), 'reusable', 9)).admitted).toBe(false);
+    await one.raise(grant(34), 'reusable', 7);
+    expect((await two.raise(grant(33), 'reusable', 8)).admitted).toBe(false);
+    await two.raise(grant(35), 'reusable', 8);
+    expect((await one.raise(grant(34), 'reusable', 9)).admitted).toBe(false);
     await one.close();
     await one.close();
     await expect(one.mark('r')).rejects.toMatchObject({ code: 'closed' });
-    expect((await two.mark('r')).token).toBe(35n);
+    expect((await two.mark('r')).token).toBe(35);
     await two.close();
   });
 
@@ -187,7 +187,7 @@ describe('stored marks', () => {
       release = resolve;
     });
     const holding = lock.run(() => held);
-    const raise = marks.raise(grant(1n), 'reusable', 7);
+    const raise = marks.raise(grant(1), 'reusable', 7);
     const refused = expect(raise).rejects.toMatchObject({ code: 'closed', outcome: 'rejected' });
     await marks.close();
     await refused;
@@ -199,14 +199,14 @@ describe('stored marks', () => {
   it('keep their file small', async () => {
     const root = fresh();
     const marks = FileMarks.open(root);
-    for (let token = 1n; token <= 1_200n; token++) await marks.raise(grant(token), 'reusable', 7);
+    for (let token = 1; token <= 1_200; token++) await marks.raise(grant(token), 'reusable', 7);
     await marks.close();
     expect(statSync(join(root, 'marks')).size).toBeLessThan(50_000);
-    expect(await markIn(root)).toBe(1_200n);
+    expect(await markIn(root)).toBe(1_200);
   }, 60_000);
 });
 
-async function markIn(root: string): Promise<bigint> {
+async function markIn(root: string): Promise<number> {
   const marks = FileMarks.open(root);
   try {
     return (await marks.mark('r')).token;
@@ -219,7 +219,7 @@ async function markIn(root: string): Promise<bigint> {
 async function raised(): Promise<{ root: string; file: string; text: string }> {
   const root = fresh();
   const marks = FileMarks.open(root);
-  for (const token of [33n, 34n]) await marks.raise(grant(token), 'reusable', 7);
+  for (const token of [33, 34]) await marks.raise(grant(token), 'reusable', 7);
   await marks.close();
   const file = join(root, 'marks');
   return { root, file, text: readFileSync(file, 'utf8') };
@@ -237,13 +237,13 @@ describe('a file of marks', () => {
       const ends = [before, before + zeros(text.length - at), before + zeros(500), start + behind];
       for (const left of ends) {
         writeFileSync(file, left);
-        expect(await markIn(root)).toBe(33n);
+        expect(await markIn(root)).toBe(33);
       }
     }
     const marks = FileMarks.open(root);
-    await marks.raise(grant(35n), 'reusable', 8);
+    await marks.raise(grant(35), 'reusable', 8);
     await marks.close();
-    expect(await markIn(root)).toBe(35n);
+    expect(await markIn(root)).toBe(35);
   });
 
   it('is reported as damaged when any bit has changed, also in the last line', async () => {
@@ -271,10 +271,10 @@ describe('a file of marks', () => {
       const marks = FileMarks.open(root);
       // After a raise the guard holds the lock of the file for some time, and does not read it again.
       if (use === 'mark') await marks.mark('r');
-      else await marks.raise(grant(35n), 'reusable', 8);
+      else await marks.raise(grant(35), 'reusable', 8);
       const intact = readFileSync(file);
       damage(file);
-      for (const token of [36n, 5n]) {
+      for (const token of [36, 5]) {
         const raise = marks.raise(grant(token), 'reusable', 8);
         await expect(raise).rejects.toMatchObject({ code: 'corrupt' });
       }
@@ -289,19 +289,19 @@ describe('a file of marks', () => {
     const [one, two] = [FileMarks.open(root), FileMarks.open(root)];
     await one.mark('r');
     rmSync(file);
-    for (const resource of ['s', 'r']) await two.raise(grant(5n, resource), 'reusable', 8);
-    await expect(one.raise(grant(5n), 'reusable', 8)).rejects.toMatchObject({ code: 'corrupt' });
+    for (const resource of ['s', 'r']) await two.raise(grant(5, resource), 'reusable', 8);
+    await expect(one.raise(grant(5), 'reusable', 8)).rejects.toMatchObject({ code: 'corrupt' });
     for (const each of [one, two]) await each.close();
   });
 
   it('is read correctly while another process is writing a line', async () => {
     const { root, file, text } = await raised();
     const marks = FileMarks.open(root);
-    expect((await marks.mark('r')).token).toBe(34n);
+    expect((await marks.mark('r')).token).toBe(34);
     appendFileSync(file, text.slice(-40, -20));
-    expect((await marks.mark('r')).token).toBe(34n);
-    await marks.raise(grant(35n), 'reusable', 8);
+    expect((await marks.mark('r')).token).toBe(34);
+    await marks.raise(grant(35), 'reusable', 8);
     await marks.close();
-    expect(await markIn(root)).toBe(35n);
+    expect(await markIn(root)).toBe(35);
   });
 });

@@ -9,7 +9,6 @@ import {
   type Access,
   compareWithMark,
   decodeMark,
-  encodeMark,
   ensureComparable,
   type Mark,
   type MarkVerdict,
@@ -171,17 +170,17 @@ export async function readMarks(table: MarkTable): Promise<Mark[]> {
     .flatMap(([, stored]) => decodeMark(stored) ?? []);
 }
 
-export type StoredMark = readonly [key: string, mark: object];
+export type StoredMark = readonly [key: string, mark: Mark];
 
 /** A mark as it is stored in a table. */
 export function storedMark(resource: string, mark: Mark): StoredMark {
-  return [markKey(resource), encodeMark(mark)];
+  return [markKey(resource), mark];
 }
 
 /** Stores the mark from before a write that was undone. Keeps the readers that have raised the mark since. */
 export function restoreMark(table: TableAccess, [key, unused]: StoredMark): void {
   const present = decodeMark(table.get(key)) ?? { token: NO_MARK };
-  table.put(key, encodeMark(undoneMark(decodeMark(unused)!, present)));
+  table.put(key, undoneMark(unused, present));
 }
 
 /** For tests, and for effects that end with the process. Invented names can fill the memory. */

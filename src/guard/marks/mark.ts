@@ -1,6 +1,6 @@
 /** The mark of a resource, which is the highest token that it has admitted, and the comparison of a grant with it. */
 import { HoldfastError } from '../../model/errors.ts';
-import { formatToken, parseToken, type Token } from '../../model/token.ts';
+import { parseToken, type Token } from '../../model/token.ts';
 import { isOlder, NO_MARK, type Position, type TokenRule } from '../fence.ts';
 import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
 
@@ -80,7 +80,7 @@ export function undoneMark(unused: Mark, present: Mark): Mark {
 
 /** The lowest token that may still write. */
 export function highestToken({ token, readers = token }: Mark): Token {
-  return readers > token ? readers : token;
+  return Math.max(token, readers);
 }
 
 /** Whether a later holder of the same grant has acted. */
@@ -119,19 +119,13 @@ function quoted(lock: string): string {
   return `${kind} "${lock.slice(kind.length + 1)}"`;
 }
 
-/** The mark as JSON. */
-export function encodeMark({ token, readers, ...more }: Mark): object {
-  const newer = readers === undefined ? {} : { readers: formatToken(readers) };
-  return { token: formatToken(token), ...newer, ...more };
-}
-
 export function decodeMark(stored: unknown): Mark | undefined {
   if (stored === undefined) return undefined;
   const { token, readers, readersGeneration, holder, atMs, generation, authority, lock } =
     stored as Record<string, unknown>;
   return {
     // A reader may come before the first writer.
-    token: token === '0' ? NO_MARK : parseToken(token),
+    token: token === NO_MARK ? NO_MARK : parseToken(token),
     ...(readers === undefined ? {} : { readers: parseToken(readers) }),
     ...(typeof readersGeneration === 'number' ? { readersGeneration } : {}),
     ...(typeof holder === 'string' ? { holder } : {}),

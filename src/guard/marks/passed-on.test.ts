@@ -14,10 +14,10 @@ test('an earlier holder never writes after a later one has read, been admitted o
   const random = seededRandom(1);
   for (let run = 0; run < 4_000; run++) {
     const marks = new MemoryMarks();
-    let newest = { token: 0n, from: 0 };
+    let newest = { token: 0, from: 0 };
     const log: string[] = [];
     for (let i = 0; i < 5; i++) {
-      const [token, from] = [BigInt(random.pick([1, 2])), random.pick([0, 2, 3])];
+      const [token, from] = [random.pick([1, 2]), random.pick([0, 2, 3])];
       const access = random.pick(ACCESSES);
       const resource = random.pick(['a', 'b']);
       const grant = {

@@ -7,7 +7,7 @@ import { ObjectServer } from '../../testing/object-server.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { ObjectGuard } from './index.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 
 let server: ObjectServer;
 beforeEach(async () => {
@@ -23,58 +23,58 @@ const text = async (guard: ObjectGuard, name: string): Promise<string | undefine
 describe('the object store guard', () => {
   it('refuses writes and deletes with an older token, also after the content was deleted', async () => {
     const guard = await open();
-    await guard.write(held(33n), 'reports/a', 'one');
-    await guard.write({ lock: 'r', token: 34n, holder: 'worker-2' }, 'reports/a', 'two');
-    await expect(guard.write(held(33n), 'reports/a', 'late')).rejects.toThrow(
+    await guard.write(held(33), 'reports/a', 'one');
+    await guard.write({ lock: 'r', token: 34, holder: 'worker-2' }, 'reports/a', 'two');
+    await expect(guard.write(held(33), 'reports/a', 'late')).rejects.toThrow(
       /^stale: token 33 < mark 34 \(raised by worker-2 at/,
     );
     expect(await text(guard, 'reports/a')).toBe('two');
-    await guard.delete(held(34n), 'reports/a');
+    await guard.delete(held(34), 'reports/a');
     expect(await guard.read('reports/a')).toBeUndefined();
-    await expect(guard.write(held(33n), 'reports/a', 'late')).rejects.toMatchObject({
+    await expect(guard.write(held(33), 'reports/a', 'late')).rejects.toMatchObject({
       code: 'stale',
     });
-    expect(await guard.mark('reports/a')).toBe(34n);
+    expect(await guard.mark('reports/a')).toBe(34);
   });
 
   it('refuses older holders after a read with a grant', async () => {
     const guard = await open();
-    await guard.write(held(33n), 'f', 'one');
-    expect(await guard.read('f', held(34n))).toMatchObject({ token: 33n });
-    await expect(guard.write(held(33n), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await guard.write(held(33), 'f', 'one');
+    expect(await guard.read('f', held(34))).toMatchObject({ token: 33 });
+    await expect(guard.write(held(33), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
     const guard = await open();
-    await guard.write(held(33n), 'f', 'one');
-    await guard.admit(held(34n), 'f');
-    await expect(guard.write(held(33n), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
-    await expect(guard.admit(held(33n), 'f')).rejects.toMatchObject({ code: 'stale' });
+    await guard.write(held(33), 'f', 'one');
+    await guard.admit(held(34), 'f');
+    await expect(guard.write(held(33), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await expect(guard.admit(held(33), 'f')).rejects.toMatchObject({ code: 'stale' });
     expect(await text(guard, 'f')).toBe('one');
     const once = { rule: 'single-use' } as const;
-    await guard.write(held(34n), 'f', 'two', once);
-    await guard.admit(held(34n), 'f');
-    await expect(guard.write(held(34n), 'f', 'x', once)).rejects.toMatchObject({ code: 'stale' });
+    await guard.write(held(34), 'f', 'two', once);
+    await guard.admit(held(34), 'f');
+    await expect(guard.write(held(34), 'f', 'x', once)).rejects.toMatchObject({ code: 'stale' });
     expect(await text(guard, 'f')).toBe('two');
     // `admit` also works for a name without content.
-    await guard.admit(held(7n), 'new');
+    await guard.admit(held(7), 'new');
     expect(await guard.read('new')).toBeUndefined();
-    await guard.write(held(7n), 'new', 'x');
-    await guard.admit(held(8n), 'new');
-    expect(await guard.read('new')).toMatchObject({ token: 7n });
-    expect(await guard.mark('new')).toBe(8n);
-    await expect(guard.write(held(6n), 'new', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await guard.write(held(7), 'new', 'x');
+    await guard.admit(held(8), 'new');
+    expect(await guard.read('new')).toMatchObject({ token: 7 });
+    expect(await guard.mark('new')).toBe(8);
+    await expect(guard.write(held(6), 'new', 'late')).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('admits a reader of a read-write lock, which keeps older writers out', async () => {
     const kind = 'read-write-lock';
     const guard = await ObjectGuard.open({ lock: 'r', kind, store: { url: server.url } });
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8n }, 'f');
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8 }, 'f');
     const pointer = server.objects.get('f');
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7n }, 'f');
+    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7 }, 'f');
     // Otherwise many readers would compete for the pointer.
     expect(server.objects.get('f')).toBe(pointer);
-    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6n }, 'f', 'late');
+    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6 }, 'f', 'late');
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 
@@ -96,22 +96,22 @@ describe('the object store guard', () => {
       'a\0',
     ]) {
       const invalid = { code: 'invalid-argument' };
-      await expect(guard.write(held(1n), name, 'x'), name).rejects.toMatchObject(invalid);
-      await expect(guard.delete(held(1n), name), name).rejects.toMatchObject(invalid);
+      await expect(guard.write(held(1), name, 'x'), name).rejects.toMatchObject(invalid);
+      await expect(guard.delete(held(1), name), name).rejects.toMatchObject(invalid);
     }
     expect([...server.objects.keys()]).toEqual(before);
   });
 
   it('detects a change even if a former content returns (ABA), because the ETags of pointers never repeat', async () => {
     const guard = await open();
-    for (const content of ['A', 'B', 'A']) await guard.write(held(5n), 'f', content);
+    for (const content of ['A', 'B', 'A']) await guard.write(held(5), 'f', content);
     const tags = server.writes.filter(({ key }) => key === 'f').map(({ etag }) => etag);
     expect(new Set(tags).size).toBe(3);
   });
 
   it('reports a content that was deleted without the guard', async () => {
     const guard = await open();
-    await guard.write(held(1n), 'f', 'one');
+    await guard.write(held(1), 'f', 'one');
     const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
     await fetch(`${server.url}/${content}`, { method: 'DELETE' });
     await expect(guard.read('f')).rejects.toMatchObject({ code: 'corrupt' });
@@ -119,19 +119,19 @@ describe('the object store guard', () => {
 
   it('deletes contents that have been replaced', async () => {
     const guard = await open();
-    for (let i = 1n; i < 5n; i++) await guard.write(held(i), 'f', String(i));
-    await expect(guard.write(held(1n), 'f', 'x')).rejects.toMatchObject({ code: 'stale' });
+    for (let i = 1; i < 5; i++) await guard.write(held(i), 'f', String(i));
+    await expect(guard.write(held(1), 'f', 'x')).rejects.toMatchObject({ code: 'stale' });
     expect([...server.objects.keys()]).toHaveLength(3);
   });
 
   it('has the content of the highest token after a race, and never an older content after a newer one', async () => {
     const guard = await open();
-    const tokens = Array.from({ length: 24 }, (_, i) => BigInt((i * 5) % 24) + 1n);
+    const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
     await Promise.allSettled(tokens.map((token) => guard.write(held(token), 'f', String(token))));
     expect(await text(guard, 'f')).toBe('24');
     const moved = server.writes
       .filter(({ key, body }) => key === 'f' && body)
-      .map(({ body }) => BigInt(JSON.parse(String(body)).token));
+      .map(({ body }) => JSON.parse(String(body)).token);
     for (let i = 1; i < moved.length; i++) expect(moved[i]! >= moved[i - 1]!).toBe(true);
   });
 
@@ -158,7 +158,7 @@ describe('the object store guard', () => {
       return isRefused ? new Response('', { status }) : await fetch(request);
     };
     const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
-    await guard.write(held(1n), 'f', 'one');
+    await guard.write(held(1), 'f', 'one');
     expect(await text(guard, 'f')).toBe('one');
   });
 
@@ -176,15 +176,15 @@ describe('the object store guard', () => {
       '',
       ({ headers }) => headers.get('accept-encoding') !== 'identity',
     );
-    for (const token of [1n, 2n]) await guard.write(held(token), 'f', String(token));
+    for (const token of [1, 2]) await guard.write(held(token), 'f', String(token));
     expect(await text(guard, 'f')).toBe('2');
   });
 
   it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
     const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
-    await guard.write(held(1n), 'f', 'one');
+    await guard.write(held(1), 'f', 'one');
     const unsuitable = { code: 'resource-unsuitable', outcome: 'rejected' };
-    await expect(guard.write(held(2n), 'f', 'two')).rejects.toMatchObject(unsuitable);
+    await expect(guard.write(held(2), 'f', 'two')).rejects.toMatchObject(unsuitable);
     expect(await text(guard, 'f')).toBe('one');
     await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
   });
@@ -197,14 +197,14 @@ describe('the object store guard', () => {
     };
     const store = { url: server.url, fetch: slow, timeoutMs: 5_000 };
     const guard = await ObjectGuard.open({ lock: 'r', store });
-    await guard.write(held(5n), 'f', 'x'.repeat(1_000_000));
+    await guard.write(held(5), 'f', 'x'.repeat(1_000_000));
   });
 
   it('writes once when answers are lost or the store asks to repeat', async () => {
     const guard = await open();
     server.faults.loseAnswers = 3;
     server.faults.conflicts = 2;
-    await guard.write(held(7n), 'f', 'x', { rule: 'single-use' });
+    await guard.write(held(7), 'f', 'x', { rule: 'single-use' });
     expect(await text(guard, 'f')).toBe('x');
     const moves = server.writes.filter(({ key }) => key === 'f');
     expect(moves.length).toBe(1);
@@ -224,16 +224,16 @@ describe('the object store guard', () => {
 
     it('stores the content and the pointer', async () => {
       const guard = await openBehindGateway('PUT');
-      await guard.write(held(5n), 'f', 'one');
+      await guard.write(held(5), 'f', 'one');
       failures.push(/f\/5-/, /f$/);
-      await guard.write(held(5n), 'f', 'two');
+      await guard.write(held(5), 'f', 'two');
       expect(failures).toEqual([]);
       expect(await text(guard, 'f')).toBe('two');
     });
 
     it('does not report that an object is missing', async () => {
       const guard = await openBehindGateway('GET');
-      await guard.write(held(5n), 'f', 'one');
+      await guard.write(held(5), 'f', 'one');
       failures.push(/f$/, /f\/5-/);
       expect(await text(guard, 'f')).toBe('one');
       expect(failures).toEqual([]);
@@ -276,8 +276,8 @@ describe('the object store guard', () => {
       const random = { ...systemRandom, next: () => 0 };
       const guard = await ObjectGuard.open({ lock: 'r', store, clock: quick, random });
       for (const [work, outcome] of [
-        [() => guard.write(held(5n), 'f', 'x'), 'rejected'],
-        [() => guard.admit(held(5n), 'f'), 'unknown'],
+        [() => guard.write(held(5), 'f', 'x'), 'rejected'],
+        [() => guard.admit(held(5), 'f'), 'unknown'],
       ] as const) {
         writes = 0;
         const message = expect.stringContaining(reason);
@@ -310,16 +310,16 @@ describe('the object store guard', () => {
         await fetch(request);
         if (trouble !== 'a newer holder') return new Response('', { status: 500 });
         // The transport retries the request without the guard's knowledge.
-        await newer.admit(held(9n), 'f');
+        await newer.admit(held(9), 'f');
         return await fetch(again);
       };
       const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
-      await guard.write(held(5n), 'f', 'old');
+      await guard.write(held(5), 'f', 'old');
       isOn = true;
       const ensureHeld = (): void => {
         if (isOver && trouble === 'a late request') throw new HoldfastError('grant-lost', 'lost');
       };
-      const outcome = await guard.write({ ...held(5n), ensureHeld }, 'f', 'new').then(
+      const outcome = await guard.write({ ...held(5), ensureHeld }, 'f', 'new').then(
         () => 'done',
         (error) => error.outcome,
       );
@@ -349,9 +349,9 @@ describe('the object store guard', () => {
 
     it('keeps the newer content when another write has replaced it meanwhile', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
-      for (const [i, token] of [5n, 5n, 9n].entries()) {
+      for (const [i, token] of [5, 5, 9].entries()) {
         meanwhile = () => other.write(held(token), 'f', `newer ${i}`);
-        await guard.write(held(5n), 'f', 'older');
+        await guard.write(held(5), 'f', 'older');
         expect(await text(guard, 'f')).toBe(`newer ${i}`);
       }
       // The lock, the pointer and the newest content.
@@ -361,10 +361,10 @@ describe('the object store guard', () => {
     it('reports an unknown outcome after more other writes than a pointer remembers', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       meanwhile = async () => {
-        for (let i = 0; i < 65; i++) await other.admit(held(BigInt(6 + i)), 'f');
+        for (let i = 0; i < 65; i++) await other.admit(held(6 + i), 'f');
       };
       const unknown = { code: 'conflict', outcome: 'unknown' };
-      await expect(guard.write(held(5n), 'f', 'mine')).rejects.toMatchObject(unknown);
+      await expect(guard.write(held(5), 'f', 'mine')).rejects.toMatchObject(unknown);
       expect(await text(guard, 'f')).toBe('mine');
     });
   });
@@ -406,11 +406,11 @@ describe('the object store guard', () => {
 
   it('stores bytes unchanged, and refuses data that is neither text nor bytes', async () => {
     const guard = await open();
-    const parsed = guard.write(held(9n), 'f', { paid: true } as never);
+    const parsed = guard.write(held(9), 'f', { paid: true } as never);
     await expect(parsed).rejects.toMatchObject({ code: 'invalid-argument' });
-    expect(await guard.mark('f')).toBe(0n);
-    await guard.write(held(5n), 'f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3));
-    expect(await guard.read('f')).toEqual({ data: Buffer.of(0xff, 0), token: 5n });
+    expect(await guard.mark('f')).toBe(0);
+    await guard.write(held(5), 'f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3));
+    expect(await guard.read('f')).toEqual({ data: Buffer.of(0xff, 0), token: 5 });
   });
 
   it('needs no right to delete, and does not repeat a write that the store forbids', async () => {
@@ -422,9 +422,9 @@ describe('the object store guard', () => {
       return isAllowed ? await fetch(request) : new Response('', { status: 403 });
     };
     const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
-    for (const content of ['one', 'two']) await guard.write(held(5n), 'f', content);
+    for (const content of ['one', 'two']) await guard.write(held(5), 'f', content);
     expect(await text(guard, 'f')).toBe('two');
-    await expect(guard.write(held(5n), 'secret', 'x')).rejects.toThrow('answered PUT with 403');
+    await expect(guard.write(held(5), 'secret', 'x')).rejects.toThrow('answered PUT with 403');
     expect(forbidden).toBe(1);
   });
 
@@ -436,7 +436,7 @@ describe('the object store guard', () => {
   it('refuses a name whose object was not written by a guard', async () => {
     const guard = await open();
     await fetch(`${server.url}/plain`, { method: 'PUT', body: 'mine' });
-    await expect(guard.write(held(1n), 'plain', 'x')).rejects.toMatchObject({
+    await expect(guard.write(held(1), 'plain', 'x')).rejects.toMatchObject({
       code: 'resource-unsuitable',
     });
   });
@@ -456,18 +456,18 @@ describe('the object store guard', () => {
     expect(await text(first, 'eu/f')).toBe('first');
   });
 
-  it('refuses an invented token of 2^62 if seals are required, and still admits real ones', async () => {
+  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const guard = await ObjectGuard.open({
       lock: 'r',
       store: { url: server.url },
       seal: { keys, required: true },
     });
-    await expect(guard.write(held(2n ** 62n), 'f', 'x')).rejects.toMatchObject({
+    await expect(guard.write(held(2 ** 52), 'f', 'x')).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await guard.write(sealToken(keys, { ...claims, token: 3n }), 'f', 'sealed');
+    await guard.write(sealToken(keys, { ...claims, token: 3 }), 'f', 'sealed');
     expect(await text(guard, 'f')).toBe('sealed');
   });
 });

@@ -12,7 +12,7 @@ import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
-import { formatToken, parseToken, type Token } from '../../model/token.ts';
+import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import {
@@ -29,7 +29,6 @@ import {
   type Access,
   compareWithMark,
   decodeMark,
-  encodeMark,
   highestToken,
   type Mark,
 } from '../marks/mark.ts';
@@ -136,7 +135,7 @@ export class ObjectGuard {
     const grant = await this.#verify(as, name);
     await this.#ensureAdmitted(grant, rule);
     const nonce = this.#nonce();
-    const content = `${this.#prefix}${name}/${formatToken(grant.token)}-${nonce}`;
+    const content = `${this.#prefix}${name}/${grant.token}-${nonce}`;
     const body = typeof data === 'string' ? Buffer.from(data) : data;
     await this.#putContent(content, body);
     try {
@@ -187,7 +186,7 @@ export class ObjectGuard {
   /** The newest token that was admitted. */
   async mark(name: string): Promise<Token> {
     const mark = (await this.#pointer(name))?.mark;
-    return mark ? highestToken(mark) : 0n;
+    return mark ? highestToken(mark) : 0;
   }
 
   #verify(as: PresentedGrant, name: string): Promise<VerifiedGrant> {
@@ -278,7 +277,7 @@ export class ObjectGuard {
     pointer: Pointer,
   ): Promise<PutOutcome | HoldfastError> {
     const { mark, ...more } = pointer;
-    const stored = { format: FORMAT, ...encodeMark(mark), ...more };
+    const stored = { format: FORMAT, ...mark, ...more };
     const body = Buffer.from(JSON.stringify(stored));
     return await this.#attempt(name, body, condition);
   }

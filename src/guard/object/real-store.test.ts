@@ -4,7 +4,7 @@ import { installed } from '../../../test/servers/daemon.ts';
 import { type SeaweedFS, startSeaweedFS } from '../../../test/servers/seaweedfs.ts';
 import { awsSigner, ObjectGuard, type ObjectStoreOptions } from './index.ts';
 
-const held = (token: bigint) => ({ lock: 'r', token });
+const held = (token: number) => ({ lock: 'r', token });
 /** Such as `https://KEY:SECRET@host/bucket`. */
 const given = process.env.HOLDFAST_TEST_S3_URL;
 
@@ -32,17 +32,17 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
   afterAll(() => seaweedfs?.stop());
 
   it('refuses a stale token, also after the content was deleted', async () => {
-    await guard.write(held(34n), name, 'new');
-    await expect(guard.write(held(33n), name, 'late')).rejects.toMatchObject({ code: 'stale' });
-    expect(await guard.read(name)).toMatchObject({ token: 34n });
-    await guard.delete(held(34n), name);
+    await guard.write(held(34), name, 'new');
+    await expect(guard.write(held(33), name, 'late')).rejects.toMatchObject({ code: 'stale' });
+    expect(await guard.read(name)).toMatchObject({ token: 34 });
+    await guard.delete(held(34), name);
     expect(await guard.read(name)).toBeUndefined();
-    await expect(guard.write(held(33n), name, 'late')).rejects.toMatchObject({ code: 'stale' });
+    await expect(guard.write(held(33), name, 'late')).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('keeps the newest of concurrent writes', async () => {
     const object = `${name}-race`;
-    const tokens = [1n, 2n, 3n, 4n, 5n, 6n, 7n, 8n];
+    const tokens = [1, 2, 3, 4, 5, 6, 7, 8];
     const writes = await Promise.allSettled(
       tokens.map((token) => guard.write(held(token), object, String(token))),
     );
@@ -51,6 +51,6 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
       if (write.status === 'rejected') expect(write.reason).toMatchObject({ code: 'stale' });
     }
     expect(String((await guard.read(object))?.data)).toBe('8');
-    await guard.delete(held(8n), object);
+    await guard.delete(held(8), object);
   });
 });

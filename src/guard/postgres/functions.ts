@@ -1,3 +1,4 @@
+import { TOKEN_MAX } from '../../model/token.ts';
 import { HINT_RENAMED, PROTECTION } from './protection.ts';
 
 /** How long a grant or a job waits for the transaction of an earlier holder, if the session has no `lock_timeout`. */
@@ -31,7 +32,7 @@ declare
   is_reusable boolean := rule <> 'single-use';
   is_read boolean := rule = 'read';
 begin
-  if token is null or token < 1 then
+  if token is null or token not between 1 and ${TOKEN_MAX} then
     raise exception using errcode = 'HF003', message = format('%s is not a token', token);
   end if;
   if rule is null or rule not in ('reusable', 'single-use', 'read') then
@@ -116,7 +117,7 @@ begin
       when coalesce(generation, 0) < found.generation
         then format('stale: another process has resumed this grant (token %s)', token)
       else format('stale: token %s = mark %s, and each token acts only once', token, found.mark) end,
-    detail = json_build_object('token', token::text, 'mark', found.mark::text, 'generation', found.generation,
+    detail = json_build_object('token', token, 'mark', found.mark, 'generation', found.generation,
       'holder', found.holder, 'atMs', floor(extract(epoch from found.at) * 1000))::text;
 end
 $body$;
@@ -158,7 +159,7 @@ declare
   found holdfast_guard.mark;
   is_unlimited boolean := current_setting('lock_timeout') = '0';
 begin
-  if token is null or token < 1 then
+  if token is null or token not between 1 and ${TOKEN_MAX} then
     raise exception using errcode = 'HF003', message = format('%s is not a token', token);
   end if;
   perform set_config('lock_timeout', '${WAIT_MAX}', true) where is_unlimited;
@@ -318,14 +319,14 @@ declare
   verdict text := 'it admitted an older token';
 begin
   begin
-    perform holdfast_guard.admit(name, 9007199254740993);
+    perform holdfast_guard.admit(name, ${TOKEN_MAX});
     begin
-      perform holdfast_guard.admit(name, 9007199254740992);
+      perform holdfast_guard.admit(name, ${TOKEN_MAX - 1});
     exception when sqlstate 'HF001' then
       verdict := 'ok';
     end;
     begin
-      perform holdfast_guard.admit(name, 9007199254740993, 'single-use');
+      perform holdfast_guard.admit(name, ${TOKEN_MAX}, 'single-use');
       verdict := 'it admitted a token twice';
     exception when sqlstate 'HF001' then null;
     end;

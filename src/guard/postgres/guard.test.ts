@@ -18,7 +18,7 @@ import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { PostgresGuard, protectTable, unprotectTable } from './guard.ts';
 import { drizzleQuery, type Transaction } from './query.ts';
 
-const held = (lock: string, token: bigint) => ({ lock, token });
+const held = (lock: string, token: number) => ({ lock, token });
 
 const lacking = !installed(...postgresCommands, 'pgbouncer');
 
@@ -127,37 +127,45 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   });
 
   it('refuses an older token, and rolls back its transaction', async () => {
-    await transaction((tx) => guard.admit(tx, { ...held('seat/1', 34n), holder: 'worker-2' }));
+    await transaction((tx) => guard.admit(tx, { ...held('seat/1', 34), holder: 'worker-2' }));
     const stale = transaction(async (tx) => {
       await tx.query(`insert into account values ('a', 1)`);
-      await guard.admit(tx, held('seat/1', 33n));
+      await guard.admit(tx, held('seat/1', 33));
     });
     await expect(stale).rejects.toMatchObject({
       code: 'stale',
-      details: { token: 33n, mark: 34n },
+      details: { token: 33, mark: 34 },
     });
     await expect(stale).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at 20/);
     expect((await pool.query('select * from account')).rowCount).toBe(0);
-    expect(await guard.mark(pool, 'seat/1')).toBe(34n);
+    expect(await guard.mark(pool, 'seat/1')).toBe(34);
   });
 
-  it('compares tokens above 2^53 exactly, and admits a single-use token once', async () => {
+  it('compares the highest tokens exactly, and admits a single-use token once', async () => {
     const once = { rule: 'single-use' } as const;
-    await transaction((tx) => guard.admit(tx, held('r', 2n ** 53n + 1n), once));
-    for (const token of [2n ** 53n, 2n ** 53n + 1n]) {
+    await transaction((tx) => guard.admit(tx, held('r', Number.MAX_SAFE_INTEGER - 1), once));
+    for (const token of [Number.MAX_SAFE_INTEGER - 2, Number.MAX_SAFE_INTEGER - 1]) {
       await expect(
         transaction((tx) => guard.admit(tx, held('r', token), once)),
       ).rejects.toMatchObject({
         code: 'stale',
       });
     }
-    expect(await transaction((tx) => guard.admit(tx, held('r', 2n ** 63n - 1n)))).toBe(
-      2n ** 63n - 1n,
+    expect(await transaction((tx) => guard.admit(tx, held('r', Number.MAX_SAFE_INTEGER)))).toBe(
+      Number.MAX_SAFE_INTEGER,
     );
   });
 
+  it.each(['admit', 'admit_read'])(
+    'refuses a number above the highest token in %s',
+    async (name) => {
+      const call = transaction((tx) => tx.query(`select holdfast_guard.${name}('r', ${2 ** 53})`));
+      await expect(call).rejects.toMatchObject({ code: 'HF003' });
+    },
+  );
+
   it('admits a holder that has written as a reader in plain SQL, without a generation', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 5n)));
+    await transaction((tx) => guard.admit(tx, held('r', 5)));
     const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
   });
@@ -167,7 +175,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await protectTable(pool, 'seat', 'seat/{id}');
     await pool.query('alter table seat rename id to number');
     const write = (lock: string): Promise<unknown> =>
-      guard.transaction(pool, held(lock, 5n), (tx) => tx.query(`update seat set owner = 'y'`));
+      guard.transaction(pool, held(lock, 5), (tx) => tx.query(`update seat set owner = 'y'`));
     for (const lock of ['seat/1', 'seat/']) {
       await expect(write(lock)).rejects.toMatchObject({
         code: '42703',
@@ -186,7 +194,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await protectTable(pool, 'seat', 'seats');
     await transaction(async (tx) => {
       await tx.query('savepoint s');
-      await guard.admit(tx, held('seats', 50n));
+      await guard.admit(tx, held('seats', 50));
       await tx.query('rollback to savepoint s');
       await tx.query('savepoint t');
       await expect(tx.query(`insert into seat values ('1', 'x')`)).rejects.toMatchObject({
@@ -194,15 +202,15 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       });
       await tx.query('rollback to savepoint t');
     });
-    expect(await guard.mark(pool, 'seats')).toBe(0n);
+    expect(await guard.mark(pool, 'seats')).toBe(0);
   });
 
   it('makes a newer token wait for the effect of the older one, never the reverse', async () => {
     const older = await pool.connect();
     await older.query('begin');
-    await guard.admit(older, held('r', 33n));
+    await guard.admit(older, held('r', 33));
     const order: string[] = [];
-    const newer = transaction((tx) => guard.admit(tx, held('r', 34n))).then(() =>
+    const newer = transaction((tx) => guard.admit(tx, held('r', 34))).then(() =>
       order.push('newer'),
     );
     await new Promise((resolve) => setTimeout(resolve, 100));
@@ -214,8 +222,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   });
 
   it('ends at the highest token after a race', async () => {
-    const tokens = Array.from({ length: 40 }, (_, i) => BigInt((i * 17) % 40) + 1n);
-    const admitted: bigint[] = [];
+    const tokens = Array.from({ length: 40 }, (_, i) => ((i * 17) % 40) + 1);
+    const admitted: number[] = [];
     await Promise.all(
       tokens.map((token) =>
         transaction(async (tx) => {
@@ -227,8 +235,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         ),
       ),
     );
-    expect(await guard.mark(pool, 'race')).toBe(40n);
-    expect(admitted).toContain(40n);
+    expect(await guard.mark(pool, 'race')).toBe(40);
+    expect(admitted).toContain(40);
     expect((await pool.query('select * from account')).rowCount).toBe(admitted.length);
   });
 
@@ -260,22 +268,22 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('refuses an admission outside of a transaction, where it would protect nothing', async () => {
     const bare = await pool.connect();
     try {
-      await expect(guard.admit(bare, held('r', 5n))).rejects.toMatchObject({
+      await expect(guard.admit(bare, held('r', 5))).rejects.toMatchObject({
         code: 'invalid-argument',
         message: expect.stringContaining('outside of a transaction'),
       });
       expect((await server.psql(`select holdfast_guard.admit('r', 5)`)).stderr).toContain(
         'outside',
       );
-      await expect(guard.admitRead(bare, held('r', 5n))).rejects.toThrow('outside');
-      expect(await guard.mark(pool, 'r')).toBe(0n);
+      await expect(guard.admitRead(bare, held('r', 5))).rejects.toThrow('outside');
+      expect(await guard.mark(pool, 'r')).toBe(0);
       await bare.query('begin');
-      await guard.admitRead(bare, held('r', 4n));
-      await guard.admit(bare, held('r', 5n));
-      await guard.admitRead(bare, held('r', 5n));
+      await guard.admitRead(bare, held('r', 4));
+      await guard.admit(bare, held('r', 5));
+      await guard.admitRead(bare, held('r', 5));
       await bare.query('commit');
       // Refused outside of a transaction even though it would not raise the mark.
-      await expect(guard.admitRead(bare, held('r', 5n))).rejects.toThrow('outside');
+      await expect(guard.admitRead(bare, held('r', 5))).rejects.toThrow('outside');
       // Statements that are sent in one text.
       await bare.query('begin');
       for (const text of [
@@ -299,7 +307,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await bare.query('reset standard_conforming_strings');
       // One statement that admits and writes.
       await bare.query(`do $$ begin perform holdfast_guard.admit('r', 6); end $$`);
-      expect(await guard.mark(pool, 'r')).toBe(6n);
+      expect(await guard.mark(pool, 'r')).toBe(6);
     } finally {
       bare.release();
     }
@@ -312,7 +320,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await protectTable(pool, 'event', 'events');
     await pool.query('create table event_2 partition of event for values in (2)');
     await transaction(async (tx) => {
-      await guard.admit(tx, held('events', 1n));
+      await guard.admit(tx, held('events', 1));
       await tx.query('insert into event values (1, 1), (2, 2)');
     });
     for (const statement of [
@@ -363,7 +371,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         `protected by the lock '${lock}'`,
       );
     }
-    await guard.transaction(pool, held('lock/part', 1n), (tx) =>
+    await guard.transaction(pool, held('lock/part', 1), (tx) =>
       tx.query('update parent set id = 3 where day = 1'),
     );
   });
@@ -386,7 +394,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     ]) {
       await pool.query(`drop table if exists slot; create table slot (id ${type})`);
       await protectTable(pool, 'slot', 'slot/{id}');
-      await guard.transaction(pool, held(`slot/${name}`, 1n), async (tx) => {
+      await guard.transaction(pool, held(`slot/${name}`, 1), async (tx) => {
         await tx.query(settings);
         await tx.query('insert into slot values ($1)', [value]);
       });
@@ -397,7 +405,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query('drop table if exists event; create table event (id int, body json)');
     await protectTable(pool, 'event', 'event/{id}');
     const body = String.raw`{"text": "a\u0000b"}`;
-    await guard.transaction(pool, held('event/1', 1n), async (tx) => {
+    await guard.transaction(pool, held('event/1', 1), async (tx) => {
       await tx.query('insert into event values (1, $1)', [body]);
       await tx.query(`update event set body = '{}'`);
       await tx.query('update event set body = $1', [body]);
@@ -408,7 +416,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       const bare = pool.query(statement);
       await expect(bare).rejects.toThrow("protected by the lock 'event/1'");
     }
-    const other = guard.transaction(pool, held('event/1', 1n), (tx) =>
+    const other = guard.transaction(pool, held('event/1', 1), (tx) =>
       tx.query('update event set id = 2'),
     );
     await expect(other).rejects.toThrow("protected by the lock 'event/2'");
@@ -417,7 +425,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('uses no operator or function of the caller', async () => {
     await protectTable(pool, 'seat', 'seat/{id}');
     await transaction(async (tx) => {
-      await guard.admit(tx, held('seat/1', 1n));
+      await guard.admit(tx, held('seat/1', 1));
       await tx.query(`insert into seat values ('1', 'a')`);
     });
     const { stderr } = await server.psql(`
@@ -442,8 +450,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       for (const setting of ['0', '5s']) {
         await transaction(async (tx) => {
           await tx.query(`set local lock_timeout = '${setting}'`);
-          await guard.admit(tx, held('r', 5n));
-          await guard.admitRead(tx, held('s', 5n));
+          await guard.admit(tx, held('r', 5));
+          await guard.admitRead(tx, held('s', 5));
           const { rows } = await tx.query('show lock_timeout');
           expect(rows).toEqual([{ lock_timeout: setting }]);
         });
@@ -459,8 +467,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const options = '-c lock_timeout=7s';
     const session = new pg.Pool({ connectionString: server.url, max: 1, options });
     const steps: ((tx: pg.PoolClient) => Promise<unknown>)[] = [
-      (tx) => guard.admit(tx, held('r', 5n)),
-      (tx) => guard.admitRead(tx, held('s', 5n)),
+      (tx) => guard.admit(tx, held('r', 5)),
+      (tx) => guard.admitRead(tx, held('s', 5)),
       (tx) => protectTable(tx, 'seat', 'seats'),
     ];
     for (const step of steps) {
@@ -477,31 +485,31 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('admits if the session checks constraints immediately', async () => {
     await transaction(async (tx) => {
       await tx.query('set constraints all immediate');
-      await guard.admit(tx, held('r', 5n));
+      await guard.admit(tx, held('r', 5));
       await tx.query(`insert into account values ('a', 1)`);
     });
-    expect(await guard.mark(pool, 'r')).toBe(5n);
+    expect(await guard.mark(pool, 'r')).toBe(5);
   });
 
   it('refuses earlier holders of a grant that another process has resumed', async () => {
     const write = (grant: PresentedGrant): Promise<unknown> =>
       guard.transaction(pool, grant, async () => {});
-    const resumed = { ...held('r', 5n), generation: 2 };
-    await write(held('r', 5n));
+    const resumed = { ...held('r', 5), generation: 2 };
+    await write(held('r', 5));
     await write(resumed);
     await write(resumed);
-    for (const earlier of [held('r', 5n), { ...resumed, generation: 1 }]) {
+    for (const earlier of [held('r', 5), { ...resumed, generation: 1 }]) {
       await expect(write(earlier)).rejects.toThrow('has resumed this grant');
       const read = transaction((tx) => guard.admitRead(tx, earlier));
       await expect(read).rejects.toThrow('has resumed this grant');
     }
     await transaction((tx) => guard.admitRead(tx, resumed));
-    await write(held('r', 6n));
+    await write(held('r', 6));
   });
 
   it('a read under a resumed grant allows no write, and does not use up its token', async () => {
     await protectTable(pool, 'seat', 'r');
-    const resumed = { ...held('r', 5n), generation: 2 };
+    const resumed = { ...held('r', 5), generation: 2 };
     const read = () => transaction((tx) => guard.admitRead(tx, resumed));
     const writeOnce = () =>
       guard.transaction(pool, resumed, async () => {}, { rule: 'single-use' });
@@ -518,11 +526,11 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('does not compare the tokens of two authorities', async () => {
     const show = (authorityName: string): Promise<unknown> =>
-      guard.transaction(pool, { ...held('r', 5n), authorityName }, async () => {});
+      guard.transaction(pool, { ...held('r', 5), authorityName }, async () => {});
     await show('a');
     await expect(show('b')).rejects.toMatchObject({ code: 'wrong-lock' });
     const read = (authorityName: string): Promise<unknown> =>
-      transaction((tx) => guard.admitRead(tx, { ...held('r', 6n), authorityName }));
+      transaction((tx) => guard.admitRead(tx, { ...held('r', 6), authorityName }));
     await read('a');
     await expect(read('b')).rejects.toMatchObject({ code: 'wrong-lock' });
   });
@@ -530,7 +538,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('protects each row with its own mark, and a change of the key needs both grants', async () => {
     await protectTable(pool, 'seat', 'seat/{id}');
     await transaction(async (tx) => {
-      await guard.admit(tx, held('seat/1', 10n));
+      await guard.admit(tx, held('seat/1', 10));
       await tx.query(`insert into seat values ('1', 'a')`);
       await tx.query('savepoint s');
       await expect(tx.query(`insert into seat values ('2', 'a')`)).rejects.toThrow("'seat/2'");
@@ -539,7 +547,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await tx.query('rollback to savepoint s');
       await expect(tx.query('truncate seat')).rejects.toThrow('cannot be truncated');
       await tx.query('rollback to savepoint s');
-      await guard.admit(tx, held('seat/2', 3n));
+      await guard.admit(tx, held('seat/2', 3));
       await tx.query(`update seat set id = '2'`);
     });
     expect((await server.psql('select id from seat')).stdout).toBe('2');
@@ -551,7 +559,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query(createApp);
     await pool.query('grant all on seat to app');
     await protectTable(pool, 'seat', 'seats');
-    const flood = `set role app; begin; select holdfast_guard.admit('seats', 9223372036854775807); commit`;
+    const flood = `set role app; begin; select holdfast_guard.admit('seats', 9007199254740991); commit`;
     expect((await server.psql(flood)).stderr).toContain('permission denied');
     await PostgresGuard.install(pool, { roles: ['app'] });
     const { stderr } = await server.psql(`set role app; update holdfast_guard.mark set mark = 0`);
@@ -576,7 +584,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         Array.from({ length: 30 }, async (_, i) => {
           if (i % 2) {
             await transaction(async (tx) => {
-              await behind.admit(tx, held('seats', 7n));
+              await behind.admit(tx, held('seats', 7));
               await tx.query('insert into seat values ($1, $2)', [`with-${i}`, 'a']);
             }, pooled);
           } else {
@@ -593,58 +601,58 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   });
 
   it('has one mark for each lock, whatever options the guard has', async () => {
-    const shared = { ...held('orders', 9n), kind: 'read-write-lock', mode: 'write' } as const;
+    const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;
     const readWrite = await PostgresGuard.open(pool, { kind: 'read-write-lock' });
     const write = (by: PostgresGuard, grant: PresentedGrant, options = {}): Promise<unknown> =>
       by.transaction(pool, grant, (tx) => tx.query('delete from seat'), options);
     await write(readWrite, shared);
-    const stale = write(readWrite, { ...shared, token: 5n }, { lock: 'orders' });
+    const stale = write(readWrite, { ...shared, token: 5 }, { lock: 'orders' });
     await expect(stale).rejects.toThrow('5 < mark 9');
     // A plain lock and a read-write lock of the same name are different locks, for a protected table too.
     await protectTable(pool, 'seat', 'orders');
-    await write(guard, held('orders', 3n), { lock: 'orders' });
+    await write(guard, held('orders', 3), { lock: 'orders' });
     const other = write(readWrite, shared, { lock: 'orders' });
     await expect(other).rejects.toMatchObject({ code: 'wrong-lock' });
-    expect(await readWrite.mark(pool, 'orders')).toBe(9n);
-    expect(await guard.mark(pool, 'orders')).toBe(3n);
+    expect(await readWrite.mark(pool, 'orders')).toBe(9);
+    expect(await guard.mark(pool, 'orders')).toBe(3);
   });
 
   it('refuses grants of another lock or kind than it was opened for', async () => {
     const orders = await PostgresGuard.open(pool, { lock: 'orders' });
     const permits = await PostgresGuard.open(pool, { kind: 'semaphore' });
     const pass = (by: PostgresGuard, lock: string, expected?: string): Promise<unknown> =>
-      by.transaction(pool, held(lock, 5n), async () => {}, expected ? { lock: expected } : {});
+      by.transaction(pool, held(lock, 5), async () => {}, expected ? { lock: expected } : {});
     await pass(orders, 'orders');
     await pass(orders, 'seats', 'seats');
     const wrong = { code: 'wrong-lock' };
     await expect(pass(orders, 'seats')).rejects.toMatchObject(wrong);
     await expect(pass(orders, 'orders', 'seats')).rejects.toMatchObject(wrong);
     await expect(pass(permits, 'orders')).rejects.toThrow('protected by a semaphore');
-    const read = transaction((tx) => orders.admitRead(tx, held('seats', 5n)));
+    const read = transaction((tx) => orders.admitRead(tx, held('seats', 5)));
     await expect(read).rejects.toMatchObject(wrong);
     for (const lock of ['seats/{name}', 'seats/{id}']) {
       await expect(PostgresGuard.open(pool, { lock })).rejects.toThrow('with protectTable');
       await expect(pass(guard, 'seats/1', lock)).rejects.toThrow('with protectTable');
     }
-    const long = guard.transaction(pool, held('x'.repeat(513), 5n), async () => {});
+    const long = guard.transaction(pool, held('x'.repeat(513), 5), async () => {});
     await expect(long).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
   it('admits a permit whose name has the greatest length', async () => {
     const permits = await PostgresGuard.open(pool, { kind: 'semaphore' });
-    const permit = { ...held('x'.repeat(512), 5n), kind: 'semaphore', slot: 7 } as const;
+    const permit = { ...held('x'.repeat(512), 5), kind: 'semaphore', slot: 7 } as const;
     await permits.transaction(pool, permit, async () => {});
-    expect(await permits.mark(pool, permit.lock, 7)).toBe(5n);
+    expect(await permits.mark(pool, permit.lock, 7)).toBe(5);
     await expect(permits.mark(pool, permit.lock)).rejects.toThrow('the number of a permit');
   });
 
   it('makes newer writers wait for readers, and refuses older ones', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10n)));
+    await transaction((tx) => guard.admit(tx, held('r', 10)));
     const reader = await pool.connect();
     await reader.query('begin');
-    await guard.admitRead(reader, held('r', 20n));
+    await guard.admitRead(reader, held('r', 20));
     let wrote = false;
-    const writer = transaction((tx) => guard.admit(tx, held('r', 30n))).then(() => {
+    const writer = transaction((tx) => guard.admit(tx, held('r', 30))).then(() => {
       wrote = true;
     });
     await new Promise((resolve) => setTimeout(resolve, 100));
@@ -652,51 +660,51 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await reader.query('commit');
     reader.release();
     await writer;
-    await expect(transaction((tx) => guard.admitRead(tx, held('r', 20n)))).rejects.toThrow(
+    await expect(transaction((tx) => guard.admitRead(tx, held('r', 20)))).rejects.toThrow(
       'stale: token 20 < mark 30',
     );
-    await transaction((tx) => guard.admitRead(tx, held('r', 40n)));
-    await transaction((tx) => guard.admitRead(tx, held('r', 35n)));
-    await expect(transaction((tx) => guard.admit(tx, held('r', 39n)))).rejects.toThrow(
+    await transaction((tx) => guard.admitRead(tx, held('r', 40)));
+    await transaction((tx) => guard.admitRead(tx, held('r', 35)));
+    await expect(transaction((tx) => guard.admit(tx, held('r', 39)))).rejects.toThrow(
       'stale: token 39 < mark 40',
     );
   });
 
   it('admits concurrent readers, each with its own grant', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10n)));
-    const read = (token: bigint, meanwhile = async () => {}): Promise<void> =>
+    await transaction((tx) => guard.admit(tx, held('r', 10)));
+    const read = (token: number, meanwhile = async () => {}): Promise<void> =>
       transaction(async (tx) => {
         await tx.query(`set local lock_timeout = '5s'`);
         await guard.admitRead(tx, held('r', token));
         await meanwhile();
       });
-    await read(20n);
-    await read(21n, () => read(23n, () => read(22n, () => read(21n))));
+    await read(20);
+    await read(21, () => read(23, () => read(22, () => read(21))));
     // The rows of older readers do not accumulate.
-    await read(24n);
+    await read(24);
     const { rows } = await pool.query('select token::int from holdfast_guard.reader');
     expect(rows).toEqual([{ token: 24 }]);
-    await expect(transaction((tx) => guard.admit(tx, held('r', 23n)))).rejects.toThrow(
+    await expect(transaction((tx) => guard.admit(tx, held('r', 23)))).rejects.toThrow(
       'stale: token 23 < mark 24',
     );
   });
 
   it('refuses an older writer that has waited for a reader', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10n)));
+    await transaction((tx) => guard.admit(tx, held('r', 10)));
     let older: Promise<unknown> | undefined;
     await transaction(async (tx) => {
-      await guard.admitRead(tx, held('r', 20n));
-      older = transaction((late) => guard.admit(late, held('r', 15n))).catch((error) => error);
+      await guard.admitRead(tx, held('r', 20));
+      older = transaction((late) => guard.admit(late, held('r', 15))).catch((error) => error);
       await new Promise((resolve) => setTimeout(resolve, 100));
     });
-    expect(await older).toMatchObject({ code: 'stale', details: { token: 15n, mark: 20n } });
+    expect(await older).toMatchObject({ code: 'stale', details: { token: 15, mark: 20 } });
   });
 
   it('admits serializable writers of different locks at the same time', async () => {
     const write = (lock: string, meanwhile = async () => {}): Promise<void> =>
       transaction(async (tx) => {
         await tx.query('set transaction isolation level serializable');
-        await guard.admit(tx, held(lock, 5n));
+        await guard.admit(tx, held(lock, 5));
         await meanwhile();
       });
     await write('a', () => write('b', () => write('c')));
@@ -708,34 +716,34 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       create function conflict() returns trigger language plpgsql as $$ begin raise serialization_failure; end $$;
       create constraint trigger conflict after insert on conflicting initially deferred
         for each row execute function conflict()`);
-    const write = guard.transaction(pool, held('a', 5n), (tx) =>
+    const write = guard.transaction(pool, held('a', 5), (tx) =>
       tx.query('insert into conflicting values (1)'),
     );
     await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
   });
 
   it('finds a newer reader that has ended after the snapshot of the writer', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10n)));
+    await transaction((tx) => guard.admit(tx, held('r', 10)));
     for (const level of ['repeatable read', 'serializable']) {
       const write = transaction(async (tx) => {
         await tx.query(`set transaction isolation level ${level}`);
         await tx.query('select from account');
-        await transaction((reader) => guard.admitRead(reader, held('r', 20n)));
-        await guard.admit(tx, held('r', 15n));
+        await transaction((reader) => guard.admitRead(reader, held('r', 20)));
+        await guard.admit(tx, held('r', 15));
       });
       await expect(write, level).rejects.toMatchObject({ code: 'conflict' });
       await pool.query('delete from holdfast_guard.reader');
       await transaction(async (tx) => {
         await tx.query(`set transaction isolation level ${level}`);
-        await guard.admit(tx, held('r', 10n));
+        await guard.admit(tx, held('r', 10));
       });
     }
   });
 
   it('refuses a pool, because it runs each query in its own transaction', async () => {
-    await expect(guard.admit(pool, held('r', 1n))).rejects.toThrow('not the pool');
+    await expect(guard.admit(pool, held('r', 1))).rejects.toThrow('not the pool');
     const sqlClient = postgres(server.url, { max: 1 });
-    await expect(guard.admit(sqlClient, held('r', 1n))).rejects.toThrow('not the pool');
+    await expect(guard.admit(sqlClient, held('r', 1))).rejects.toThrow('not the pool');
     await sqlClient.end();
   });
 
@@ -746,14 +754,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         body: (tx: Transaction, insert: (id: string) => Promise<unknown>) => Promise<void>,
       ) => Promise<unknown>,
       name: string,
-      token: bigint,
+      token: number,
     ): Promise<void> => {
       await run(async (tx, insert) => {
         await guard.admit(tx, { ...held('seats', token), holder: name });
         await insert(name);
       });
       const stale = run(async (tx, insert) => {
-        await guard.admit(tx, held('seats', token - 1n));
+        await guard.admit(tx, held('seats', token - 1));
         await insert(`${name}-stale`);
       });
       await expect(stale).rejects.toMatchObject({ code: 'stale', details: { mark: token } });
@@ -766,13 +774,9 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
           body(tx, async (id) => await tx`insert into seat values (${id}, 'p')`),
         ),
       'postgres.js',
-      10n,
+      10,
     );
-    await guard.transaction(
-      client,
-      held('seats', 11n),
-      (tx) => tx`delete from seat where id = 'x'`,
-    );
+    await guard.transaction(client, held('seats', 11), (tx) => tx`delete from seat where id = 'x'`);
     await client.end();
 
     const db = new Kysely<{ seat: { id: string; owner: string } }>({
@@ -786,10 +790,10 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
             body(tx, (id) => tx.insertInto('seat').values({ id, owner: 'k' }).execute()),
           ),
       'kysely',
-      20n,
+      20,
     );
-    await expect(guard.admit(db, held('seats', 30n))).rejects.toThrow('not the pool');
-    await guard.transaction(db, held('seats', 31n), (tx) =>
+    await expect(guard.admit(db, held('seats', 30))).rejects.toThrow('not the pool');
+    await guard.transaction(db, held('seats', 31), (tx) =>
       tx.deleteFrom('seat').where('id', '=', 'x').execute(),
     );
     await db.destroy();
@@ -803,7 +807,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
           ),
         ),
       'drizzle',
-      40n,
+      40,
     );
     await attempt(
       (body) =>
@@ -814,7 +818,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
           ),
         ),
       'function',
-      50n,
+      50,
     );
     const { rows } = await pool.query('select id from seat order by id');
     expect(rows.map(({ id }) => id)).toEqual(['drizzle', 'function', 'kysely', 'postgres.js']);
@@ -825,16 +829,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const open = (): Promise<PostgresGuard> =>
       PostgresGuard.open(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
     const strict = await open();
-    await expect(transaction((tx) => strict.admit(tx, held('r', 2n ** 62n)))).rejects.toMatchObject(
-      {
-        code: 'token-unsealed',
-      },
-    );
+    await expect(transaction((tx) => strict.admit(tx, held('r', 2 ** 52)))).rejects.toMatchObject({
+      code: 'token-unsealed',
+    });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    const sealed = sealToken(keys, { ...claims, token: 7n });
-    expect(await transaction((tx) => strict.admit(tx, sealed))).toBe(7n);
+    const sealed = sealToken(keys, { ...claims, token: 7 });
+    expect(await transaction((tx) => strict.admit(tx, sealed))).toBe(7);
     const reader = await open();
-    expect(await transaction((tx) => reader.admitRead(tx, sealed))).toBe(7n);
+    expect(await transaction((tx) => reader.admitRead(tx, sealed))).toBe(7);
   });
 
   it('can be installed by several processes at the same time, whatever another role locks', async () => {
@@ -898,7 +900,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         const use = generous.query(`set role app; ${text}`);
         await expect(use, text).rejects.toThrow('permission denied');
       }
-      expect(await guard.mark(generous, 'r')).toBe(0n);
+      expect(await guard.mark(generous, 'r')).toBe(0);
     } finally {
       await generous.end();
     }
@@ -912,7 +914,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('reports an unreachable database, and that nothing has changed', async () => {
     const down = new pg.Pool({ host: '127.0.0.1', port: 1 });
-    const work = guard.transaction(down, held('r', 5n), () => Promise.resolve());
+    const work = guard.transaction(down, held('r', 5), () => Promise.resolve());
     await expect(work).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 });

@@ -1,6 +1,6 @@
 import { type ErrorCode, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import { formatToken, parseToken, type Token } from '../../model/token.ts';
+import { parseToken, type Token } from '../../model/token.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
@@ -125,7 +125,7 @@ export class PostgresGuard {
       if (!one.isReader && one.generation) return admission(one, 'read');
       return [
         'select holdfast_guard.admit_read($1::text, $2::bigint, $3::text, $4::text)',
-        [one.resource, formatToken(one.token), one.holder ?? null, one.authority ?? null],
+        [one.resource, one.token, one.holder ?? null, one.authority ?? null],
       ];
     });
     return grant!.token;
@@ -141,16 +141,16 @@ export class PostgresGuard {
   }
 
   /**
-   * The mark of a lock, 0n before the first token. Readers raise it only with a resumed grant. The lock is of the `kind` in the
+   * The mark of a lock, 0 before the first token. Readers raise it only with a resumed grant. The lock is of the `kind` in the
    * options of `open`. Each permit of a semaphore has its own mark: `slot` is the number of the permit.
    */
   async mark(target: Transaction, lock: string, slot?: number): Promise<Token> {
-    const [row] = await queryOf(target)('select holdfast_guard.mark_of($1::text)::text as mark', [
+    const [row] = await queryOf(target)('select holdfast_guard.mark_of($1::text) as mark', [
       this.#verifier.markOfLock(lock, slot),
     ]).catch((error: unknown) => {
       throw databaseError(error);
     });
-    return BigInt(String(row?.mark ?? '0'));
+    return Number(row?.mark ?? 0);
   }
 
   /** Runs `statement` for each lock of the grant. */
@@ -221,7 +221,7 @@ function admission(
 ): [text: string, params: readonly unknown[]] {
   return [
     'select holdfast_guard.admit($1::text, $2::bigint, $3::text, $4::text, $5::bigint, $6::text)',
-    [resource, formatToken(token), rule, holder ?? null, generation ?? 0, authority ?? null],
+    [resource, token, rule, holder ?? null, generation ?? 0, authority ?? null],
   ];
 }
 

@@ -43,10 +43,10 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
       await planted.query('create table seat (id int primary key); commit');
       const guard = await PostgresGuard.open(planted);
       await protectTable(planted, 'public.seat', 'seats/{id}');
-      await guard.transaction(planted, { lock: 'seats/1', token: 1n }, async (tx) => {
+      await guard.transaction(planted, { lock: 'seats/1', token: 1 }, async (tx) => {
         await tx.query('insert into seat values (1)');
       });
-      expect(await guard.mark(planted, 'seats/1')).toBe(1n);
+      expect(await guard.mark(planted, 'seats/1')).toBe(1);
     } finally {
       await planted.end();
     }
@@ -80,7 +80,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
     execFileSync(locate('psql')!, [url], { input: execFileSync(locate('pg_dump')!, dump) });
     const owner = new pg.Pool({ connectionString: url });
     const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
-    const grant = { lock: 'restored', token: 1n };
+    const grant = { lock: 'restored', token: 1 };
     try {
       await expect(PostgresGuard.open(owner)).rejects.toThrow('have changed, as in a restore');
       await PostgresGuard.install(owner);

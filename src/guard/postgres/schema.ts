@@ -12,7 +12,7 @@ import { FUNCTIONS } from './functions.ts';
 import { HAS_WRONG_RIGHTS, SET_RIGHTS } from './rights.ts';
 
 /** Earlier versions were never released. */
-export const SCHEMA_VERSION = 20;
+export const SCHEMA_VERSION = 21;
 
 /** Older versions are not tested. */
 const IS_TOO_OLD = `pg_catalog.current_setting('server_version_num')::integer < 150000`;

@@ -16,7 +16,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { PostgresGuard, protectTable } from './guard.ts';
 import { installSql } from './schema.ts';
 
-const held = (lock: string, token: bigint) => ({ lock, token });
+const held = (lock: string, token: number) => ({ lock, token });
 
 /** Members of a client of `pg` that are missing in its type. */
 interface Wired {
@@ -63,7 +63,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('reports a connection that fails between two queries, and the process continues', async () => {
-    const work = guard.transaction(pool, held('seats', 5n), async (tx) => {
+    const work = guard.transaction(pool, held('seats', 5), async (tx) => {
       const { rows } = await tx.query('select pg_backend_pid() as pid');
       await pool.query('select pg_terminate_backend($1)', [rows[0].pid]);
       await new Promise((resolve) => setTimeout(resolve, 100));
@@ -76,7 +76,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   it('admits first, commits, and rolls back after an error', async () => {
     await protectTable(pool, 'seat', 'seats');
     const sit = (
-      token: bigint,
+      token: number,
       id: string,
       then = async (): Promise<void> => {},
     ): Promise<number> =>
@@ -85,22 +85,22 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         await then();
         return rowCount ?? 0;
       });
-    expect(await sit(5n, 'a')).toBe(1);
-    await expect(sit(4n, 'b')).rejects.toMatchObject({ code: 'stale' });
-    const failing = sit(6n, 'c', async () => {
+    expect(await sit(5, 'a')).toBe(1);
+    await expect(sit(4, 'b')).rejects.toMatchObject({ code: 'stale' });
+    const failing = sit(6, 'c', async () => {
       throw new Error('no');
     });
     await expect(failing).rejects.toThrow('no');
     await expect(
-      guard.transaction(pool, held('tables', 9n), (tx) => tx.query('delete from seat')),
+      guard.transaction(pool, held('tables', 9), (tx) => tx.query('delete from seat')),
     ).rejects.toMatchObject({ code: 'wrong-lock', message: expect.stringContaining("'seats'") });
     // The work ignores a failed statement. Then the database rolls back even if the client commits.
-    const unseen = guard.transaction(pool, held('seats', 7n), async (tx) => {
+    const unseen = guard.transaction(pool, held('seats', 7), async (tx) => {
       await tx.query('select 1 / 0').catch(() => {});
     });
     await expect(unseen).rejects.toThrow('rolled the transaction back');
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'a' }]);
-    expect(await guard.mark(pool, 'seats')).toBe(5n);
+    expect(await guard.mark(pool, 'seats')).toBe(5);
   });
 
   it('stores no statement that waits while another one fails, or that comes after the work', async () => {
@@ -121,7 +121,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url, max: 1 }) }),
     });
     const lite = await openPGlite();
-    const grant = held('r', 5n);
+    const grant = held('r', 5);
     for (const work of [failing, forgetful]) {
       const runs = [
         () => guard.transaction(pool, grant, (tx) => work((text) => tx.query(text))),
@@ -144,7 +144,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   it('keeps a connection of Kysely from the pool until its rollback was answered', async () => {
     const impatient = new pg.Pool({ connectionString: server.url, max: 1, query_timeout: 300 });
     const db = new Kysely<unknown>({ dialect: new PostgresDialect({ pool: impatient }) });
-    const slow = guard.transaction(db, held('r', 5n), async (tx) => {
+    const slow = guard.transaction(db, held('r', 5), async (tx) => {
       await sql`insert into seat values ('half')`.execute(tx);
       await sql`select pg_sleep(1.3)`.execute(tx).catch((cause) => {
         throw new Error('too slow', { cause });
@@ -152,7 +152,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     });
     await expect(slow).rejects.toThrow('too slow');
     await pool.query('select pg_sleep(0.8)');
-    await guard.transaction(db, held('r', 6n), (tx) =>
+    await guard.transaction(db, held('r', 6), (tx) =>
       sql`insert into seat values ('next')`.execute(tx),
     );
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
@@ -165,7 +165,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     });
     await db.transaction().execute(async (tx) => {
       await sql`insert into seat values ('outer')`.execute(tx);
-      await expect(guard.transaction(tx, held('r', 5n), async () => {})).rejects.toThrow(
+      await expect(guard.transaction(tx, held('r', 5), async () => {})).rejects.toThrow(
         'call `admit`',
       );
     });
@@ -176,7 +176,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   it('refuses the statements of postgres.js after its connection was lost', async () => {
     const sqlClient = postgres(server.url, { max: 1 });
     let late!: () => Promise<unknown>;
-    const lost = guard.transaction(sqlClient, held('r', 5n), async (tx) => {
+    const lost = guard.transaction(sqlClient, held('r', 5), async (tx) => {
       late = async () => await tx`insert into seat values ('late')`;
       const [row] = await tx`select pg_backend_pid() as pid`;
       await pool.query('select pg_terminate_backend($1)', [row!.pid]);
@@ -199,11 +199,11 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         await goOn.promise;
         if (end !== 'returns') throw new Error('no');
       };
-      const lost = guard.transaction(sqlClient, held('r', 5n), (tx) =>
+      const lost = guard.transaction(sqlClient, held('r', 5), (tx) =>
         end.endsWith('savepoint') ? tx.savepoint(loseConnection) : loseConnection(tx),
       );
       await expect(lost).rejects.toThrow();
-      await guard.transaction(sqlClient, held('r', 6n), async (tx) => {
+      await guard.transaction(sqlClient, held('r', 6), async (tx) => {
         await tx`insert into seat values ('next')`;
         goOn.resolve();
         await tx`select pg_sleep(0.1)`;
@@ -229,34 +229,32 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url }) }),
     });
     const runs = [
-      guard.transaction(pool, held('r', 5n), (tx) => insertTwice((text) => tx.query(text))),
-      guard.transaction(sqlClient, held('r', 5n), (tx) =>
+      guard.transaction(pool, held('r', 5), (tx) => insertTwice((text) => tx.query(text))),
+      guard.transaction(sqlClient, held('r', 5), (tx) =>
         insertTwice(async (text) => await tx.unsafe(text)),
       ),
-      guard.transaction(db, held('r', 5n), (tx) =>
-        insertTwice((text) => sql.raw(text).execute(tx)),
-      ),
+      guard.transaction(db, held('r', 5), (tx) => insertTwice((text) => sql.raw(text).execute(tx))),
     ];
     expect(await Promise.allSettled(runs)).toMatchObject([
       { reason: rolledBack },
       { reason: { code: '23505' } },
       { reason: rolledBack },
     ]);
-    expect(await guard.mark(pool, 'r')).toBe(0n);
+    expect(await guard.mark(pool, 'r')).toBe(0);
     await Promise.all([sqlClient.end(), db.destroy()]);
   });
 
   it('reports that rollback with PGlite, too, but not one that the work asks for', async () => {
     const lite = await openPGlite();
-    const failing = guard.transaction(lite, held('r', 5n), (tx) =>
+    const failing = guard.transaction(lite, held('r', 5), (tx) =>
       insertTwice((text) => tx.query(text)),
     );
     await expect(failing).rejects.toMatchObject(rolledBack);
-    expect(await guard.mark(lite, 'r')).toBe(0n);
-    await guard.transaction(lite, held('r', 5n), (tx) => tx.rollback());
+    expect(await guard.mark(lite, 'r')).toBe(0);
+    await guard.transaction(lite, held('r', 5), (tx) => tx.rollback());
     // Its clock counts whole milliseconds, and some of these transactions take less than one.
     for (let i = 0; i < 200; i++) {
-      await lite.transaction((tx) => guard.admit(tx, held('r', 5n)));
+      await lite.transaction((tx) => guard.admit(tx, held('r', 5)));
     }
     const alone = lite.query(`select holdfast_guard.admit('r', 5)`);
     await expect(alone).rejects.toMatchObject({ code: 'HF004' });
@@ -267,7 +265,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const ensureHeld = (): void => {
       if (!isHeld) throw new HoldfastError('grant-lost', 'it was released');
     };
-    const late = guard.transaction(pool, { ...held('seats', 5n), ensureHeld }, async (tx) => {
+    const late = guard.transaction(pool, { ...held('seats', 5), ensureHeld }, async (tx) => {
       await tx.query(`insert into seat values ('late')`);
       isHeld = false;
     });
@@ -289,11 +287,11 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       for (const text of control) await expect(send(text), text).rejects.toMatchObject(refused);
       for (const text of allowed) await send(text);
     };
-    await guard.transaction(pool, held('r', 5n), async (tx) => {
+    await guard.transaction(pool, held('r', 5), async (tx) => {
       await tryAll((text) => tx.query(text));
       await tryAll((text) => tx.query({ text }));
     });
-    await guard.transaction(sqlClient, held('r', 5n), async (tx) => {
+    await guard.transaction(sqlClient, held('r', 5), async (tx) => {
       await tryAll(async (text) => await tx.unsafe(text));
       await expect((async () => await tx`commit`)()).rejects.toMatchObject(refused);
     });
@@ -302,7 +300,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
 
   it('reports a refused statement to the callback or the query object that pg would use', async () => {
     const refused = { code: 'invalid-argument' };
-    await guard.transaction(pool, held('r', 5n), async (tx) => {
+    await guard.transaction(pool, held('r', 5), async (tx) => {
       const reports = await Promise.all([
         new Promise((report) => tx.query('begin', report)),
         new Promise((report) => tx.query('begin', [], report)),
@@ -319,7 +317,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const refused = { code: 'invalid-argument', outcome: 'rejected' };
     for (const method of ['release', 'end'] as const) {
       let other: Promise<unknown> | undefined;
-      const run = guard.transaction(single, held('seats', 5n), async (tx) => {
+      const run = guard.transaction(single, held('seats', 5), async (tx) => {
         other = single.query(`insert into seat values ('no grant')`);
         other.catch(() => {});
         await (tx as unknown as pg.PoolClient & pg.Client)[method]();
@@ -333,10 +331,10 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   it('ends a transaction that waits for a nested one under the same lock', async () => {
     let inner: Promise<unknown> | undefined;
     const nest = async (): Promise<void> => {
-      inner = guard.transaction(pool, held('r', 5n), async () => {});
+      inner = guard.transaction(pool, held('r', 5), async () => {});
       await inner;
     };
-    const outer = guard.transaction(pool, held('r', 5n), nest, { idleMsMax: 300 });
+    const outer = guard.transaction(pool, held('r', 5), nest, { idleMsMax: 300 });
     await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded' });
     await inner;
   });
@@ -350,15 +348,15 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     for (const [i, end] of ['commit', 'rollback', 'commit; begin', 'commit and chain'].entries()) {
       const text = `select 1; ${end}`;
       const runs = [
-        guard.transaction(pool, held('pg', 5n), async (tx) => {
+        guard.transaction(pool, held('pg', 5), async (tx) => {
           await tx.query(text);
           await tx.query(insert(`pg ${i}`));
         }),
-        guard.transaction(sqlClient, held('postgres.js', 5n), async (tx) => {
+        guard.transaction(sqlClient, held('postgres.js', 5), async (tx) => {
           await tx.unsafe(text);
           await tx.unsafe(insert(`postgres.js ${i}`));
         }),
-        guard.transaction(db, held('kysely', 5n), async (tx) => {
+        guard.transaction(db, held('kysely', 5), async (tx) => {
           await sql.raw(text).execute(tx);
           await sql.raw(insert(`kysely ${i}`)).execute(tx);
         }),
@@ -380,12 +378,12 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const own = new pg.Pool({ connectionString: server.url, max: 1 });
     const sqlClient = postgres(server.url, { max: 1 });
     const late: (() => Promise<unknown>)[] = [];
-    await guard.transaction(own, held('r', 5n), async (tx) => {
+    await guard.transaction(own, held('r', 5), async (tx) => {
       const { query } = tx;
       late.push(() => tx.query(`insert into seat values ('pg')`));
       late.push(() => query(`insert into seat values ('pg, taken out')`));
     });
-    await guard.transaction(sqlClient, held('r', 5n), async (tx) => {
+    await guard.transaction(sqlClient, held('r', 5), async (tx) => {
       late.push(async () => await tx`insert into seat values ('postgres.js')`);
       late.push(async () => await tx.unsafe(`insert into seat values ('postgres.js, unsafe')`));
       await tx.savepoint(async (inner) => {
@@ -393,7 +391,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         late.push(async () => await inner`insert into seat values ('postgres.js, savepoint')`);
       });
     });
-    const failing = guard.transaction(own, held('r', 5n), async (tx) => {
+    const failing = guard.transaction(own, held('r', 5), async (tx) => {
       late.push(() => tx.query(`insert into seat values ('pg, failed')`));
       throw new Error('no');
     });
@@ -401,8 +399,8 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const refuseAll = async (): Promise<void> => {
       for (const run of late) await expect(run()).rejects.toMatchObject({ code: 'closed' });
     };
-    await guard.transaction(own, held('r', 6n), refuseAll);
-    await guard.transaction(sqlClient, held('r', 7n), refuseAll);
+    await guard.transaction(own, held('r', 6), refuseAll);
+    await guard.transaction(sqlClient, held('r', 7), refuseAll);
     await Promise.all([own.end(), sqlClient.end()]);
     expect((await pool.query('select id from seat')).rows).toEqual([]);
   });
@@ -412,22 +410,22 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const file = join(tmpdir(), `holdfast-late-${process.pid}.sql`);
     writeFileSync(file, `insert into seat values ('file')`);
     try {
-      const run = <T>(token: bigint, work: (tx: postgres.TransactionSql) => Promise<T>) =>
+      const run = <T>(token: number, work: (tx: postgres.TransactionSql) => Promise<T>) =>
         guard.transaction(sqlClient, held('r', token), work);
-      const made = await run(5n, async (tx) => ({
+      const made = await run(5, async (tx) => ({
         tagged: tx`insert into seat values ('tagged')`,
         unsafe: tx.unsafe(`insert into seat values ('unsafe')`),
         file: tx.file(file),
         // The query is sent in time, but the driver reads the file first.
         reading: Promise.allSettled([tx.file(file)]),
       }));
-      const outcomes = await run(6n, async () => {
+      const outcomes = await run(6, async () => {
         const [reading] = await made.reading;
         return [reading, ...(await Promise.allSettled([made.tagged, made.unsafe, made.file]))];
       });
       const refused = { status: 'rejected', reason: { code: 'closed' } };
       expect(outcomes).toMatchObject([refused, refused, refused, refused]);
-      await run(7n, async (tx) => await tx.file(file));
+      await run(7, async (tx) => await tx.file(file));
       expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'file' }]);
     } finally {
       rmSync(file);
@@ -437,7 +435,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
 
   it('ends a transaction of postgres.js only after its savepoints', async () => {
     const sqlClient = postgres(server.url, { max: 1 });
-    const forgotten = await guard.transaction(sqlClient, held('r', 5n), async (tx) => ({
+    const forgotten = await guard.transaction(sqlClient, held('r', 5), async (tx) => ({
       savepoint: tx.savepoint(async (inner) => {
         await inner`insert into seat values ('inner')`;
         await pool.query('select pg_sleep(0.05)');
@@ -455,7 +453,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       tx`insert into seat values ('a') returning id`,
       tx`insert into seat values ('b') returning id`,
     ];
-    const results = await guard.transaction(sqlClient, held('r', 5n), insert as never);
+    const results = await guard.transaction(sqlClient, held('r', 5), insert as never);
     expect(results).toEqual([[{ id: 'a' }], [{ id: 'b' }]]);
     expect((await pool.query('select id from seat')).rowCount).toBe(2);
     await sqlClient.end();
@@ -468,7 +466,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     await next.connect();
     try {
       await next.query('begin');
-      await guard.admit(next, held('r', 6n));
+      await guard.admit(next, held('r', 6));
       await next.query('commit');
     } finally {
       await next.end();
@@ -481,15 +479,15 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       next = admitNext(3_000);
       await next;
     };
-    const paused = guard.transaction(pool, held('r', 5n), wait, { idleMsMax: 400 });
+    const paused = guard.transaction(pool, held('r', 5), wait, { idleMsMax: 400 });
     await expect(paused).rejects.toMatchObject({
       code: 'deadline-exceeded',
       message: expect.stringContaining('was idle'),
       outcome: 'rejected',
     });
     await next;
-    expect(await guard.mark(pool, 'r')).toBe(6n);
-    const setting = await guard.transaction(pool, held('r', 7n), (tx) =>
+    expect(await guard.mark(pool, 'r')).toBe(6);
+    const setting = await guard.transaction(pool, held('r', 7), (tx) =>
       tx.query(`select current_setting('idle_in_transaction_session_timeout') as text`),
     );
     expect(setting.rows).toEqual([{ text: '10s' }]);
@@ -498,7 +496,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       [pool, 2 ** 31],
       [{ transaction: async () => {} }, 50],
     ] as const) {
-      const invalid = guard.transaction(database, held('r', 8n), async () => {}, { idleMsMax });
+      const invalid = guard.transaction(database, held('r', 8), async () => {}, { idleMsMax });
       await expect(invalid).rejects.toMatchObject({ code: 'invalid-argument' });
     }
   });
@@ -507,21 +505,21 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const single = new pg.Pool({ connectionString: server.url, max: 1 });
     let late: Promise<unknown> | undefined;
     const wait = async (tx: pg.PoolClient): Promise<void> => {
-      const inner = guard.transaction(single, held('s', 5n), async () => {});
+      const inner = guard.transaction(single, held('s', 5), async () => {});
       late = inner.then(() => tx.query(`insert into seat values ('late')`));
       await late;
     };
-    const outer = guard.transaction(single, held('r', 5n), wait, { idleMsMax: 50 });
+    const outer = guard.transaction(single, held('r', 5), wait, { idleMsMax: 50 });
     await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     await expect(late).rejects.toThrow('not queryable');
-    expect(await guard.mark(single, 's')).toBe(5n);
+    expect(await guard.mark(single, 's')).toBe(5);
     await single.end();
   });
 
   it('does not wait for a holder that is paused while it reads a large result', async () => {
     const paused = guard.transaction(
       pool,
-      held('r', 5n),
+      held('r', 5),
       async (tx) => {
         const { stream } = (tx as unknown as Wired).connection;
         stream.pause();
@@ -532,11 +530,11 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       { idleMsMax: 200 },
     );
     await expect(paused).rejects.toThrow();
-    expect(await guard.mark(pool, 'r')).toBe(6n);
+    expect(await guard.mark(pool, 'r')).toBe(6);
   });
 
   it('does not take an answer without the token for an admission', async () => {
-    const admission = guard.admit(async () => [], held('r', 5n));
+    const admission = guard.admit(async () => [], held('r', 5));
     await expect(admission).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
   });
 
@@ -550,23 +548,23 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       return client.query(`${text}; select 1 / 0`);
     }) as typeof query;
     client.release();
-    await expect(guard.transaction(single, held('r', 5n), async () => {})).rejects.toThrow('zero');
+    await expect(guard.transaction(single, held('r', 5), async () => {})).rejects.toThrow('zero');
     expect((await single.query('select 1 as one')).rows).toEqual([{ one: 1 }]);
     await single.end();
   });
 
   it('reports a timeout while it waits for an earlier holder', async () => {
-    const earlier = guard.transaction(pool, held('r', 5n), () => admitNext(50));
+    const earlier = guard.transaction(pool, held('r', 5), () => admitNext(50));
     await expect(earlier).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 
   it('keeps the reason for which a statement of the work was refused', async () => {
-    const admitOlder = guard.transaction(pool, held('r', 6n), (tx) =>
+    const admitOlder = guard.transaction(pool, held('r', 6), (tx) =>
       tx.query(`select holdfast_guard.admit('r', 2)`),
     );
     await expect(admitOlder).rejects.toMatchObject({
       code: 'stale',
-      details: { token: 2n, mark: 6n },
+      details: { token: 2, mark: 6 },
     });
   });
 
@@ -574,7 +572,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const clock = new ManualClock();
     const timed = await PostgresGuard.open(pool, { clock });
     const own = new pg.Pool({ connectionString: server.url, max: 1 });
-    const runLost = async (token: bigint, work: () => void, waitMs: number): Promise<unknown> => {
+    const runLost = async (token: number, work: () => void, waitMs: number): Promise<unknown> => {
       let isLost = false;
       const run = timed.transaction(own, held('r', token), async (tx) => {
         (tx as unknown as Wired).connection.stream.pause();
@@ -589,10 +587,10 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const fail = (): void => {
       throw new Error('the lock was lost');
     };
-    expect(await runLost(5n, fail, 10_000)).toMatchObject({ message: 'the lock was lost' });
+    expect(await runLost(5, fail, 10_000)).toMatchObject({ message: 'the lock was lost' });
     const unknown = { code: 'unavailable', outcome: 'unknown' };
-    expect(await runLost(6n, () => {}, 60_000)).toMatchObject(unknown);
-    await timed.transaction(own, held('r', 7n), async () => {});
+    expect(await runLost(6, () => {}, 60_000)).toMatchObject(unknown);
+    await timed.transaction(own, held('r', 7), async () => {});
     expect(clock.pending).toBe(0);
     await own.end();
   });
@@ -609,10 +607,10 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       };
       Object.assign(client, { query: cut });
     });
-    const lost = guard.transaction(own, held('r', 5n), async () => {});
+    const lost = guard.transaction(own, held('r', 5), async () => {});
     await expect(lost).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
     await own.end();
-    const refused = guard.transaction(pool, held('r', 6n), async (tx) => {
+    const refused = guard.transaction(pool, held('r', 6), async (tx) => {
       await tx.query(`create temporary table once (id int unique deferrable initially deferred);
         insert into once values (1), (1)`);
     });

@@ -34,7 +34,7 @@ class Authority {
 
 const sealBy = (key: SealKey): string =>
   sealToken(sealKeySet([key]), {
-    token: 34n,
+    token: 34,
     tenant: '',
     resource: 'r',
     holder: 'h',
@@ -204,7 +204,7 @@ describe('fetched keys', () => {
 
 const verifiedToken = async (
   verifier: GrantVerifier,
-  presented: string | { token: bigint; seal?: string },
+  presented: string | { token: number; seal?: string },
 ) => {
   const shown = typeof presented === 'string' ? presented : { lock: 'r', ...presented };
   return (await verifier.verify(shown, 'r')).token;
@@ -220,12 +220,12 @@ describe('a verifier with fetched keys', () => {
     });
     authority.keys = [two];
     authority.clock.advance(5_000);
-    expect(await verifiedToken(verifier, sealBy(two))).toBe(34n);
-    expect(await codeOf(verifiedToken(verifier, { token: 34n, seal: sealBy(one) }))).toBe(
+    expect(await verifiedToken(verifier, sealBy(two))).toBe(34);
+    expect(await codeOf(verifiedToken(verifier, { token: 34, seal: sealBy(one) }))).toBe(
       'unknown-key',
     );
-    expect(await codeOf(verifiedToken(verifier, { token: 34n }))).toBe('missing');
-    expect(await codeOf(verifiedToken(verifier, { token: 35n, seal: sealBy(two) }))).toBe(
+    expect(await codeOf(verifiedToken(verifier, { token: 34 }))).toBe('missing');
+    expect(await codeOf(verifiedToken(verifier, { token: 35, seal: sealBy(two) }))).toBe(
       'other-token',
     );
   });
@@ -237,11 +237,11 @@ describe('a verifier with fixed keys', () => {
       clock: new ManualClock(),
       seal: { keys: sealKeySet([one]), required: true },
     });
-    expect(await verifiedToken(verifier, sealBy(one))).toBe(34n);
+    expect(await verifiedToken(verifier, sealBy(one))).toBe(34);
   });
 
   it('accepts only seals of its tenant; by default, only seals without a tenant', async () => {
-    const claims = { token: 3n, resource: 'r', holder: 'h', expiresAtMs: 1_750_000_010_000 };
+    const claims = { token: 3, resource: 'r', holder: 'h', expiresAtMs: 1_750_000_010_000 };
     const of = (tenant: string): string => sealToken(sealKeySet([one]), { ...claims, tenant });
     const rule = { keys: sealKeySet([one]), required: true };
     const clock = new ManualClock();
@@ -249,7 +249,7 @@ describe('a verifier with fixed keys', () => {
       await codeOf(verifiedToken(new GrantVerifier('test', { clock, seal: rule }), of('shop'))),
     ).toBe('other-tenant');
     const shop = new GrantVerifier('test', { clock, seal: { ...rule, tenant: 'shop' } });
-    expect(await verifiedToken(shop, of('shop'))).toBe(3n);
+    expect(await verifiedToken(shop, of('shop'))).toBe(3);
     expect(await codeOf(verifiedToken(shop, of('')))).toBe('other-tenant');
   });
 });

@@ -6,7 +6,7 @@ import { generateSealKey, sealKeySet, sealToken, verifySeal } from './seal.ts';
 const key = generateSealKey('2026-11');
 const keys = sealKeySet([key]);
 const claims: SealClaims = {
-  token: 34n,
+  token: 34,
   tenant: 'shop',
   resource: 'orders/42',
   holder: 'worker-2',
@@ -48,7 +48,7 @@ describe('a sealed token', () => {
     expect(refusal(() => verifySeal(keys, sealed, { ...expected, tenant: 'bank' }, 0))).toContain(
       'tenant',
     );
-    expect(refusal(() => verifySeal(keys, sealed, { ...expected, token: 35n }, 0))).toContain('35');
+    expect(refusal(() => verifySeal(keys, sealed, { ...expected, token: 35 }, 0))).toContain('35');
     expect(refusal(() => verifySeal(keys, sealed, expected, 10_000))).toContain('expired');
   });
 
@@ -63,7 +63,7 @@ describe('a sealed token', () => {
     const old = sealToken(keys, claims);
     const next = generateSealKey('2026-12');
     const rotated = sealKeySet([next, { id: key.id, public: key.public }]);
-    expect(verifySeal(rotated, old, expected, 0).token).toBe(34n);
+    expect(verifySeal(rotated, old, expected, 0).token).toBe(34);
     expect(sealToken(rotated, claims)).toContain('.2026-12.');
     refusal(() => verifySeal(sealKeySet([next]), old, expected, 0));
   });

@@ -177,6 +177,11 @@ export class Writer implements LeaseKeys {
     this.#revision++;
   }
 
+  /** Raises the revision to at least this one, without a change. */
+  skipTo(revision: Revision): void {
+    this.#revision = Math.max(this.#revision, revision);
+  }
+
   /** See `CallOptions.onlyIfCheap`. */
   txn(request: TxnRequest, onlyIfCheap = false): Evaluated {
     this.#comparedKeys = 0;

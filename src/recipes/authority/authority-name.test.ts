@@ -3,6 +3,7 @@ import { expect, it } from 'vitest';
 import { connect } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { FIRST_MS } from '../../model/new-history.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { adoptAuthority } from './authority-name.ts';
 
@@ -18,13 +19,12 @@ it('a client that may not read the name gets grants without it, and a warning', 
 });
 
 it.each([
-  ['the next era', 0, 1],
-  ['the era that was asked for', 7, 7],
-])('a store that adopts a name continues in %s', async (_, eraAtLeast, rise) => {
+  ['the clock', 0, 100_000],
+  ['the token that was given', 700_000, 700_000],
+])('a store that adopts a name continues above %s', async (_, above, expected) => {
   await using engine = await openMemoryEngine();
-  const before = (await engine.status()).header.era;
-  const { era } = await adoptAuthority(engine, 'lost-store', before + eraAtLeast);
-  expect(era).toBe(before + rise);
+  expect(await adoptAuthority(engine, 'lost-store', FIRST_MS + 1_000, above)).toBe(expected);
+  expect((await engine.status()).header).toEqual({ era: 1, revision: expected + 1 });
   await using hf = await connect(engine);
   expect((await hf.lock('x').acquire()).authorityName).toBe('lost-store');
 });
@@ -34,7 +34,7 @@ it.each(['', 'two words', 'x'.repeat(65)])(
   async (name) => {
     await using engine = await openMemoryEngine();
     const before = await engine.status();
-    await expect(adoptAuthority(engine, name, 5)).rejects.toMatchObject({
+    await expect(adoptAuthority(engine, name, FIRST_MS, 5)).rejects.toMatchObject({
       code: 'invalid-argument',
     });
     expect((await engine.status()).header).toEqual(before.header);

@@ -1,18 +1,19 @@
 /**
  * The name that identifies an authority to guards.
  *
- * Tokens of different authorities cannot be compared. A store that was deleted and created again is a new
- * authority: it counts from 1, while guards still remember the high tokens of the old store. So each store
- * has a random name, every grant contains it, and a guard refuses a grant whose name differs from that of
- * its mark. Copies and backups keep the name and raise the era.
+ * Tokens of different authorities cannot be compared. A store that was created by mistake, as in the wrong
+ * folder, has higher tokens than the real one and would fence it out. So each store has a random name, every
+ * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
  */
 import { text, toHex, utf8 } from '../../base/bytes.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { AUTHORITY_KEY } from '../../model/own-keys.ts';
-import type { Header, Operation, RangeOperation } from '../../model/transaction.ts';
+import type { Token } from '../../model/token.ts';
+import type { Operation, RangeOperation } from '../../model/transaction.ts';
 import { withTimeout } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
+import { advanceTokens } from './advance.ts';
 import { ANSWER_MS_MAX, type Authority, noAnswerError } from './authority.ts';
 
 const NAME = /^[\w.:-]{1,64}$/;
@@ -71,15 +72,16 @@ export async function readNameIfAllowed(
 export async function adoptAuthority(
   engine: Engine,
   name: string,
-  eraAtLeast: number,
-): Promise<Header> {
+  wallMs: number,
+  above: Token,
+): Promise<Token> {
   if (!NAME.test(name)) {
     throw invalidArgument(
       `${JSON.stringify(name)} is not the name of an authority: take it from the guard's error message`,
     );
   }
-  const { era } = (await engine.status()).header;
-  await engine.raiseEra(Math.max(era + 1, eraAtLeast));
+  const reached = await advanceTokens(engine, wallMs, above);
   const put: Operation = { type: 'put', key: AUTHORITY_KEY, value: utf8(name) };
-  return (await engine.txn({ success: [put] })).header;
+  await engine.txn({ success: [put] });
+  return reached;
 }

@@ -22,8 +22,8 @@ beforeEach(async () => {
 });
 afterEach(() => engine.close());
 
-function refuse(token: bigint): void {
-  refusals.report({ guard: 'http', resource: 'orders', token, mark: 2n ** 40n });
+function refuse(token: number): void {
+  refusals.report({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
 }
 
 async function recordsAfter(ms: number): Promise<number> {
@@ -40,28 +40,28 @@ async function recordsAfter(ms: number): Promise<number> {
 }
 
 test('records are limited to 100 an hour, so that invented tokens cannot fill the store', async () => {
-  for (let token = 1n; token <= 1_000n; token++) refuse(token);
+  for (let token = 1; token <= 1_000; token++) refuse(token);
   expect(await recordsAfter(5_000)).toBe(100);
-  refuse(5_000n);
+  refuse(5_000);
   expect(await recordsAfter(5_000)).toBe(100);
   await recordsAfter(HOUR_MS);
-  refuse(5_000n);
+  refuse(5_000);
   expect(await recordsAfter(5_000)).toBe(101);
 });
 
 test('after its lease was revoked, the reporter uses a new one', async () => {
-  refuse(7n);
+  refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
   const { kvs } = await engine.range(prefixRange(utf8('.holdfast/refused/')));
   await engine.revokeLease(kvs[0]!.lease);
-  refuse(7n);
+  refuse(7);
   expect(await recordsAfter(5_000)).toBe(0);
-  refuse(7n);
+  refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
 });
 
 test('records expire a day after the last use of their lease', async () => {
-  refuse(7n);
+  refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
   expect(await recordsAfter(24 * HOUR_MS)).toBe(0);
 });

@@ -10,7 +10,7 @@ import { utf8 } from '../../base/bytes.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
-import { formatToken, type Token } from '../../model/token.ts';
+import type { Token } from '../../model/token.ts';
 import type { LeaseId, Operation } from '../../model/transaction.ts';
 import type { Authority } from './authority.ts';
 import { reservedKey } from './keys.ts';
@@ -30,7 +30,7 @@ export interface RefusalRecord {
   readonly guard: string;
   readonly resource: string;
   readonly holder?: string | undefined;
-  readonly mark?: string | undefined;
+  readonly mark?: Token | undefined;
   readonly times: number;
   readonly firstMs: number;
   readonly lastMs: number;
@@ -76,8 +76,7 @@ export class RefusalReporter {
     if (!pending) return;
     const lastMs = this.#authority.clock.wall();
     const { times = 0, firstMs = lastMs } = pending.record ?? {};
-    const markText = mark === undefined ? undefined : formatToken(mark);
-    pending.record = { guard, resource, holder, mark: markText, times: times + 1, firstMs, lastMs };
+    pending.record = { guard, resource, holder, mark, times: times + 1, firstMs, lastMs };
     this.#unsent.add(pending);
     this.#sending ??= this.#sendAll().finally(() => {
       this.#sending = undefined;
@@ -127,12 +126,7 @@ export class RefusalReporter {
     const { engine, namespace } = this.#authority;
     const lease = await this.#currentLease();
     const success = records.map(({ token, number, record }): Operation => {
-      const key = reservedKey(
-        namespace,
-        'refused',
-        formatToken(token),
-        `${this.#reporterId}-${number}`,
-      );
+      const key = reservedKey(namespace, 'refused', String(token), `${this.#reporterId}-${number}`);
       return { type: 'put', key, value: utf8(JSON.stringify(record)), lease };
     });
     await engine.txn({ success });

@@ -1,4 +1,4 @@
-/** Makes results with tokens serializable: `JSON.stringify` throws on a `bigint`. */
+/** Makes results with lease ids serializable: `JSON.stringify` throws on a `bigint`. */
 import { text } from '../../base/bytes.ts';
 
 /**

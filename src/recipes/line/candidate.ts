@@ -19,8 +19,8 @@ export function candidateKey(
 
 /**
  * Returns the claim with the candidate's record as its value. The value is empty for etcd clients, which write no
- * record. The header has the current era. If the claim is gone, `record` is absent: the era of the claim is then
- * unknown, and after a restore it is not the current era.
+ * record. The header has the current offset. If the claim is gone, `record` is absent: the offset of the claim is then
+ * unknown, and after a restore it is not the current offset.
  */
 export async function readCandidate(
   authority: Authority,

@@ -3,7 +3,7 @@
  * empty value, so only the lease of their claims is known.
  */
 import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
-import { makeToken, type Token } from '../../model/token.ts';
+import type { Token } from '../../model/token.ts';
 import type { Header, KeyValue, LeaseId } from '../../model/transaction.ts';
 import { type Identity, parseRecord } from '../authority/authority.ts';
 import { isReservedName, leaseOfClaim } from '../authority/keys.ts';
@@ -16,8 +16,9 @@ export interface ClaimRecord {
   readonly sinceMs?: number | undefined;
   /** When the claim became the holder. Absent while it waits. */
   readonly heldSinceMs?: number | undefined;
-  /** The era of the token. Absent for 0. */
+  /** The era and the token offset when the claim was made. Absent for 0. */
   readonly era?: number | undefined;
+  readonly tokenOffset?: number | undefined;
   /** The claim has a second key for the lock-delay, which remains if the session is lost. */
   readonly delayed?: boolean | undefined;
 }
@@ -26,13 +27,14 @@ export interface ClaimRecord {
 export interface Claim extends ClaimRecord {
   readonly key: Bytes;
   readonly lease: LeaseId;
-  /** Determines the order of claims. Together with the era, it is the token. */
+  /** Determines the order of claims. Plus the offset, it is the token. */
   readonly createRevision: number;
 }
 
 export interface ClaimState {
   readonly sinceMs: number;
   readonly era: number;
+  readonly tokenOffset?: number | undefined;
   readonly heldSinceMs?: number | undefined;
   readonly delayed?: boolean | undefined;
 }
@@ -57,6 +59,7 @@ interface Written {
   readonly sinceMs: number;
   readonly heldSinceMs: number | undefined;
   readonly era: number;
+  readonly tokenOffset?: number | undefined;
   readonly value: Bytes;
 }
 
@@ -65,12 +68,17 @@ const CACHES = new WeakMap<Identity, Cache>();
 /** Claims of the same millisecond share one value. */
 export function encodeClaim(identity: Identity, state: ClaimState): Bytes {
   const cache = cacheOf(identity);
-  const { sinceMs, heldSinceMs, era } = state;
+  const { sinceMs, heldSinceMs, era, tokenOffset } = state;
   if (state.delayed) return write(cache, state);
   const last = heldSinceMs === undefined ? cache.waits : cache.holds;
-  if (last?.sinceMs === sinceMs && last.heldSinceMs === heldSinceMs && last.era === era)
+  if (
+    last?.sinceMs === sinceMs &&
+    last.heldSinceMs === heldSinceMs &&
+    last.era === era &&
+    last.tokenOffset === tokenOffset
+  )
     return last.value;
-  const written = { sinceMs, heldSinceMs, era, value: write(cache, state) };
+  const written = { sinceMs, heldSinceMs, era, tokenOffset, value: write(cache, state) };
   if (heldSinceMs === undefined) cache.waits = written;
   else cache.holds = written;
   return written.value;
@@ -80,6 +88,7 @@ function write(cache: Cache, state: ClaimState): Bytes {
   let json = `${cache.json},"since":${state.sinceMs}`;
   if (state.heldSinceMs !== undefined) json += `,"${HELD}":${state.heldSinceMs}`;
   if (state.era > 0) json += `,"era":${state.era}`;
+  if (state.tokenOffset) json += `,"tokenOffset":${state.tokenOffset}`;
   if (state.delayed) json += `,"${DELAYED}":true`;
   return utf8(`${json}}`);
 }
@@ -109,6 +118,7 @@ export function decodeClaim(value: Bytes): ClaimRecord {
     sinceMs: numberOf(record.since),
     heldSinceMs: numberOf(record[HELD]),
     era: numberOf(record.era),
+    tokenOffset: numberOf(record.tokenOffset),
     delayed: record[DELAYED] === true,
   };
 }
@@ -146,10 +156,19 @@ export function toClaim(kv: KeyValue): Claim {
   };
 }
 
-/** The token of the claim. It contains the era at which the claim was made, and not the current one. */
 export function claimToken(kv: KeyValue, header: Header): Token {
-  const { sinceMs, era = 0 } = decodeClaim(kv.value);
-  return makeToken(sinceMs === undefined ? header.era : era, kv.createRevision);
+  return recordedToken(decodeClaim(kv.value), kv.createRevision, header);
+}
+
+/** The token of a claim, with the offset at which it was made. Clients of etcd record none, and use the current one. */
+export function recordedToken(
+  record: ClaimRecord,
+  createRevision: number,
+  { tokenOffset: current = 0 }: Header,
+): Token {
+  const recorded = record.tokenOffset ?? (record.sinceMs === undefined ? current : 0);
+  // An offset never falls, so a higher one was copied from another store.
+  return createRevision + Math.min(recorded, current);
 }
 
 export function describeClaim(claim: ClaimRecord & { readonly lease?: LeaseId }): string {

@@ -10,12 +10,12 @@
 import { utf8 } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { formatGrant, type GrantRecord, parseGrant, validateGrant } from '../../model/grant.ts';
-import { tokenRevision } from '../../model/token.ts';
 import type { KeyValue, LeaseId } from '../../model/transaction.ts';
 import type { Interruption } from '../call/interruption.ts';
 import { applyOnceOnSession } from '../session/apply.ts';
 import type { Session } from '../session/session.ts';
 import { revokeUntilAnswered } from '../session/session-lease.ts';
+import { claimToken } from './claim.ts';
 
 /** What the text of a detached grant contains. */
 export interface DetachedGrant extends GrantRecord {
@@ -84,10 +84,7 @@ async function readClaim(
   const { header, results } = await session.call(() => engine.txn(request), interruption);
   session.ensureAlive(header);
   const [claim] = results.flatMap((result) => (result.type === 'range' ? result.kvs : []));
-  // Ignores the era of the token, because the claim may survive a failover that raises the era. `resume` then releases
-  // the claim.
-  const createRevision = tokenRevision(BigInt(grant.token));
-  if (claim?.createRevision === createRevision) return claim;
+  if (claim && claimToken(claim, header) === grant.token) return claim;
   throw endedError(grant);
 }
 
@@ -117,5 +114,5 @@ export async function moveClaim(
 
 export function endedError({ name, token }: Pick<GrantRecord, 'name' | 'token'>): HoldfastError {
   const text = `"${name}", token ${token}: the lock was released or lost, or another process has resumed it`;
-  return new HoldfastError('grant-lost', text, { token: BigInt(token) });
+  return new HoldfastError('grant-lost', text, { token });
 }

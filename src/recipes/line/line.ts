@@ -395,7 +395,7 @@ async function watchOnce(
 
 /**
  * Checks after the wait that the claim still exists, and marks it as held with the writes in `hold`.
- * Repeating the request changes nothing. Throws if one of its keys is gone. The token contains the era of the
+ * Repeating the request changes nothing. Throws if one of its keys is gone. The token contains the offset of the
  * returned header.
  */
 export async function confirmHold(

@@ -10,7 +10,7 @@ import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.
 import type { GrantKind } from '../../model/grant.ts';
 import { leaseHex } from '../../model/lease.ts';
 import type { OptionNames } from '../../model/options.ts';
-import { makeToken } from '../../model/token.ts';
+import { tokenAt } from '../../model/token.ts';
 import type {
   Header,
   KeyValue,
@@ -219,14 +219,14 @@ export class LockClaim {
     return place.isFirst ? { ...place, isFirst: false, newest: this.#parts.map(() => []) } : place;
   }
 
-  #grant({ createRevision, isFirst }: Place, { era }: Header): GrantInit {
+  #grant({ createRevision, isFirst }: Place, header: Header): GrantInit {
     const parts = this.#parts;
     return {
       kind: this.#target.kind,
       name: this.#target.name,
       lockPrefixes: parts.map(({ line }) => line.lockPrefix),
       session: this.#session,
-      token: makeToken(era, createRevision),
+      token: tokenAt(header, createRevision),
       key: parts[0]!.key,
       otherKeys: parts.length > 1 ? parts.slice(1).map(({ key }) => key) : undefined,
       createRevision,
@@ -328,10 +328,16 @@ export class LockClaim {
   }
 
   #writes(heldSinceMs?: number): Operation[] {
-    const { identity, era, id: lease } = this.#session;
+    const { identity, era, tokenOffset, id: lease } = this.#session;
     const { delayLease, proclamation } = this.#target;
     const delayed = delayLease !== undefined;
-    const record = encodeClaim(identity, { sinceMs: this.#sinceMs, era, heldSinceMs, delayed });
+    const record = encodeClaim(identity, {
+      sinceMs: this.#sinceMs,
+      era,
+      tokenOffset,
+      heldSinceMs,
+      delayed,
+    });
     const value = proclamation ?? record;
     const writes = this.#parts.map(({ key }): Operation => ({ type: 'put', key, value, lease }));
     if (this.#second) writes.push({ type: 'put', ...this.#second, value: record });
@@ -466,7 +472,7 @@ export function notAcquiredError(name: string, holder: ClaimRecord | undefined):
   });
 }
 
-export function selfDeadlockError({ kind, name }: ClaimTarget, token: bigint): HoldfastError {
+export function selfDeadlockError({ kind, name }: ClaimTarget, token: number): HoldfastError {
   const passOn = kind === 'lock' ? ', or pass its grant on' : '';
   return new HoldfastError(
     'deadlock',

@@ -8,7 +8,6 @@ import type { Bytes } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { SealedToken } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
-import { jsonable } from '../call/jsonable.ts';
 import type { Session } from './session.ts';
 
 export interface SealOptions {
@@ -60,7 +59,7 @@ export class SealCache {
       sentAtMs = clock.now();
       return sealer.seal({ key, token, lease: session.id });
     });
-    const sealed = jsonable({ ...answer });
+    const sealed = { ...answer };
     this.#fresh = { sealed, untilMs: sentAtMs + sealed.validMs / 2 };
     return sealed;
   }

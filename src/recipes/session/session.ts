@@ -78,6 +78,8 @@ export class Session implements AsyncDisposable {
   readonly #claimMonitor: ClaimMonitor;
   /** The era of the authority when the session was opened. The session ends when the era rises. */
   readonly era: number;
+  /** See `Header.tokenOffset`. */
+  readonly tokenOffset: number;
   /** Limits the time for which a release waits for its answer. */
   readonly releaseTimeout: SharedTimeout;
   /** The number of calls of recipes in progress. */
@@ -107,6 +109,7 @@ export class Session implements AsyncDisposable {
     this.leaseHex = leaseHex(grant.id);
     this.ttlMs = grant.ttlMs;
     this.era = grant.header.era;
+    this.tokenOffset = grant.header.tokenOffset ?? 0;
     this.log = options.log;
     if (options.wasUnhealthy) this.#problem = 'unhealthy';
     this.#drift = validateDrift(options);
@@ -176,7 +179,7 @@ export class Session implements AsyncDisposable {
   ensureAlive(header?: Header): void {
     const lost = this.#checkLoss();
     if (lost) throw header ? lostInFlight(lost) : lost;
-    if (header && header.era > this.era) throw this.abandon();
+    if (header && isNewHistory(header, this)) throw this.abandon();
   }
 
   /** Calls `listener` once when the session is lost or closed. Returns a function that unsubscribes. */
@@ -388,7 +391,7 @@ export class Session implements AsyncDisposable {
       const { ttlMs, header } = await this.#send(() => this.authority.engine.keepAlive(this.id));
       // The session was lost while the renewal was in flight.
       if (this.#checkLoss()) return;
-      if (header.era > this.era) {
+      if (isNewHistory(header, this)) {
         this.abandon();
         return;
       }
@@ -488,4 +491,9 @@ export class Session implements AsyncDisposable {
       }
     }
   }
+}
+
+/** Two restores of one snapshot of etcd can have the same era, but their offsets differ. */
+function isNewHistory({ era, tokenOffset = 0 }: Header, session: Session): boolean {
+  return era > session.era || (era === session.era && tokenOffset !== session.tokenOffset);
 }

@@ -9,7 +9,7 @@ import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
-import { makeToken, type Token } from '../../model/token.ts';
+import { type Token, tokenAt } from '../../model/token.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../model/transaction.ts';
 import { isReservedName, leaseOfClaim } from '../../recipes/authority/keys.ts';
 import { readOneClaim } from '../../recipes/line/read-claims.ts';
@@ -63,8 +63,8 @@ export async function heldClaim(
   if (isWaiting) {
     throw notHeld('the claim is still waiting; only the holder’s token can be sealed');
   }
-  const token = makeToken(header.era, kv.createRevision);
-  if (request.token !== 0n && request.token !== token) {
+  const token = tokenAt(header, kv.createRevision);
+  if (request.token !== 0 && request.token !== token) {
     throw notHeld(`the claim there has token ${token}, not ${request.token}`);
   }
   return { header, resource: claim.resource, lease: claim.lease, token };

@@ -6,7 +6,6 @@ import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
 import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';
 import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
-import { tokenEra } from '../../model/token.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
@@ -70,24 +69,20 @@ async function claim(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; l
   return { key, lease: id };
 }
 
-const sealed = (own: { key: Uint8Array; lease: bigint }, token = 0n): Promise<Sealing> =>
+const sealed = (own: { key: Uint8Array; lease: bigint }, token = 0): Promise<Sealing> =>
   seal(backend, { ...own, token }, call);
 
 describe('a seal', () => {
-  test('made while the era is raised has token and key of the new era, or is refused', async () => {
+  test('made while the era is raised keeps its token, and has the key of the new era', async () => {
     const own = await claim('orders/42');
     const { claims: before } = await sealed(own);
     let raises = 0;
     engine.interrupt = async () => {
       if (raises++ === 0) await engine.raiseEra(1);
     };
-    await expect(sealed(own, before.token)).rejects.toMatchObject({ code: 'grant-lost' });
-    raises = 0;
-    engine.interrupt = async () => {
-      if (raises++ === 0) await engine.raiseEra(2);
-    };
     const { claims, seal: text } = await sealed(own);
-    expect(tokenEra(claims.token)).toBe(2);
+    expect(claims.token).toBe(before.token);
+    expect((await backend.sealKeys.signer()).era).toBe(1);
     expect((await backend.sealKeys.signer()).keyId).toBe(text.split('.')[1]);
   });
 

@@ -8,13 +8,13 @@ import { type Handler, unary } from './service.ts';
 
 export function authorityService(backend: Backend): Handler[] {
   return [
-    unary(AuthorityService.RaiseEra, async ({ era }, call) => {
-      if (era === 0) {
+    unary(AuthorityService.RaiseEra, async ({ era, above }, call) => {
+      if (era === 0 && above === 0) {
         backend.authorizer.requireUser(call.identity);
         return { header: backend.header((await backend.engineCalls.status()).header) };
       }
       backend.requireOperator(call);
-      return { header: backend.header(await backend.engine.raiseEra(era)) };
+      return { header: backend.header(await backend.engine.raiseEra(era, { above })) };
     }),
     unary(AuthorityService.Identify, async (_request, call) => {
       backend.authorizer.requireUser(call.identity);

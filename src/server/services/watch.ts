@@ -407,22 +407,25 @@ class WatchStream {
     this.#progressRevision = undefined;
     // Drop the request. If it were kept for a later watch, its revision would be older than that watch's events.
     if (this.#running.size === 0) return;
-    const { era } = this.#backend.highestHeader;
+    const { highestHeader } = this.#backend;
     if (this.#eventRevision <= revision) {
-      this.#send({ header: this.#backend.header({ revision, era }), watchId: REFUSED_ID });
+      this.#send({
+        header: this.#backend.header({ ...highestHeader, revision }),
+        watchId: REFUSED_ID,
+      });
       return;
     }
     // Newer events were sent already, so report the progress of each watch separately. Clients resume all watches from
     // the revision of a stream-wide response, and would get the newer events again.
-    const steps = this.#sendProgressOfEach(revision, era);
+    const steps = this.#sendProgressOfEach(revision, highestHeader);
     const isOver = (): boolean => this.#closed;
     void this.#backend.scheduler.run(steps, this.#call.queueKey, isOver, endOf(this.#call));
   }
 
-  *#sendProgressOfEach(reached: Revision, era: number): Generator<void, void> {
+  *#sendProgressOfEach(reached: Revision, header: Header): Generator<void, void> {
     for (const running of this.#running.values()) {
       const revision = running.sentRevision;
-      if (revision >= reached) yield this.#send(this.#message(running, { revision, era }));
+      if (revision >= reached) yield this.#send(this.#message(running, { ...header, revision }));
     }
   }
 

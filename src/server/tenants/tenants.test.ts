@@ -141,7 +141,7 @@ describe('keys', () => {
         const { results } = await view.txn({ success: [{ type: 'delete', key }] });
         expect(results).toEqual([{ type: 'delete', deleted: 0, prevKvs: [] }]);
       }
-      await expect(put(view, era, '0')).rejects.toThrow('raise the era with raiseEra');
+      await expect(put(view, era, '0')).rejects.toThrow('raise the era with holdfast advance');
       const { id } = await view.grantLease({ ttlMs: 10_000 });
       await expect(put(view, name, 'n', id)).rejects.toThrow('set a name without a lease');
       await expect(put(view, name, 'n'.repeat(65))).rejects.toThrow('at most 64 bytes');

@@ -4,6 +4,7 @@
  */
 import { concatBytes } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { tokenAt } from '../../model/token.ts';
 import type { Operation } from '../../model/transaction.ts';
 import { expectEqual, expectError, expectHoldfastError, expectTrue, fail } from './expect.ts';
 import { type ConformanceCase, type EngineFeature, group } from './suite.ts';
@@ -359,6 +360,23 @@ const STATUS = [
       const after = await store.run(store.putOp('a', '1'));
       expectEqual(after.header.era, header.era + 3);
       expectTrue(after.header.revision > header.revision, 'revisions go on rising');
+    },
+  },
+  {
+    name: 'raiseEra raises tokens above a given one, and never lowers them',
+    needs: ['era'] as readonly EngineFeature[],
+    run: async (store: TestStore) => {
+      const raised = await store.engine.raiseEra((await store.range()).header.era + 1);
+      const above = tokenAt(raised, raised.revision) + 2 ** 30;
+      await store.engine.raiseEra(raised.era, { above });
+      await store.engine.raiseEra(raised.era + 2, { above: 1 });
+      await expectError(
+        store.engine.raiseEra(1, { above: 2 ** 48 }),
+        ['invalid-argument'],
+        'rejected',
+      );
+      const { header } = await store.run(store.putOp('a', '1'));
+      expectTrue(tokenAt(header, header.revision) > above, 'the next token is above it');
     },
   },
   {

@@ -34,7 +34,7 @@ const ELECTIONS = [
       expectEqual(second.settled, false);
       await first.resign();
       await world.until(() => second.settled, 'the second to lead');
-      expectTrue((second.value?.token ?? 0n) > first.token, 'the token rose');
+      expectTrue((second.value?.token ?? 0) > first.token, 'the token rose');
       expectEqual(first.held, false);
     },
   },

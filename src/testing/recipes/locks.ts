@@ -30,7 +30,7 @@ const LOCKS = [
       const hf = world.client();
       const result = await hf.lock('orders/42').run(({ token, signal, ensureHeld }) => {
         ensureHeld();
-        expectTrue(token > 0n && !signal.aborted, 'a token and a quiet signal');
+        expectTrue(token > 0 && !signal.aborted, 'a token and a quiet signal');
         return 'done';
       });
       expectEqual(result, 'done');
@@ -67,7 +67,7 @@ const LOCKS = [
     name: 'waiters get the lock in order of arrival, with increasing tokens',
     run: async (world: World) => {
       const order: string[] = [];
-      const tokens: bigint[] = [];
+      const tokens: number[] = [];
       const first = await world.client('p0').lock('a').acquire();
       const waiting = [];
       for (const name of ['p1', 'p2', 'p3', 'p4']) {
@@ -176,7 +176,7 @@ const LOCKS = [
       await first.release();
       await world.until(() => waiting.settled, 'its turn');
       expectTrue(waiting.value?.session !== session, 'the session is another');
-      expectTrue((waiting.value?.token ?? 0n) > first.token, 'the token rose');
+      expectTrue((waiting.value?.token ?? 0) > first.token, 'the token rose');
     },
   },
   {
@@ -411,7 +411,7 @@ const FOREIGN = [
       expectEqual(grant.key, utf8(wanted));
       const { kvs, header } = await world.fixture.engine.range({ key: utf8(wanted) });
       expectEqual(kvs[0]?.lease, grant.session.id);
-      expectEqual(grant.token, BigInt(kvs[0]?.createRevision ?? 0) + (BigInt(header.era) << 48n));
+      expectEqual(grant.token, (kvs[0]?.createRevision ?? 0) + (header.tokenOffset ?? 0));
     },
   },
   {

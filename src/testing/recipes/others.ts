@@ -1,7 +1,6 @@
 /** Recipe cases for barriers, counter, stock, group, once, view, transactions and era. */
 import { text, utf8 } from '../../base/bytes.ts';
 import { prefixRange } from '../../model/range.ts';
-import { makeToken } from '../../model/token.ts';
 import type { GroupEvent } from '../../recipes/group.ts';
 import { expectEqual, expectError, expectTrue } from '../conformance/expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
@@ -256,12 +255,11 @@ const ERAS = [
     run: async (world: World) => {
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
-      const era = Number(grant.token >> 48n);
-      const mark = makeToken(era, 2 ** 40);
+      const mark = grant.token + 2 ** 32;
       await expectError(grant.reportStale(mark), 'era-regressed');
       expectTrue(grant.held, 'an untrusted mark does not end the session');
       const report = await grant.reportStale(mark, { trusted: true });
-      expectEqual(report, { raised: true, era: era + 1 });
+      expectEqual(report, { raised: true });
       await grant.release();
       const next = await hf.lock('a').acquire();
       expectTrue(next.token > mark, 'above the mark');
@@ -284,10 +282,12 @@ const ERAS = [
     name: 'a unique claim that is made again in a new era exceeds all marks of the old one',
     run: async (world: World) => {
       const once = world.client('a').once('name');
-      const era = Number((await once.claim('me')).token >> 48n);
-      await world.fixture.engine.raiseEra(era + 1);
+      const above = (await once.claim('me')).token + 1_000;
+      const { engine } = world.fixture;
+      await engine.raiseEra((await engine.status()).header.era + 1, { above });
       const { token } = await once.claim('me');
-      expectTrue(token > makeToken(era, 2 ** 48 - 1), 'above all tokens of the old era');
+      expectTrue(token > above, 'above all tokens of the old era');
+      expectEqual((await once.claim('me')).token, token);
       expectEqual((await world.client('b').once('name').owner())?.token, token);
     },
   },
@@ -297,7 +297,7 @@ const ERAS = [
       const hf = world.client();
       const first = await hf.group('g').join({ value: 'a' });
       const lock = await hf.lock('a').acquire();
-      await world.fixture.engine.raiseEra(Number(first.token >> 48n) + 1);
+      await world.fixture.engine.raiseEra(lock.session.era + 1);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
       // Waits out the grace period in which holders stop before their lease is revoked.
       await world.advance(lock.session.ttlMs / 4);
@@ -309,13 +309,13 @@ const ERAS = [
     },
   },
   {
-    name: 'an implausible mark throws an error instead of exhausting the eras',
+    name: 'an implausible mark throws an error instead of using up the tokens',
     run: async (world: World) => {
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
-      await expectError(grant.reportStale(2n ** 62n, { trusted: true }), 'era-regressed');
+      await expectError(grant.reportStale(2 ** 47, { trusted: true }), 'era-regressed');
       const again = await hf.lock('b').acquire();
-      expectEqual(again.token >> 48n, grant.token >> 48n);
+      expectEqual(again.session.era, grant.session.era);
     },
   },
 ];
@@ -325,7 +325,7 @@ const REFUSALS = [
     name: 'repeated refusals of one stale holder create one record, which expires',
     run: async (world: World) => {
       const hf = world.client();
-      const refusal = { guard: 'file', resource: 'orders', token: 33n, mark: 34n };
+      const refusal = { guard: 'file', resource: 'orders', token: 33, mark: 34 };
       for (let i = 0; i < 50; i++) hf.reportRefusal(refusal);
       await world.finish(hf.close(), 'the client to close');
       const { engine } = world.client('other');
@@ -343,7 +343,7 @@ const REFUSALS = [
     run: async (world: World) => {
       const { client, connection } = world.connect('guard');
       connection.cut = true;
-      client.reportRefusal({ guard: 'file', resource: 'orders', token: 33n, mark: 34n });
+      client.reportRefusal({ guard: 'file', resource: 'orders', token: 33, mark: 34 });
       await world.finish(client.close(), 'the client to close');
     },
   },

@@ -122,7 +122,7 @@ const SEMAPHORE = [
       await permits[1]?.release();
       const next = await late.tryAcquire();
       expectEqual(next?.slot, permits[1]?.slot);
-      expectTrue((next?.token ?? 0n) > (permits[1]?.token ?? 0n), 'the slot’s token rises');
+      expectTrue((next?.token ?? 0) > (permits[1]?.token ?? 0), 'the slot’s token rises');
     },
   },
   {
@@ -155,7 +155,7 @@ const SEMAPHORE = [
       connection.cut = true;
       await world.until(() => waiting.settled, 'the permit');
       expectEqual(permit.held, false);
-      expectTrue((waiting.value?.token ?? 0n) > permit.token, 'the token rose');
+      expectTrue((waiting.value?.token ?? 0) > permit.token, 'the token rose');
     },
   },
   {
@@ -214,7 +214,7 @@ const MULTI_LOCK = [
       expectEqual(waiting.settled, false);
       await single.release();
       await world.until(() => waiting.settled, 'its turn');
-      expectTrue((waiting.value?.tokens.get('b') ?? 0n) > single.token, 'a token per lock');
+      expectTrue((waiting.value?.tokens.get('b') ?? 0) > single.token, 'a token per lock');
       expectEqual(waiting.value?.ownerships().length, 2);
     },
   },

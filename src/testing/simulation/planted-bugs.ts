@@ -9,7 +9,7 @@ import type { CallOptions, Engine } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseRenewal } from '../../model/lease.ts';
 import { prefixRange } from '../../model/range.ts';
-import { makeToken } from '../../model/token.ts';
+import { tokenAt } from '../../model/token.ts';
 import type {
   Compare,
   LeaseId,
@@ -112,8 +112,7 @@ async function* staleObserver(
       const revision = Math.max(1, header.revision - random.integer(0, 60));
       const { kvs } = await engine.range({ ...range, revision });
       const [first] = kvs;
-      const era = header.era;
-      const token = first && makeToken(era, first.createRevision);
+      const token = first && tokenAt(header, first.createRevision);
       yield token === undefined ? undefined : { ...first!, text: text(first!.value), token };
     } catch (error) {
       if (!HoldfastError.is(error)) throw error;

@@ -105,7 +105,7 @@ class Scenario {
   readonly #revokedAtMs = new Map<bigint, number>();
   readonly #ttlMs: number;
   readonly #tenures = new Set<Tenure>();
-  readonly #newest = new Map<string, bigint>();
+  readonly #newest = new Map<string, number>();
   readonly #observing = new AbortController();
   readonly kinds: Record<string, number> = {};
   #running = 0;
@@ -301,12 +301,12 @@ class Scenario {
     random: Random,
   ): Promise<void> {
     this.grants++;
-    const newest = this.#newest.get(line) ?? 0n;
+    const newest = this.#newest.get(line) ?? 0;
     // The answer with the grant may still be on its way when an operator revokes its lease.
     if (grant.token <= newest && !this.#isRecentlyRevoked(grant)) {
       this.#world.violate(`"${line}" was granted with ${grant.token} after ${newest}`);
     }
-    this.#newest.set(line, grant.token > newest ? grant.token : newest);
+    this.#newest.set(line, Math.max(grant.token, newest));
     const tenure: Tenure = { process, grant, line, released: false };
     this.#tenures.add(tenure);
     try {
@@ -328,7 +328,7 @@ class Scenario {
 
   async #observe(process: SimulatedProcess): Promise<void> {
     const { name } = process;
-    let newest = 0n;
+    let newest = 0;
     try {
       const { signal } = this.#observing;
       for await (const leader of this.#observeBy(process, signal)) {

@@ -49,8 +49,8 @@ describe('a header', () => {
     }
   });
 
-  test('from etcd has era 0; a revision beyond the range of tokens is refused', () => {
-    const header = { clusterId: 1n, memberId: 1n, revision: 9, raftTerm: 400 };
+  test('from etcd has era 0; a revision beyond 48 bits is refused', () => {
+    const header = { clusterId: 1n, memberId: 1n, revision: 9, raftTerm: 400, tokenOffset: 0 };
     expect(headerToModel(header)).toEqual({ revision: 9, era: 0 });
     expect(headerToModel(undefined)).toEqual({ revision: 0, era: 0 });
     expect(code(() => headerToModel({ ...header, revision: 2 ** 48 }))).toBe('internal');

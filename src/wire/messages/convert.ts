@@ -9,7 +9,7 @@
 import { EMPTY } from '../../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { LEASE_ID_MAX } from '../../model/lease.ts';
-import { REVISION_MAX } from '../../model/token.ts';
+import { REVISION_MAX } from '../../model/new-history.ts';
 import type {
   Compare,
   CompareResult,
@@ -78,16 +78,21 @@ export function headerToWire(header: Header, identity: Identity): ResponseHeader
     memberId: identity.memberId,
     revision: header.revision,
     raftTerm: header.era * TERM_SPAN + identity.term,
+    tokenOffset: header.tokenOffset ?? 0,
   };
 }
 
 /** An answer without a header counts as revision 0 of era 0. */
 export function headerToModel(header: ResponseHeader | undefined): Header {
   if (header === undefined) return { revision: 0, era: 0 };
-  return { revision: checkRevision(header.revision), era: Math.floor(header.raftTerm / TERM_SPAN) };
+  const own = {
+    revision: checkRevision(header.revision),
+    era: Math.floor(header.raftTerm / TERM_SPAN),
+  };
+  return header.tokenOffset ? { ...own, tokenOffset: header.tokenOffset } : own;
 }
 
-/** Returns the revision. Throws if it does not fit into a token, which has 48 bits for it. */
+/** Returns the revision. Throws if it does not fit into the 48 bits that revisions have. */
 function checkRevision(revision: number): number {
   if (revision >= 0 && revision <= REVISION_MAX) return revision;
   throw new HoldfastError('internal', `the server's revision ${revision} is not below 2^48`);

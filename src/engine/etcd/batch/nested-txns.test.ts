@@ -405,7 +405,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     const plain = await Promise.all(names.map((name) => client.lock(name).acquire()));
     const readers = await Promise.all(names.map(() => client.readWriteLock('rw').acquire('read')));
     const members = await Promise.all(names.map(() => client.group('g').join()));
-    const different = (grants: readonly { readonly token: bigint }[]): number =>
+    const different = (grants: readonly { readonly token: number }[]): number =>
       new Set(grants.map(({ token }) => token)).size;
     expect(different(plain)).toBeLessThan(names.length);
     expect([readers, members].map(different)).toEqual(Array(2).fill(names.length));
@@ -413,14 +413,14 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
 
   it('locks change hands between many clients without a long wait, and their tokens only rise', async () => {
     const etcd = await server();
-    const last = new Map<string, bigint>();
+    const last = new Map<string, number>();
     const sessions = new Set<unknown>();
     let cycles = 0;
     const work = async (client: Client, worker: number): Promise<void> => {
       for (let i = 0; i < TURNS && sessions.size <= CLIENTS; i++) {
         const name = `line${(i * 7 + worker) % 40}`;
         await client.lock(name).run(({ token, session }) => {
-          expect(token, name).toBeGreaterThan(last.get(name) ?? 0n);
+          expect(token, name).toBeGreaterThan(last.get(name) ?? 0);
           last.set(name, token);
           sessions.add(session);
           cycles++;

@@ -8,7 +8,7 @@ import { startProxy } from '../../../../test/servers/proxy.ts';
 import { utf8 } from '../../../base/bytes.ts';
 import { type Client, type ClientOptions, connect } from '../../../client.ts';
 import { leaseHex } from '../../../model/lease.ts';
-import { makeToken, type Token, tokenEra } from '../../../model/token.ts';
+import { type Token, tokenAt } from '../../../model/token.ts';
 import { turn } from '../../../testing/waiting.ts';
 import type { Engine } from '../../contract.ts';
 import { open } from '../open.ts';
@@ -41,7 +41,7 @@ async function grant(engine: Engine, lease: bigint): Promise<Token> {
     compare: [{ key, target: 'create', result: '=', value: 0 }],
     success: [{ type: 'put', key, lease }],
   });
-  return makeToken(header.era, header.revision);
+  return tokenAt(header, header.revision);
 }
 
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {
@@ -61,8 +61,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
     }
     const last = await grant(engines[3]!, id);
-    for (const engine of engines) expect(await grant(engine, id)).toBeGreaterThan(last - 1n);
-    expect(last).toBeGreaterThan(makeToken(5, 1));
+    for (const engine of engines) expect(await grant(engine, id)).toBeGreaterThan(last);
+    expect(last).toBeGreaterThan(Math.max(...headers.map((one) => tokenAt(one, one.revision))));
   });
 
   it('a client that only renews its lease notices that the era was raised', async () => {
@@ -83,9 +83,9 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await b!.engine.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.lock('orders').acquire();
     // An ordinary refusal: a newer holder has acted.
-    expect(await idle[0]!.reportStale(newest.token)).toEqual({ raised: false, era: 1 });
+    expect(await idle[0]!.reportStale(newest.token)).toEqual({ raised: false });
     expect((await idle[1]!.once('invoice').owner())?.token).toBe(claim.token);
-    expect(tokenEra((await idle[2]!.lock('l').inspect()).holder!.token)).toBe(1);
+    expect((await idle[2]!.lock('l').inspect()).holder!.token).toBeGreaterThan(claim.token);
     newest.ensureHeld();
   });
 
@@ -235,7 +235,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await expect
       .poll(() => client.engine.leaseInfo(1n).catch(({ code }) => code))
       .toBe('lease-not-found');
-    expect(tokenEra((await client.lock('a').acquire({ wait: '20s' })).token)).toBe(1);
+    expect((await client.lock('a').acquire({ wait: '20s' })).session.era).toBe(1);
   });
 
   it('an era that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {

@@ -1,8 +1,11 @@
 /** Reads and raises the era of the cluster, and repeats requests that fail because the era was raised. */
 
-import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
+import { utf8 } from '../../../base/bytes.ts';
+import type { Clock } from '../../../base/clock.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import { checkRaise, revisionByClock } from '../../../model/new-history.ts';
 import { ERA_KEY } from '../../../model/own-keys.ts';
-import { ERA_MAX } from '../../../model/token.ts';
+import { type Token, tokenAt } from '../../../model/token.ts';
 import type {
   Compare,
   Header,
@@ -13,9 +16,10 @@ import type {
 import { headerToModel, txnToWire } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
 import { AuthorityService, KVService } from '../../../wire/messages/methods.ts';
+import type { RaiseOptions } from '../../contract.ts';
 import type { Channel } from '../channel.ts';
 import { type EraRaised, eraIn, withEra } from './era-guard.ts';
-import { eraOf, type History, type StoredEra } from './history.ts';
+import { decodeEra, type History, type StoredEra } from './history.ts';
 
 /** How often a request is sent again because another client raised the era meanwhile. */
 const ATTEMPTS = 8;
@@ -28,6 +32,7 @@ interface Found {
 export class Eras {
   readonly #channel: Channel;
   readonly #history: History;
+  readonly #clock: Clock;
   readonly #onReplaced: () => void;
   #isChecking = false;
 
@@ -35,7 +40,8 @@ export class Eras {
    * `onReplaced` is called when the history may have been replaced, so that earlier revisions are
    * meaningless.
    */
-  constructor(channel: Channel, history: History, onReplaced: () => void) {
+  constructor(channel: Channel, history: History, clock: Clock, onReplaced: () => void) {
+    this.#clock = clock;
     this.#channel = channel;
     this.#history = history;
     this.#onReplaced = onReplaced;
@@ -51,7 +57,7 @@ export class Eras {
     const start = { ...known, seen: Math.max(seen, known.seen) };
     const { header, stored } = await this.#read(signal);
     const { revision, era } = headerToModel(header);
-    const present = history.serverSendsEra ? era : eraOf(stored);
+    const present = history.serverSendsEra ? era : decodeEra(stored).era;
     // Compares with `start.era`: another request may have adopted the new era meanwhile, but `seen` predates it.
     const isRestored = present > start.era && present >= history.era && revision < start.seen;
     if (history.regressed ? present >= history.eraWanted : isRestored) {
@@ -60,7 +66,7 @@ export class Eras {
       history.confirm(header, start);
       this.#adopt(stored);
     }
-    return { revision, era: history.era };
+    return { ...history.header(header), era: history.era };
   }
 
   /**
@@ -78,18 +84,18 @@ export class Eras {
       });
   }
 
-  /** Raises the era to at least `era`, and above all eras of a history that was replaced. */
-  async raise(era: number, signal: AbortSignal | undefined): Promise<Header> {
+  /** Raises the era to at least `era`, and tokens to `above`; both also above a history that was replaced. */
+  async raise(era: number, { signal, above = 0 }: RaiseOptions): Promise<Header> {
+    checkRaise(era, above);
     // Notices a restore that no earlier call has noticed.
     await this.readEnd().catch(() => {});
     const wanted = Math.max(era, this.#history.eraWanted);
-    if (!Number.isInteger(era) || era < 0 || wanted > ERA_MAX) {
-      throw invalidArgument(`era ${wanted} is not in 0..${ERA_MAX}`);
-    }
-    if (!this.#history.serverSendsEra) return this.#raiseKey(wanted, signal);
+    checkRaise(wanted);
+    const known = Math.max(above, this.#history.regressed ? this.#history.highestToken : 0);
+    if (!this.#history.serverSendsEra) return this.#raiseKey(wanted, known, signal);
     const { header } = await this.#channel.unary(
       AuthorityService.RaiseEra,
-      { era: wanted },
+      { era: wanted, above: known },
       { effect: 'write', signal },
     );
     return this.#raised(header, undefined);
@@ -114,8 +120,11 @@ export class Eras {
     if (!asked) return await send(request);
     const { header, succeeded, results } = await send(asked);
     this.#adopt(eraIn(results.at(-1)));
-    const { era } = this.#history;
-    return { header: { ...header, era }, succeeded, results: results.slice(0, -1) };
+    return {
+      header: this.#history.headerAt(header.revision),
+      succeeded,
+      results: results.slice(0, -1),
+    };
   }
 
   async #read(signal?: AbortSignal): Promise<Found> {
@@ -129,12 +138,17 @@ export class Eras {
     return { header, stored: kvs[0] };
   }
 
-  async #raiseKey(wanted: number, signal: AbortSignal | undefined): Promise<Header> {
+  async #raiseKey(wanted: number, above: Token, signal: AbortSignal | undefined): Promise<Header> {
     const key = ERA_KEY;
-    const value = new TextEncoder().encode(String(wanted));
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
       const found = await this.#read(signal);
-      if (eraOf(found.stored) >= wanted) return this.#raised(found.header, found.stored);
+      const stored = decodeEra(found.stored);
+      const newest = tokenAt(stored, headerToModel(found.header).revision);
+      if (stored.era >= wanted && newest >= above) return this.#raised(found.header, found.stored);
+      // The offset changes only with the era, so that all tokens of a session have the same one.
+      const era = Math.max(wanted, stored.era + 1);
+      const next = Math.max(newest, above, revisionByClock(this.#clock.wall()));
+      const value = utf8(`${era} ${stored.tokenOffset + next - newest}`);
       const modRevision = found.stored?.modRevision ?? 0;
       const request = txnToWire({
         compare: [{ key, target: 'mod', result: '=', value: modRevision }],

@@ -7,6 +7,7 @@ const headerAt = (revision: number, clusterId = 1n) => ({
   memberId: 1n,
   revision,
   raftTerm: 1,
+  tokenOffset: 0,
 });
 
 it('an answer to a request from before the accepted restore does not refuse the history again', () => {

@@ -12,6 +12,7 @@
 import { type Bytes, text } from '../../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../../model/errors.ts';
 import { ERA_KEY } from '../../../model/own-keys.ts';
+import { type Token, tokenAt } from '../../../model/token.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../../model/transaction.ts';
 import { headerToModel } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
@@ -29,9 +30,9 @@ export interface RequestStart {
 /** The value of the era's key. */
 export type StoredEra = Pick<KeyValue, 'value' | 'modRevision'>;
 
-export function eraOf(kv: StoredEra | undefined): number {
-  const era = kv ? Number(text(kv.value)) : 0;
-  return Number.isInteger(era) ? era : 0;
+export function decodeEra(kv: StoredEra | undefined): { era: number; tokenOffset: number } {
+  const [, era = 0, tokenOffset = 0] = (kv && /^(\d+) (\d+)$/.exec(text(kv.value))) ?? [];
+  return { era: Number(era), tokenOffset: Number(tokenOffset) };
 }
 
 export class History {
@@ -40,6 +41,8 @@ export class History {
   #clusterId: bigint | undefined;
   #seen: Revision = 0;
   #era = 0;
+  #tokenOffset = 0;
+  #highestToken: Token = 0;
   #storedEra: Bytes | undefined;
   /** Set when the revision of the known cluster has decreased. Only a higher era clears it. */
   #regressed: HoldfastError | undefined;
@@ -53,6 +56,11 @@ export class History {
 
   get era(): number {
     return this.#era;
+  }
+
+  /** The highest token that this client has seen, in any history. */
+  get highestToken(): Token {
+    return this.#highestToken;
   }
 
   get clusterId(): bigint {
@@ -106,16 +114,25 @@ export class History {
     // This request was sent, so it may have been applied. Later ones are refused before they are sent.
     if (this.regressed) throw withOutcome(this.regressed, 'unknown');
     if (own.revision > this.#seen) this.#seen = own.revision;
+    this.#highestToken = Math.max(this.#highestToken, tokenAt(own, own.revision));
     return own;
   }
 
   /** Converts the header of a watch, a renewal or a serializable read. It may be old, so it is not checked. */
   header(header: ResponseHeader | undefined): Header {
     const own = headerToModel(header);
-    if (!this.serverSendsEra) return { revision: own.revision, era: this.#era };
+    if (!this.serverSendsEra) return this.headerAt(own.revision);
     // Only `accept` adopts the era of a replacement history. Adopting it earlier would raise `eraWanted`.
     if (own.era > this.#era && this.#continuesWith(header)) this.#era = own.era;
     return own;
+  }
+
+  /** Adds the stored era and offset to a revision of etcd. */
+  headerAt(revision: Revision): Header {
+    const era = this.#era;
+    return this.#tokenOffset
+      ? { revision, era, tokenOffset: this.#tokenOffset }
+      : { revision, era };
   }
 
   #continuesWith(header: ResponseHeader | undefined): boolean {
@@ -123,10 +140,13 @@ export class History {
     return isSameCluster && !this.regressed && headerToModel(header).revision >= this.#seen;
   }
 
-  /** Sets the era from the current value of its key. */
+  /** Sets the era and the token offset from the current value of their key. */
   adoptEra(kv: StoredEra | undefined): void {
     this.#storedEra = kv?.value;
-    this.#era = Math.max(this.#era, eraOf(kv));
+    const { era, tokenOffset } = decodeEra(kv);
+    if (era < this.#era) return;
+    this.#era = era;
+    this.#tokenOffset = tokenOffset;
   }
 
   /**
@@ -150,7 +170,7 @@ export class History {
   }
 
   #regressedError(what: string): HoldfastError {
-    const message = `${what} raise its era above ${this.#era} (raiseEra)`;
+    const message = `${what} run holdfast advance --above ${this.#highestToken}`;
     return new HoldfastError('era-regressed', message);
   }
 }

@@ -20,7 +20,7 @@ import { owning } from '../../../../test/support/owning.ts';
 import { putUint32, utf8 } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
 import { eraByClock } from '../../../model/new-history.ts';
-import { makeToken, type Token } from '../../../model/token.ts';
+import { type Token, tokenAt } from '../../../model/token.ts';
 import { eventually } from '../../../testing/waiting.ts';
 import { Checkpoints } from '../checkpoint/checkpoints.ts';
 import { type FileEngine, openFileEngine } from '../engine.ts';
@@ -360,7 +360,7 @@ test('one backup that is restored on two machines grants no token twice', async 
     await put(engine, 'lock');
     const { header } = await engine.range({ key: utf8('lock') });
     await engine.close();
-    return makeToken(header.era, header.revision);
+    return tokenAt(header, header.revision);
   };
   const first = await grantAfterRestore('first');
   // Control: while the clock stands still, another restore grants the same token.
@@ -396,9 +396,9 @@ describe('a copy without the file "era" repeats no token', () => {
   async function grant(path: string): Promise<Token> {
     const engine = await openFileEngine(path);
     await put(engine, 'lock');
-    const { era, revision } = (await engine.status()).header;
+    const { revision } = (await engine.status()).header;
     await engine.close();
-    return makeToken(era, revision);
+    return revision;
   }
 
   async function makeBackup(): Promise<Uint8Array[]> {

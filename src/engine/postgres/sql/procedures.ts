@@ -13,6 +13,7 @@ import { SEARCH_PATH } from '../../../base/search-path.ts';
 import {
   CLOCK_REVISION_MAX,
   FIRST_MS,
+  RESTORE_GAP,
   REVISIONS_PER_DAY,
   REVISIONS_PER_MS,
 } from '../../../model/new-history.ts';
@@ -316,9 +317,7 @@ export const CLOCK_REVISION: string =
  *
  * The new revision comes from the clock. After a promotion the leases continue, and their keys may have
  * lower revisions than lost changes, so the era rises, too. A restored store may be older than many
- * promotions. Its leases end, and its new era is at least the number of days since 2020. That is above all
- * lost eras, with one exception: the store was restored before, and has since had more promotions than days
- * have passed. The dump cannot show this case, so the operator must then raise the era.
+ * promotions. Its leases end, and its new era is at least the number of days since 2020.
  */
 const beginHistory = `
     restored := left(m.incarnation, -8) <> left(own, -8);
@@ -328,7 +327,9 @@ const beginHistory = `
     else
       m.era := m.era + 1;
     end if;
-    m.revision := greatest(m.revision, clock_revision);
+    m.revision := greatest(m.revision, (seen->>2)::bigint);
+    m.revision := case when clock_revision > m.revision then clock_revision
+      else m.revision + ${RESTORE_GAP} end;
     m.loss := clock_revision;
     m.incarnation := own;`;
 
@@ -409,6 +410,11 @@ begin
       -- The store may have been restored unnoticed, and no lost revision may be used again.
       if item ? 'lost' or (item->>'v')::int > m.era then
         m.revision := greatest(m.revision, clock_revision);
+      end if;
+      if (item->>'above')::bigint > m.revision then
+        m.revision := (item->>'above')::bigint;
+        -- The log does not have this revision, so the row must be written.
+        m.clock := at_time;
       end if;
       if item ? 'lost' then m.loss := clock_revision; end if;
       m.era := greatest(m.era, (item->>'v')::int);

@@ -1,5 +1,5 @@
 import { invalidArgument } from '../../../model/errors.ts';
-import { procedures } from './procedures.ts';
+import { CLOCK_REVISION, procedures } from './procedures.ts';
 import { queries } from './queries.ts';
 
 /** The version of tables and functions. Earlier versions were never released. */
@@ -36,7 +36,8 @@ insert into ${s}.tidied (tidied) values (0);
 ${procedures(s)}
 ${queries(s)}
 insert into ${s}.meta
-  values (true, ${FORMAT}, ${cluster}, 0, 1, 0, 0, clock_timestamp(), ${s}.incarnation_v4(), 0);
+  values (true, ${FORMAT}, ${cluster}, 0, greatest(1, ${CLOCK_REVISION}), 0, 0, clock_timestamp(),
+    ${s}.incarnation_v4(), 0);
 `;
 
 /** Accepts only names that need no quoting, and that are short enough for derived names. */

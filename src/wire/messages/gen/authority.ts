@@ -7,22 +7,28 @@ import { ResponseHeader, type ResponseHeaderInit, makeResponseHeader, readRespon
 
 export interface RaiseEraRequest {
   era: number;
+  above: number;
 }
 export interface RaiseEraRequestInit {
   readonly era?: number | undefined;
+  readonly above?: number | undefined;
 }
 function makeRaiseEraRequest(): RaiseEraRequest {
   return {
     era: 0,
+    above: 0,
   };
 }
-const KNOWN_RaiseEraRequest: readonly number[] = [1];
+const KNOWN_RaiseEraRequest: readonly number[] = [1, 2];
 function readRaiseEraRequest(r: Reader, m: RaiseEraRequest): RaiseEraRequest {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
       case 8:
         m.era = r.uint32();
+        break;
+      case 16:
+        m.above = r.int64();
         break;
       default:
         r.skip(tag, KNOWN_RaiseEraRequest);
@@ -31,12 +37,14 @@ function readRaiseEraRequest(r: Reader, m: RaiseEraRequest): RaiseEraRequest {
   return m;
 }
 function writeRaiseEraRequest(w: Writer, m: RaiseEraRequestInit): void {
+  if (m.above) w.int64(16, m.above);
   if (m.era) w.uint32(8, m.era);
 }
 export const RaiseEraRequest: MessageType<RaiseEraRequest, RaiseEraRequestInit> = {
   name: 'holdfastpb.RaiseEraRequest',
   fields: [
     { number: 1, name: 'era', property: 'era', kind: 'uint32' },
+    { number: 2, name: 'above', property: 'above', kind: 'int64' },
   ],
   make: makeRaiseEraRequest,
   read: readRaiseEraRequest,
@@ -228,18 +236,18 @@ export const CheckCopyResponse: MessageType<CheckCopyResponse, CheckCopyResponse
 export interface SealTokenRequest {
   key: Bytes;
   lease: bigint;
-  token: bigint;
+  token: number;
 }
 export interface SealTokenRequestInit {
   readonly key?: Bytes | undefined;
   readonly lease?: bigint | undefined;
-  readonly token?: bigint | undefined;
+  readonly token?: number | undefined;
 }
 function makeSealTokenRequest(): SealTokenRequest {
   return {
     key: EMPTY,
     lease: 0n,
-    token: 0n,
+    token: 0,
   };
 }
 const KNOWN_SealTokenRequest: readonly number[] = [1, 2, 3];
@@ -254,7 +262,7 @@ function readSealTokenRequest(r: Reader, m: SealTokenRequest): SealTokenRequest 
         m.lease = r.bigInt64();
         break;
       case 24:
-        m.token = r.bigInt64();
+        m.token = r.int64();
         break;
       default:
         r.skip(tag, KNOWN_SealTokenRequest);
@@ -263,7 +271,7 @@ function readSealTokenRequest(r: Reader, m: SealTokenRequest): SealTokenRequest 
   return m;
 }
 function writeSealTokenRequest(w: Writer, m: SealTokenRequestInit): void {
-  if (m.token) w.bigInt64(24, m.token);
+  if (m.token) w.int64(24, m.token);
   if (m.lease) w.bigInt64(16, m.lease);
   if (m.key !== undefined && m.key.length > 0) w.bytes(10, m.key);
 }
@@ -272,7 +280,7 @@ export const SealTokenRequest: MessageType<SealTokenRequest, SealTokenRequestIni
   fields: [
     { number: 1, name: 'key', property: 'key', kind: 'bytes' },
     { number: 2, name: 'lease', property: 'lease', kind: 'big-int64' },
-    { number: 3, name: 'token', property: 'token', kind: 'big-int64' },
+    { number: 3, name: 'token', property: 'token', kind: 'int64' },
   ],
   make: makeSealTokenRequest,
   read: readSealTokenRequest,
@@ -282,7 +290,7 @@ export const SealTokenRequest: MessageType<SealTokenRequest, SealTokenRequestIni
 export interface SealTokenResponse {
   header: ResponseHeader | undefined;
   seal: string;
-  token: bigint;
+  token: number;
   tenant: string;
   resource: string;
   holder: string;
@@ -292,7 +300,7 @@ export interface SealTokenResponse {
 export interface SealTokenResponseInit {
   readonly header?: ResponseHeaderInit | undefined;
   readonly seal?: string | undefined;
-  readonly token?: bigint | undefined;
+  readonly token?: number | undefined;
   readonly tenant?: string | undefined;
   readonly resource?: string | undefined;
   readonly holder?: string | undefined;
@@ -303,7 +311,7 @@ function makeSealTokenResponse(): SealTokenResponse {
   return {
     header: undefined,
     seal: '',
-    token: 0n,
+    token: 0,
     tenant: '',
     resource: '',
     holder: '',
@@ -326,7 +334,7 @@ function readSealTokenResponse(r: Reader, m: SealTokenResponse): SealTokenRespon
         m.seal = r.string();
         break;
       case 24:
-        m.token = r.bigInt64();
+        m.token = r.int64();
         break;
       case 34:
         m.tenant = r.string();
@@ -355,7 +363,7 @@ function writeSealTokenResponse(w: Writer, m: SealTokenResponseInit): void {
   if (m.holder) w.string(50, m.holder);
   if (m.resource) w.string(42, m.resource);
   if (m.tenant) w.string(34, m.tenant);
-  if (m.token) w.bigInt64(24, m.token);
+  if (m.token) w.int64(24, m.token);
   if (m.seal) w.string(18, m.seal);
   if (m.header !== undefined) {
     const mark = w.length;
@@ -368,7 +376,7 @@ export const SealTokenResponse: MessageType<SealTokenResponse, SealTokenResponse
   fields: [
     { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
     { number: 2, name: 'seal', property: 'seal', kind: 'string' },
-    { number: 3, name: 'token', property: 'token', kind: 'big-int64' },
+    { number: 3, name: 'token', property: 'token', kind: 'int64' },
     { number: 4, name: 'tenant', property: 'tenant', kind: 'string' },
     { number: 5, name: 'resource', property: 'resource', kind: 'string' },
     { number: 6, name: 'holder', property: 'holder', kind: 'string' },

@@ -27,12 +27,14 @@ export interface ResponseHeader {
   memberId: bigint;
   revision: number;
   raftTerm: number;
+  tokenOffset: number;
 }
 export interface ResponseHeaderInit {
   readonly clusterId?: bigint | undefined;
   readonly memberId?: bigint | undefined;
   readonly revision?: number | undefined;
   readonly raftTerm?: number | undefined;
+  readonly tokenOffset?: number | undefined;
 }
 export function makeResponseHeader(): ResponseHeader {
   return {
@@ -40,9 +42,10 @@ export function makeResponseHeader(): ResponseHeader {
     memberId: 0n,
     revision: 0,
     raftTerm: 0,
+    tokenOffset: 0,
   };
 }
-const KNOWN_ResponseHeader: readonly number[] = [1, 2, 3, 4];
+const KNOWN_ResponseHeader: readonly number[] = [1, 2, 3, 4, 1000];
 export function readResponseHeader(r: Reader, m: ResponseHeader): ResponseHeader {
   while (r.at < r.end) {
     const tag = r.tag();
@@ -59,6 +62,9 @@ export function readResponseHeader(r: Reader, m: ResponseHeader): ResponseHeader
       case 32:
         m.raftTerm = r.uint64();
         break;
+      case 8000:
+        m.tokenOffset = r.int64();
+        break;
       default:
         r.skip(tag, KNOWN_ResponseHeader);
     }
@@ -66,6 +72,7 @@ export function readResponseHeader(r: Reader, m: ResponseHeader): ResponseHeader
   return m;
 }
 export function writeResponseHeader(w: Writer, m: ResponseHeaderInit): void {
+  if (m.tokenOffset) w.int64(8000, m.tokenOffset);
   if (m.raftTerm) w.uint64(32, m.raftTerm);
   if (m.revision) w.int64(24, m.revision);
   if (m.memberId) w.bigInt64(16, m.memberId);
@@ -78,6 +85,7 @@ export const ResponseHeader: MessageType<ResponseHeader, ResponseHeaderInit> = {
     { number: 2, name: 'member_id', property: 'memberId', kind: 'big-uint64' },
     { number: 3, name: 'revision', property: 'revision', kind: 'int64' },
     { number: 4, name: 'raft_term', property: 'raftTerm', kind: 'uint64' },
+    { number: 1000, name: 'token_offset', property: 'tokenOffset', kind: 'int64' },
   ],
   make: makeResponseHeader,
   read: readResponseHeader,
