@@ -18,6 +18,7 @@ import { withoutCredentials } from './base/url.ts';
 import type { Engine } from './engine/contract.ts';
 import type { EtcdOptions } from './engine/etcd/config.ts';
 import type { PostgresUrlOptions } from './engine/postgres/open.ts';
+import { type Duration, parseDuration, parseDurationStrict } from './model/duration.ts';
 import { HoldfastError, invalidArgument } from './model/errors.ts';
 import { checkOptions, type OptionNames, refuseOptions } from './model/options.ts';
 import type { Token } from './model/token.ts';
@@ -33,7 +34,6 @@ import {
   withSession,
   withWaitOptions,
 } from './recipes/call/context.ts';
-import { type Duration, parseDuration, parseDurationStrict } from './recipes/call/duration.ts';
 import { Interruption, type WaitOptions, withTimeout } from './recipes/call/interruption.ts';
 import { type LevelLogger, type Log, toLogFunction } from './recipes/call/log.ts';
 import { Counter } from './recipes/counter.ts';

@@ -12,6 +12,7 @@ export type {
   Status,
   TxnOptions,
 } from './engine/contract.ts';
+export type { Duration } from './model/duration.ts';
 export {
   ERROR_CODES,
   type ErrorCode,
@@ -30,7 +31,6 @@ export type { Identity } from './recipes/authority/authority.ts';
 export type { Refusal } from './recipes/authority/refusals.ts';
 export type { StaleOptions, StaleReport } from './recipes/authority/stale.ts';
 export type { Barrier } from './recipes/barrier.ts';
-export type { Duration } from './recipes/call/duration.ts';
 export type { WaitOptions } from './recipes/call/interruption.ts';
 export type { LevelLogger, Log, LogFields, LogLevel } from './recipes/call/log.ts';
 export type { Counter } from './recipes/counter.ts';

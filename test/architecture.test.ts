@@ -43,7 +43,8 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'engine/postgres': ENGINE,
   offline: COMMON,
   recipes: [...COMMON, 'engine/contract.ts', 'offline'],
-  guard: COMMON,
+  // Guards take a client as an option, and import only its types.
+  guard: [...COMMON, 'client.ts', 'recipes', 'schedule'],
   schedule: [...COMMON, 'engine/contract.ts', 'recipes'],
   witness: [...COMMON, 'engine/contract.ts', 'guard'],
   server: [...COMMON, 'engine/contract.ts', 'recipes', 'wire', 'wire/net'],

@@ -16,8 +16,8 @@ import {
   SETTINGS,
   type Setting,
 } from '../../lab/settings/index.ts';
+import { parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
-import { parseDuration } from '../recipes/call/duration.ts';
 import { Command } from './command.ts';
 import { table } from './locks/list-locks.ts';
 import { JSON_OPTION, oneOf, wholeNumber } from './options.ts';

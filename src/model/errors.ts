@@ -55,6 +55,8 @@ export const ERROR_CODES = {
   conflict: 'The request conflicts with the change of another writer; the message says more.',
   taken: 'The name is already in use.',
   stale: 'The token is older than the mark; a newer holder has acted.',
+  'too-old':
+    'The guard has forgotten the marks of tokens as old as this one. Acquire the lock again.',
   'token-invalid': 'The value is not a valid token or grant.',
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
   'token-unsealed': 'This guard requires a sealed token, and the seal is missing or invalid.',

@@ -24,6 +24,7 @@ export interface GrantRecord {
   readonly token: Token;
   readonly authorityName: string | undefined;
   readonly holder: string;
+  readonly sessionId: string;
   readonly held: boolean;
   readonly generation?: number | undefined;
 }
@@ -50,6 +51,8 @@ export interface GrantData {
   readonly holder?: string | undefined;
   /** Rises each time the grant passes to another process, so that guards refuse its earlier holders. @default 0 */
   readonly generation?: number | undefined;
+  /** Tells two holders apart to whom a split brain gave the same token. Tokens of records have none. */
+  readonly sessionId?: string | undefined;
   /** `false` if the grant had already ended when it was converted to this data. */
   readonly held?: boolean | undefined;
 }
@@ -60,6 +63,15 @@ export interface HeldGrant extends GrantData {
   /** The caller has just confirmed at the authority that it holds this grant. */
   readonly fresh?: boolean | undefined;
 }
+
+/** A guard that can refuse all earlier holders of a lock at once. `run` and `lead` take it in their option `guards`. */
+export interface Fenceable {
+  /** Raises the mark of the grant's lock durably. A single-use token stays unused. Errors: `stale`, `too-old`. */
+  fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
+}
+
+/** How often a lock is acquired again after `too-old`. If new tokens stay too old, the engine has lost its history. */
+export const TOO_OLD_RETRIES = 2;
 
 export type GrantLike = HeldGrant | SealedToken;
 

@@ -10,14 +10,15 @@
 
 import { abortable, onAbort } from '../base/abort.ts';
 import { type Bytes, text } from '../base/bytes.ts';
+import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument, type LossReason, withOutcome } from '../model/errors.ts';
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
+import { leaseHex } from '../model/lease.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 import type { Compare, Revision } from '../model/transaction.ts';
 import { reportStale, type StaleOptions, type StaleReport } from './authority/stale.ts';
-import { type Duration, parseDurationStrict } from './call/duration.ts';
 import {
   CONFIRMATION_MS,
   Interruption,
@@ -132,6 +133,10 @@ export class Grant implements AsyncDisposable {
   /** Identifies the authority, because guards cannot compare tokens of different authorities. */
   get authorityName(): string | undefined {
     return this.session.authorityName;
+  }
+
+  get sessionId(): string {
+    return leaseHex(this.session.id);
   }
 
   get holder(): string {
@@ -334,6 +339,7 @@ export class Grant implements AsyncDisposable {
       token,
       authorityName,
       holder,
+      sessionId: this.sessionId,
       held,
       generation,
     };

@@ -3,6 +3,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { type Client, connect } from '../client.ts';
 import type { CallOptions, Engine, TxnOptions } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
+import type { Duration } from '../model/duration.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../model/lease.ts';
 import { prefixRange } from '../model/range.ts';
@@ -10,7 +11,6 @@ import type { KeyValue, TxnRequest, TxnResult } from '../model/transaction.ts';
 import { EngineWrapper } from '../testing/engine-wrapper.ts';
 import { eventually } from '../testing/waiting.ts';
 import { forcedReleaseKey } from './authority/keys.ts';
-import type { Duration } from './call/duration.ts';
 import type { Grant } from './grant.ts';
 
 /** Fails the first transaction as if it had timed out. `arrive` applies it later. */

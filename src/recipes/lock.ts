@@ -3,13 +3,14 @@
  *
  * Each acquire is a separate claim, so tasks of one process and one session exclude each other as well.
  */
+
+import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { ANSWER_MS_MAX } from './authority/authority.ts';
 import { linePrefix } from './authority/keys.ts';
 import { type ClientContext, instrumented, withSession, withWaitOptions } from './call/context.ts';
-import { type Duration, parseDurationStrict } from './call/duration.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';

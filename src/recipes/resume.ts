@@ -1,5 +1,6 @@
 /** Continues a grant that another process has detached. See `line/detached.ts`. */
 import { type Bytes, binaryString, utf8 } from '../base/bytes.ts';
+import type { Duration } from '../model/duration.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { KeyValue, TxnResult } from '../model/transaction.ts';
 import { parseRecord, readWithEra, retryUntilAnswered } from './authority/authority.ts';
@@ -7,7 +8,6 @@ import { readNameIfAllowed } from './authority/authority-name.ts';
 import { linePrefix, sharedLockPrefix } from './authority/keys.ts';
 import { applyOnceWithin } from './call/apply-once.ts';
 import { type ClientContext, withSession, withWaitOptions } from './call/context.ts';
-import type { Duration } from './call/duration.ts';
 import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
 import { claimToken, decodeClaim } from './line/claim.ts';

@@ -1,6 +1,8 @@
 /** The options that all guards have in common. */
+
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
+import type { Client } from '../../client.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
@@ -42,6 +44,8 @@ export interface SealRule {
 }
 
 export interface GuardOptions {
+  /** The client that takes the locks for `withLock`. Refusals are reported to it, so that the console shows them. */
+  readonly hf?: Client | undefined;
   /**
    * The lock that protects a resource, by the resource's name: `orders/{name}`. Without `{name}`, one
    * lock protects everything. @default '{name}'
@@ -64,6 +68,7 @@ export interface GuardOptions {
 }
 
 const GUARD_OPTIONS: OptionNames<GuardOptions> = {
+  hf: true,
   lock: 'string',
   kind: true,
   onAdmit: 'function',

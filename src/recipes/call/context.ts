@@ -2,6 +2,7 @@
 import { linkAbort } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
 import type { Clock } from '../../base/clock.ts';
+import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { checkOptions, type OptionCheck, type OptionNames } from '../../model/options.ts';
 import type { KeyRange } from '../../model/range.ts';
@@ -14,7 +15,6 @@ import {
 import type { Grant } from '../grant.ts';
 import type { Instrumentation, RecipeEvent } from '../instrumentation.ts';
 import type { Session } from '../session/session.ts';
-import type { Duration } from './duration.ts';
 import { follow, type RangeUpdate } from './follow.ts';
 import { checkSignal, Interruption, WAIT_OPTIONS, type WaitOptions } from './interruption.ts';
 import { LONG_WAIT_MS, type Log } from './log.ts';

@@ -6,9 +6,9 @@
  */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
-import { type Duration, parseDuration } from './duration.ts';
 
 /** Limits of one call. They apply to every step of it, also while the authority cannot be reached. */
 export interface WaitOptions {

@@ -6,6 +6,7 @@
  * them. It waits only for older claims. So claims on several locks cannot deadlock with each other.
  */
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
+import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { GrantKind } from '../../model/grant.ts';
 import { leaseHex } from '../../model/lease.ts';
@@ -21,7 +22,6 @@ import type {
 } from '../../model/transaction.ts';
 import { claimKey } from '../authority/keys.ts';
 import { type ClientContext, type SessionRetry, withWaitOptions } from '../call/context.ts';
-import type { Duration } from '../call/duration.ts';
 import {
   Interruption,
   TRY_TIMEOUT_MS,

@@ -1,6 +1,6 @@
 /** The user's check of whether this process should hold anything. */
 import type { Clock } from '../../base/clock.ts';
-import type { Duration } from '../call/duration.ts';
+import type { Duration } from '../../model/duration.ts';
 import { withTimeout } from '../call/interruption.ts';
 
 /** Runs before each renewal. After a failed check, the process renews no lease and takes no grant, so that another can take over. */

@@ -1,7 +1,8 @@
 /** The options of a session, and their defaults. */
+
+import type { Duration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { Identity } from '../authority/authority.ts';
-import type { Duration } from '../call/duration.ts';
 import type { Log } from '../call/log.ts';
 import type { HealthCheck } from './health.ts';
 import type { DeadlineGuard } from './watchdog.ts';

@@ -4,8 +4,8 @@ import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { seededRandom } from '../../base/random.ts';
 import type { Engine } from '../../engine/contract.ts';
+import { parseDuration } from '../../model/duration.ts';
 import { checkName, claimKey, leaseOfClaim, linePrefix, reservedKey } from '../authority/keys.ts';
-import { parseDuration } from '../call/duration.ts';
 import { Interruption } from '../call/interruption.ts';
 import { decodeClaim, encodeClaim } from '../line/claim.ts';
 

@@ -8,6 +8,7 @@
 
 import { backOff } from '../../base/backoff.ts';
 import { UnorderedSet } from '../../base/collections/unordered-set.ts';
+import { parseDuration } from '../../model/duration.ts';
 import {
   HoldfastError,
   invalidArgument,
@@ -23,7 +24,6 @@ import {
   isTransient,
   noAnswerError,
 } from '../authority/authority.ts';
-import { parseDuration } from '../call/duration.ts';
 import { type Interruption, TRY_TIMEOUT_MS, withTimeout } from '../call/interruption.ts';
 import type { Log } from '../call/log.ts';
 import { SharedTimeout } from '../call/shared-timeout.ts';

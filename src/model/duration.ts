@@ -1,5 +1,5 @@
 /** Parses durations. */
-import { invalidArgument } from '../../model/errors.ts';
+import { invalidArgument } from './errors.ts';
 
 /** Milliseconds, or text such as `'250ms'`, `'15s'`, `'2m'`, `'1h'`, `'7d'`. */
 export type Duration = number | string;
