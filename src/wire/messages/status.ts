@@ -217,6 +217,7 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   conflict: ABORTED,
   taken: ALREADY_EXISTS,
   stale: FAILED_PRECONDITION,
+  'too-old': FAILED_PRECONDITION,
   'wrong-lock': FAILED_PRECONDITION,
   'token-invalid': INVALID_ARGUMENT,
   'token-unsealed': INVALID_ARGUMENT,
