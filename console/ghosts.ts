@@ -33,7 +33,7 @@ function parseRecord(value: Bytes): RefusalRecord | undefined {
     guard,
     resource,
     holder: textOrNothing(holder),
-    mark: textOrNothing(mark),
+    mark: Number.isSafeInteger(mark) ? mark : undefined,
     times,
     firstMs,
     lastMs,

@@ -25,7 +25,7 @@ async function twoClients(): Promise<[Client, Client]> {
 }
 
 test('each tick of a task runs once for all processes, under a rising token', async () => {
-  const ran: { readonly at: string; readonly token: bigint }[] = [];
+  const ran: { readonly at: string; readonly token: number }[] = [];
   const skipped: string[] = [];
   for (const client of await twoClients()) {
     const runCoordinator = nodeCron(client);

@@ -271,7 +271,7 @@ describe('a client', () => {
       code: 'not-acquired',
       holder: 'holder',
     });
-    expect(JSON.parse(JSON.stringify({ grant })).grant.token).toBe(String(grant.token));
+    expect(JSON.parse(JSON.stringify({ grant })).grant.token).toBe(grant.token);
     expect(
       lines.some(([, message]) =>
         /waiting for "a", behind holder since .*, a task of this same process/.test(message),
