@@ -83,7 +83,7 @@ type Answer = 'is yours' | 'is taken' | 'has to wait';
 /** An account is the name and the city, so the same visitor may ask again. */
 async function claim(hf: Client, name: string, city: City, wait?: number): Promise<Answer> {
   try {
-    await hf.once(`user/${name}`).claim(`${name} of ${city}`, { wait });
+    await hf.unique(`user/${name}`).claim(`${name} of ${city}`, { wait });
     return 'is yours';
   } catch (error) {
     if (HoldfastError.is(error, 'taken')) return 'is taken';

@@ -194,7 +194,7 @@ async function sequence(
   const member = await b.group('group').join({ value: 'b' });
   seen.member = tokens.describe(member.token);
   await member.leave();
-  seen.once = tokens.describe((await a.once('name').claim('ada')).token);
+  seen.unique = tokens.describe((await a.unique('name').claim('ada')).token);
   const cell = a.cell('cell');
   seen.cell = (await cell.compareAndSet(0, 'x')) === undefined ? 'conflict' : 'set';
   const last = await a.lock('lock').acquire();

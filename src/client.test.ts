@@ -93,7 +93,7 @@ it('refuses times that are probably meant in seconds', async () => {
   const grant = await hf.lock('a').acquire();
   await expect(grant.detach({ ttl: 600 })).rejects.toThrow(text);
   for (const option of ['timeLimit', 'backOff', 'jitter']) {
-    expect(() => hf.schedule('a', '0 0 1 1 *', { [option]: 600 }, () => {})).toThrow(text);
+    expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { [option]: 600 })).toThrow(text);
   }
   const hour = 3600 as unknown as string;
   await expect(hf.lock('b').cooldown(hour)).rejects.toThrow("write '3600s'");
@@ -131,12 +131,12 @@ it.each([
   ['locks', [['a', 'b']]],
   ['barrier', ['b']],
   ['group', ['g']],
-] as const)('%s refuses options, which it would ignore', async (recipe, given) => {
+] as const)('%s refuses options that it would ignore', async (recipe, given) => {
   await using hf = await connect('memory:');
   const make = (...extra: unknown[]): unknown =>
     Reflect.apply(hf[recipe], hf, [...given, ...extra]);
   expect(make(undefined)).toBeDefined();
-  expect(() => make({ ttl: '3s' })).toThrow(`hf.${recipe}() takes no options`);
+  expect(() => make({ wait: '3s' })).toThrow('no option');
 });
 
 it('the methods of a leadership and the stop of a schedule work without their object', async () => {

@@ -4,6 +4,7 @@
  * Only the module of that engine is loaded. A session is opened when a recipe first needs it. After a loss,
  * the next call opens a new one, and its grants have new, higher tokens.
  */
+
 import { hostname } from 'node:os';
 // Not the global function, which the fake timers of a test may replace.
 import { setImmediate } from 'node:timers';
@@ -34,6 +35,7 @@ import {
   withSession,
   withWaitOptions,
 } from './recipes/call/context.ts';
+import { Drain } from './recipes/call/drain.ts';
 import { Interruption, type WaitOptions, withTimeout } from './recipes/call/interruption.ts';
 import { type LevelLogger, type Log, toLogFunction } from './recipes/call/log.ts';
 import { Counter } from './recipes/counter.ts';
@@ -42,8 +44,8 @@ import type { Grant } from './recipes/grant.ts';
 import { Group } from './recipes/group.ts';
 import { Instrumentation, type Observer } from './recipes/instrumentation.ts';
 import { Lock, type LockOptions } from './recipes/lock.ts';
+import type { TtlOptions } from './recipes/lockable.ts';
 import { MultiLock } from './recipes/multi-lock.ts';
-import { Once } from './recipes/once.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
 import { type ResumeOptions, releaseDetached, renewDetached, resume } from './recipes/resume.ts';
 import { Semaphore } from './recipes/semaphore.ts';
@@ -53,7 +55,9 @@ import { Session } from './recipes/session/session.ts';
 import type { DeadlineGuard } from './recipes/session/watchdog.ts';
 import { Stock } from './recipes/stock.ts';
 import { Cell, type Transaction, transact } from './recipes/transact.ts';
+import { Unique } from './recipes/unique.ts';
 import { View } from './recipes/view.ts';
+import type { Recurrence } from './schedule/expression.ts';
 import type { Schedule } from './schedule/schedule.ts';
 import { type ScheduleOptions, Scheduler } from './schedule/scheduler.ts';
 import { Schedules } from './schedule/schedules.ts';
@@ -179,6 +183,14 @@ function notConnectedError(url: string, { code, message, cause }: HoldfastError)
   return new HoldfastError(code, text, { cause });
 }
 
+export interface CloseOptions {
+  /**
+   * How long to wait for running work: until ticks have ended, and locks are neither held nor awaited. Meanwhile no new
+   * tick starts, and the signal of a leader's work aborts. Default: no wait.
+   */
+  readonly drain?: Duration | undefined;
+}
+
 export interface ClientStats {
   /** The number of live sessions: one for each TTL in use. */
   readonly sessions: number;
@@ -229,6 +241,7 @@ export class Client implements AsyncDisposable {
     this.#context = {
       authority: this.#authority,
       identity: this.identity,
+      drain: new Drain(),
       log: toLogFunction(options.log),
       instrumentation:
         tracer || observer ? new Instrumentation({ clock, backend, tracer, observer }) : undefined,
@@ -245,30 +258,26 @@ export class Client implements AsyncDisposable {
     return new Lock(name, this.#context, options);
   }
 
-  election(name: string, ...none: []): Election {
-    refuseOptions('election', none);
-    return new Election(name, this.#context);
+  election(name: string, options: TtlOptions = {}): Election {
+    return new Election(name, this.#context, checkTtl(options));
   }
 
   /** Many readers or one writer. Does not exclude a `lock` of the same name. */
-  readWriteLock(name: string, ...none: []): ReadWriteLock {
-    refuseOptions('readWriteLock', none);
-    return new ReadWriteLock(name, this.#context);
+  readWriteLock(name: string, options: TtlOptions = {}): ReadWriteLock {
+    return new ReadWriteLock(name, this.#context, checkTtl(options));
   }
 
   /**
    * At most `permits` holders at a time. Before you lower this number, end all processes that may hold a permit: guards
    * cannot refuse stale holders of a removed permit.
    */
-  semaphore(name: string, permits: number, ...none: []): Semaphore {
-    refuseOptions('semaphore', none);
-    return new Semaphore(name, permits, this.#context);
+  semaphore(name: string, permits: number, options: TtlOptions = {}): Semaphore {
+    return new Semaphore(name, permits, this.#context, checkTtl(options));
   }
 
   /** Acquires several locks at once, all or nothing. */
-  locks(names: readonly string[], ...none: []): MultiLock {
-    refuseOptions('locks', none);
-    return new MultiLock(names, this.#context);
+  locks(names: readonly string[], options: TtlOptions = {}): MultiLock {
+    return new MultiLock(names, this.#context, checkTtl(options));
   }
 
   /** A barrier that one process closes and opens for all others. */
@@ -290,29 +299,21 @@ export class Client implements AsyncDisposable {
   }
 
   /** The present members of a group, with events when members join, leave or fail. */
-  group(name: string, ...none: []): Group {
-    refuseOptions('group', none);
-    return new Group(name, this.#context);
+  group(name: string, options: TtlOptions = {}): Group {
+    return new Group(name, this.#context, checkTtl(options));
   }
 
   /** A permanent unique claim, such as a user name. */
-  once(name: string): Once {
-    return new Once(name, this.#context);
+  unique(name: string): Unique {
+    return new Unique(name, this.#context);
   }
 
   /**
-   * Runs `job` at the moments of a cron expression, once for all processes that have this schedule, until the client
+   * Runs `job` at the moments of a cron expression or an interval, once for all processes that have this schedule, until the client
    * closes.
    */
-  schedule(name: string, cron: string, job: Job): Schedule;
-  schedule(name: string, cron: string, options: ScheduleOptions, job: Job): Schedule;
-  schedule(
-    name: string,
-    cron: string,
-    ...rest: readonly [Job] | readonly [ScheduleOptions, Job]
-  ): Schedule {
-    const [options, job] = rest.length === 1 ? [{}, rest[0]] : rest;
-    return this.#scheduler.add(name, cron, options, job);
+  schedule(name: string, when: Recurrence, job: Job, options: ScheduleOptions = {}): Schedule {
+    return this.#scheduler.add(name, when, job, options);
   }
 
   /** A local copy of the keys below a prefix, kept up to date. It must be closed. */
@@ -446,7 +447,10 @@ export class Client implements AsyncDisposable {
     return { sessions: sessions.length, holdings };
   }
 
-  /** Call this with the mark of a guard that has refused a fresh grant; see `Grant.reportStale`. */
+  /**
+   * Call this with the guard's mark if a guard refuses a fresh grant. If the authority has lost a part of its history,
+   * and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `era-regressed`.
+   */
   reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
     return reportStale(this.#authority, mark, this.identity, options);
   }
@@ -458,10 +462,13 @@ export class Client implements AsyncDisposable {
   readonly reportRefusal = (refusal: Refusal): void => this.#refusals.report(refusal);
 
   /**
-   * Releases all grants, ends the sessions, and closes the engine if `connect` opened it. Takes at most 2 s.
-   * If the authority does not answer in this time, the leases expire by themselves.
+   * Releases all grants, ends the sessions, and closes the engine if `connect` opened it. Takes at most 2 s
+   * after the drain. If the authority does not answer in this time, the leases expire by themselves.
    */
-  close(): Promise<void> {
+  close(options: CloseOptions = {}): Promise<void> {
+    checkOptions(options, { drain: true });
+    const drainMs = parseDurationStrict(options.drain ?? 0, 'drain');
+    if (drainMs > 0 && !this.#closing) return this.#drain(drainMs).then(() => this.close());
     if (!this.#closing) {
       this.#closing = this.#close();
       this.#closed = this.#closing.then(nextTurn, nextTurn);
@@ -471,6 +478,13 @@ export class Client implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  async #drain(drainMs: number): Promise<void> {
+    const { authority, drain, log } = this.#context;
+    const idle = drain.begin(this.#scheduler.stopAll()).then(() => true);
+    if (await withTimeout(authority.clock, idle, drainMs)) return;
+    log('warn', `work still runs after the drain of ${drainMs} ms, and loses its locks`, {});
   }
 
   async #close(): Promise<void> {
@@ -487,6 +501,11 @@ export class Client implements AsyncDisposable {
     for (const fail of [...this.#calls]) fail(closedError(text));
     if (this.#ownsEngine) await withTimeout(clock, this.engine.close(), untilMs - clock.now());
   }
+}
+
+function checkTtl(options: TtlOptions): TtlOptions {
+  checkOptions(options, { ttl: true });
+  return options;
 }
 
 async function startWatchdog(): Promise<DeadlineGuard> {

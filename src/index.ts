@@ -3,7 +3,13 @@ export type { Bytes } from './base/bytes.ts';
 export type { Clock } from './base/clock.ts';
 export type { Random } from './base/random.ts';
 export type { Attributes, ReadField, Span, SpanOptions, Tracer } from './base/tracer.ts';
-export { Client, type ClientOptions, type ClientStats, connect } from './client.ts';
+export {
+  Client,
+  type ClientOptions,
+  type ClientStats,
+  type CloseOptions,
+  connect,
+} from './client.ts';
 export type {
   CallOptions,
   Capabilities,
@@ -21,7 +27,7 @@ export {
   type LossReason,
   type Outcome,
 } from './model/errors.ts';
-export type { GrantKind, GrantRecord } from './model/grant.ts';
+export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type { SealedToken, Sealer, SealRequest } from './model/seal.ts';
 export { parseToken, type Token } from './model/token.ts';
 export type { Compare, KeyValue, Revision } from './model/transaction.ts';
@@ -34,7 +40,13 @@ export type { Barrier } from './recipes/barrier.ts';
 export type { WaitOptions } from './recipes/call/interruption.ts';
 export type { LevelLogger, Log, LogFields, LogLevel } from './recipes/call/log.ts';
 export type { Counter } from './recipes/counter.ts';
-export type { CampaignOptions, Election, Leader, Leadership } from './recipes/election.ts';
+export type {
+  CampaignOptions,
+  Election,
+  Leader,
+  Leadership,
+  LeadOptions,
+} from './recipes/election.ts';
 export type { DetachOptions, Grant } from './recipes/grant.ts';
 export type { Group, GroupEvent, JoinOptions, Member, Membership } from './recipes/group.ts';
 export type {
@@ -51,9 +63,10 @@ export type {
 export type { Claim, ClaimRecord } from './recipes/line/claim.ts';
 export type { ClaimStatus, ForceReleaseOptions, LineReport } from './recipes/line/inspect.ts';
 export type { AcquireOptions, TryOptions, WaitReport } from './recipes/line/lock-claim.ts';
+export type { FenceOptions, TryResult } from './recipes/line/run-with-grant.ts';
 export type { Lock, LockOptions } from './recipes/lock.ts';
+export type { Lockable, RunOptions, TtlOptions } from './recipes/lockable.ts';
 export type { MultiGrant, MultiLock } from './recipes/multi-lock.ts';
-export type { Once, UniqueClaim } from './recipes/once.ts';
 export type { ReadWriteLock, ReadWriteMode } from './recipes/read-write-lock.ts';
 export type { ResumeOptions } from './recipes/resume.ts';
 export type { Permit, Semaphore } from './recipes/semaphore.ts';
@@ -65,7 +78,9 @@ export type {
   Transaction,
   VersionedValue,
 } from './recipes/transact.ts';
+export type { Unique, UniqueClaim } from './recipes/unique.ts';
 export type { View } from './recipes/view.ts';
+export type { Recurrence } from './schedule/expression.ts';
 export type { ScheduleStatus } from './schedule/records.ts';
 export type { Schedule } from './schedule/schedule.ts';
 export type { ScheduleOptions } from './schedule/scheduler.ts';

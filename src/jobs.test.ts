@@ -271,7 +271,7 @@ describe.skipIf(!installed(...postgresCommands))('a transaction of PostgreSQL', 
         await tx.query(statement);
         return 1n;
       });
-      return own.schedule(note, '0 0 1 1 *', { timeLimit: '300ms' }, job).run();
+      return own.schedule(note, '0 0 1 1 *', job, { timeLimit: '300ms' }).run();
     };
     const slow = start('slow', 'select pg_sleep(0.6)');
     await expect(slow).rejects.toMatchObject({ code: 'job-failed', outcome: 'unknown' });

@@ -7,6 +7,7 @@
  * `HoldfastModule` connects the client, starts the schedules when the application has started, and waits for running
  * ticks when it ends. Any provider can inject the `Client`.
  */
+
 import {
   type DynamicModule,
   type FactoryProvider,
@@ -16,6 +17,7 @@ import {
 import { DiscoveryModule, DiscoveryService } from '@nestjs/core';
 import { Client } from './client.ts';
 import { invalidArgument } from './model/errors.ts';
+import type { Recurrence } from './schedule/expression.ts';
 import type { Schedule } from './schedule/schedule.ts';
 import type { ScheduleOptions } from './schedule/scheduler.ts';
 import type { Job } from './schedule/tick.ts';
@@ -32,7 +34,7 @@ export type ClientFactory = Pick<FactoryProvider<Client>, 'inject' | 'useFactory
 
 interface CronMethod {
   readonly method: string | symbol;
-  readonly cron: string;
+  readonly cron: Recurrence;
   readonly options: CronOptions;
 }
 
@@ -40,9 +42,9 @@ interface CronMethod {
 const CRON_METHODS = new WeakMap<object, CronMethod[]>();
 
 /** The method gets the `Tick`. */
-export function Cron(cron: string, options: CronOptions): MethodDecorator {
+export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
   if (typeof options?.name !== 'string') {
-    const text = `@Cron('${cron}'): expected a name, the same in all instances: { name: 'report' }`;
+    const text = `@Cron(${JSON.stringify(cron)}): expected a name, the same in all instances: { name: 'report' }`;
     throw invalidArgument(text);
   }
   return (prototype, method) => {
@@ -92,7 +94,7 @@ export class HoldfastModule {
     return cronMethodsOf(instance).map(({ method, cron, options }) => {
       const { name, disabled: _, ...rest } = options;
       const target = instance as Readonly<Record<string | symbol, Job>>;
-      return this.#client.schedule(name, cron, rest, (tick) => target[method]!(tick));
+      return this.#client.schedule(name, cron, (tick) => target[method]!(tick), rest);
     });
   }
 

@@ -227,9 +227,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   test('shows the schedules, and runs, pauses, resumes and back-fills one', async () => {
     const page = await open('#/schedules');
     await page.getByText('There is no schedule').waitFor();
-    hf.schedule('billing', '0 2 1 * *', { timeZone: 'Europe/Berlin' }, () => {
-      throw new Error('no paper');
-    });
+    hf.schedule(
+      'billing',
+      '0 2 1 * *',
+      () => {
+        throw new Error('no paper');
+      },
+      { timeZone: 'Europe/Berlin' },
+    );
     const row = page.locator('a.row', { hasText: 'billing' });
     await row.getByText('waiting').waitFor();
     await page.getByText('Processes with schedules: api-7').waitFor();
@@ -282,7 +287,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('fits on a phone, also in dark mode', async () => {
-    hf.schedule('billing', '0 2 1 * *', { timeZone: 'Europe/Berlin' }, () => {});
+    hf.schedule('billing', '0 2 1 * *', () => {}, { timeZone: 'Europe/Berlin' });
     await hf.lock('orders/42').acquire();
     const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
     const page = await open('#/schedules', phone);

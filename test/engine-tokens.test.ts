@@ -56,7 +56,7 @@ async function serveOn(engine: Engine): Promise<string> {
 async function tokensOf(engine: Engine): Promise<Token[]> {
   await using hf = await connect(engine);
   const grants = [
-    await hf.once('once').claim('me'),
+    await hf.unique('once').claim('me'),
     await hf.resume(await (await hf.lock('lock').acquire()).detach({ ttl: '1m' })),
     await hf.semaphore('semaphore', 1).acquire(),
     await hf.group('group').join({ value: 'me' }),

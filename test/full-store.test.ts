@@ -27,7 +27,7 @@ async function fill(
   const schedule = hf.schedule('s', '0 0 1 1 *', () => {});
   await schedule.run();
   await schedule.stop();
-  await hf.once('name').claim('ada');
+  await hf.unique('name').claim('ada');
   await hf.barrier('b').hold();
   await hf.lock('stuck').cooldown('1h');
   const taken = await (await hf.lock('taken').acquire()).detach({ ttl: '1h' });
@@ -45,8 +45,8 @@ describe('a full store is emptied', () => {
     const hf = who === 'its client' ? first : await open(url);
     await hf.schedules.remove('s');
     expect([await hf.schedules.list(), await hf.schedules.history('s')]).toEqual([[], []]);
-    expect(await hf.once('name').release('bob')).toBe(false);
-    expect(await hf.once('name').release('ada')).toBe(true);
+    expect(await hf.unique('name').release('bob')).toBe(false);
+    expect(await hf.unique('name').release('ada')).toBe(true);
     await hf.barrier('b').release();
     await hf.barrier('b').wait();
     expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
@@ -60,7 +60,7 @@ describe('a full store is emptied', () => {
     const etcd = await startEtcd({ args: ['--quota-backend-bytes', '2000000'] });
     onTestFinished(() => etcd.stop());
     const { url, hf: first, taken } = await fill(etcd.url.replace('http', 'etcd'));
-    expect(await first.once('name').release('ada')).toBe(true);
+    expect(await first.unique('name').release('ada')).toBe(true);
     const hf = await open(url);
     await hf.schedules.remove('s');
     expect(await hf.schedules.history('s')).toEqual([]);
@@ -99,9 +99,9 @@ test('a late copy of a delete on a full store leaves a newer claim', async () =>
     return await hf.engine.txn(request);
   };
   await using late = await connect(recording);
-  await late.once('name').release('ada');
+  await late.unique('name').release('ada');
   await hf.transact((at) => at.delete('large'));
-  await hf.once('name').claim('ada');
+  await hf.unique('name').claim('ada');
   for (const request of sent) await hf.engine.txn(request);
-  expect(await hf.once('name').owner()).toMatchObject({ by: 'ada' });
+  expect(await hf.unique('name').owner()).toMatchObject({ by: 'ada' });
 });

@@ -188,7 +188,7 @@ describe('a grant at a guard', () => {
       code: 'stale',
     });
     expect(marks).toEqual([900_000]);
-    expect(await grant.reportStale(marks[0]!, { trusted: true })).toMatchObject({ raised: true });
+    expect(await hf.reportStale(marks[0]!, { trusted: true })).toMatchObject({ raised: true });
     await grant.release();
     const next = await client.lock('file').acquire();
     await directory.write(next, 'f', 'after');

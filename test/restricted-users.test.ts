@@ -25,7 +25,7 @@ const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = 
     await stock.release(await stock.share(0));
   },
   barrier: (client) => client.barrier(NAME).hold(),
-  once: (client) => client.once(NAME).claim('ann'),
+  unique: (client) => client.unique(NAME).claim('ann'),
   cell: (client) => client.cell(NAME).compareAndSet(0, 'paid'),
   schedule: async (client) => {
     await client.schedule(NAME, '0 0 1 1 *', () => {}).run();

@@ -53,8 +53,11 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
   const beginMs = world.clock.wall();
   for (const process of world.processes) {
     const { client } = process;
-    client.schedule('billing', CRON, simulation.options ?? {}, (tick) =>
-      bills.write(process, tick),
+    client.schedule(
+      'billing',
+      CRON,
+      (tick) => bills.write(process, tick),
+      simulation.options ?? {},
     );
   }
   const history = recordHistory(world.engine);

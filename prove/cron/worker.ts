@@ -18,14 +18,19 @@ const hf = await connect(url, {
 });
 for (const lock of schedules) {
   const jobs = new JobGuard(FileJobs.open(join(folder, `jobs-${lock}`)), { lock });
-  hf.schedule(lock, '* * * * * *', { missed: 'all', historyMax: 1_000 }, async (tick) => {
-    const start = await jobs.start(tick, tick.id);
-    if (start.state === 'done') return;
-    await pause(Math.random() * 600);
-    appendFileSync(join(folder, 'unguarded'), `${tick.id}\n`);
-    await jobs.finish(tick, tick.id);
-    appendFileSync(join(folder, 'guarded'), `${tick.id}\n`);
-  });
+  hf.schedule(
+    lock,
+    '* * * * * *',
+    async (tick) => {
+      const start = await jobs.start(tick, tick.id);
+      if (start.state === 'done') return;
+      await pause(Math.random() * 600);
+      appendFileSync(join(folder, 'unguarded'), `${tick.id}\n`);
+      await jobs.finish(tick, tick.id);
+      appendFileSync(join(folder, 'guarded'), `${tick.id}\n`);
+    },
+    { missed: 'all', historyMax: 1_000 },
+  );
 }
 process.on('disconnect', () => process.exit());
 process.send?.('running');

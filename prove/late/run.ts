@@ -216,7 +216,7 @@ class Run {
   }
 
   async #once(client: Client, id: string, limits: Limits): Promise<void> {
-    const name = client.once('name');
+    const name = client.unique('name');
     await name.claim(id, limits).catch((error: HoldfastError) => {
       if (error.outcome === 'unknown') this.#possibleOwners.add(id);
       throw error;
@@ -269,7 +269,7 @@ class Run {
     for (const { key, value } of kvs) {
       const name = text(key);
       if (!KEPT.test(name)) this.violate(`${name} is still there`);
-      if (name.includes('/once/') && !this.#possibleOwners.has(text(value))) {
+      if (name.includes('/unique/') && !this.#possibleOwners.has(text(value))) {
         this.violate(`the name still belongs to ${text(value)}`);
       }
       if (name === 'cell' && this.#refusedValues.has(text(value))) {

@@ -25,12 +25,12 @@ export const CALLS: Readonly<Record<string, Call>> = {
     await stock.release(await stock.share(0, limits));
   },
   'stock.inspect': (hf, limits) => hf.stock('s').inspect(limits),
-  'once.claim': (hf, limits) =>
+  'unique.claim': (hf, limits) =>
     hf
-      .once('o')
+      .unique('o')
       .claim(hf.identity.holder, limits)
-      .then(() => hf.once('o').release(hf.identity.holder, limits)),
-  'once.owner': (hf, limits) => hf.once('o').owner(limits),
+      .then(() => hf.unique('o').release(hf.identity.holder, limits)),
+  'unique.owner': (hf, limits) => hf.unique('o').owner(limits),
   'cell.update': (hf, limits) => hf.cell('x').update(() => 'x', limits),
   transact: (hf, limits) => hf.transact((transaction) => transaction.put('y', 'y'), limits),
   'barrier.hold': (hf, limits) => hf.barrier('b').hold(limits),

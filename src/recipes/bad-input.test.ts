@@ -22,7 +22,7 @@ async function acquireWith(options: ClientOptions): Promise<void> {
 
 const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a lock without a name': async () => hf.lock(missing).acquire(),
-  'a claim without a claimant': () => hf.once('user/ada').claim(missing),
+  'a claim without a claimant': () => hf.unique('user/ada').claim(missing),
   'a cell without a value': () => hf.cell('config').compareAndSet(0, missing),
   'a transaction without a value': () => hf.transact((one) => one.put('config', missing)),
   'a transaction that requires nothing': () => hf.transact((one) => one.require(missing)),
@@ -55,7 +55,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a transaction without work': () => hf.transact(missing),
   'an update without a function': () => hf.cell('x').update('a' as never),
   'a cell without a name': async () => hf.cell(missing).get(),
-  'a release without a claimant': () => hf.once('user/ada').release(missing),
+  'a release without a claimant': () => hf.unique('user/ada').release(missing),
   'a member with a number as value': () => hf.group('x').join({ value: 5 as never }),
   'a reader of events with a mistyped option': () =>
     hf
@@ -82,7 +82,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a counter that is set to text': () => hf.counter('x').set('1' as never),
   'a semaphore without permits': async () => hf.semaphore('x', 0).acquire(),
   'several locks without a list': async () => hf.locks('x' as never).acquire(),
-  'a claim with an empty claimant': () => hf.once('user/ada').claim(''),
+  'a claim with an empty claimant': () => hf.unique('user/ada').claim(''),
   'a client with a negative drift': () => acquireWith({ drift: -0.01 }),
   'a client with a drift of one half': () => acquireWith({ drift: 0.5 }),
   'a client whose leases would end at once': () => acquireWith({ ttl: 0 }),
@@ -137,7 +137,7 @@ it('refuses the name that SQLite has for memory, instead of creating a directory
 });
 
 it('shows a claimant that is a number without quotation marks', async () => {
-  await expect(hf.once('x').claim(17 as never)).rejects.toThrow('as text, got 17');
+  await expect(hf.unique('x').claim(17 as never)).rejects.toThrow('as text, got 17');
 });
 
 it('refuses a mark that is no token', async () => {

@@ -6,9 +6,11 @@
  * The token of a leader contains its create revision, so tokens rise with each term. `observe` never yields
  * an older term after a newer one.
  */
+import { linkAbort } from '../base/abort.ts';
 import { type Bytes, EMPTY, equalBytes, text } from '../base/bytes.ts';
+import { sleep } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
-import type { OptionNames } from '../model/options.ts';
+import { checkOptions, type OptionNames } from '../model/options.ts';
 import { prefixRange } from '../model/range.ts';
 import type { Token } from '../model/token.ts';
 import type { KeyValue } from '../model/transaction.ts';
@@ -24,6 +26,7 @@ import {
 } from './call/context.ts';
 import { applyUpdate } from './call/follow.ts';
 import {
+  checkSignal,
   Interruption,
   TRY_TIMEOUT_MS,
   WAIT_OPTIONS,
@@ -37,14 +40,17 @@ import { claimToken, isClaim } from './line/claim.ts';
 import { readLine } from './line/inspect.ts';
 import { lineOf } from './line/line.ts';
 import { LockClaim } from './line/lock-claim.ts';
-import { checkWork, runWithGrant } from './line/run-with-grant.ts';
+import { checkWork, type FenceOptions, runWithGrant } from './line/run-with-grant.ts';
 import { acquireWithin, type WithinOptions } from './line/within.ts';
+import type { TtlOptions } from './lockable.ts';
 import type { Session } from './session/session.ts';
 
 export interface CampaignOptions extends WaitOptions, WithinOptions {
   /** The value that observers see. `proclaim` changes it. */
   readonly value?: string | Bytes | undefined;
 }
+
+export interface LeadOptions extends CampaignOptions, FenceOptions {}
 
 const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
   ...WAIT_OPTIONS,
@@ -65,12 +71,16 @@ export interface Leader {
 const LATE_WORK_MS = 10_000;
 /** The errors with which work ends when it is told to stop. */
 const STOP_CODES: readonly string[] = ['cancelled', 'grant-lost', 'closed'];
+const PASSING_FENCE_CODES: readonly string[] = ['unavailable', 'deadline-exceeded', 'stale'];
+const FENCE_RETRY_MS = 1_000;
 
 export class Election {
   readonly name: string;
   readonly #context: ClientContext;
+  readonly #options: TtlOptions;
 
-  constructor(name: string, context: ClientContext) {
+  constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
+    this.#options = options;
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
   }
@@ -94,7 +104,7 @@ export class Election {
     };
     const campaign = (interruption: Interruption): Promise<Leadership> =>
       acquireWithin(options.within, interruption, () =>
-        withSession(context, {}, interruption, (session) => lead(session, interruption)),
+        withSession(context, this.#options, interruption, (session) => lead(session, interruption)),
       );
     const event = { recipe: 'election', name: this.name } as const;
     return instrumented(context, event, () =>
@@ -105,9 +115,11 @@ export class Election {
   /** Leads while `work` runs; see `Lock.run`. */
   async run<T>(
     work: (leadership: Leadership) => T | Promise<T>,
-    options: CampaignOptions = {},
+    options: LeadOptions = {},
   ): Promise<T> {
-    return await runWithGrant(this.#context, () => this.campaign(options), work, options.signal);
+    return await this.#untilDrain(options, (linked) =>
+      runWithGrant(this.#context, (rest) => this.campaign(rest), work, linked),
+    );
   }
 
   /**
@@ -116,29 +128,59 @@ export class Election {
    * after `resign`, when `signal` aborts, or when the client closes. Rejects with other errors of the work, or
    * logs them if `signal` has aborted.
    */
-  async lead(
-    work: (leadership: Leadership) => unknown,
-    options: CampaignOptions = {},
-  ): Promise<void> {
+  async lead(work: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
     checkWork(work);
+    await this.#untilDrain(options, (linked) => this.#lead(work, linked));
+  }
+
+  /** A leader works until it is told to stop, so a client that drains aborts its signal. */
+  async #untilDrain<T>(
+    options: LeadOptions,
+    call: (options: LeadOptions) => Promise<T>,
+  ): Promise<T> {
+    checkOptions(options, { ...CAMPAIGN_OPTIONS, guards: true });
+    checkSignal(options.signal);
+    const { signal, unlink } = linkAbort(options.signal, this.#context.drain.signal);
+    try {
+      return await call({ ...options, signal });
+    } finally {
+      unlink();
+    }
+  }
+
+  async #lead(work: (leadership: Leadership) => unknown, options: LeadOptions): Promise<void> {
     for (;;) {
+      let isFencing = false;
+      const campaign = async (rest: CampaignOptions): Promise<Leadership> => {
+        isFencing = false;
+        const leadership = await this.campaign(rest);
+        isFencing = true;
+        return leadership;
+      };
       /** Set if the work fails. The error code is ignored, because it may concern another grant or client. */
       let failure: { readonly wasLost: boolean } | undefined;
       let hasResigned: boolean | undefined;
       try {
-        await this.run(async (leadership) => {
-          const cancelWarning = this.#warnIfWorkGoesOn(leadership);
-          try {
-            await work(leadership);
-            hasResigned = leadership.lossReason === 'released';
-          } catch (error) {
-            hasResigned = leadership.lossReason === 'released' && isAbort(error, leadership.signal);
-            failure = { wasLost: await wasLost(leadership, options.signal) };
-            throw error;
-          } finally {
-            cancelWarning();
-          }
-        }, options);
+        await runWithGrant(
+          this.#context,
+          campaign,
+          async (leadership) => {
+            isFencing = false;
+            const cancelWarning = this.#warnIfWorkGoesOn(leadership);
+            try {
+              await work(leadership);
+              hasResigned = leadership.lossReason === 'released';
+            } catch (error) {
+              hasResigned =
+                leadership.lossReason === 'released' && isAbort(error, leadership.signal);
+              failure = { wasLost: await wasLost(leadership, options.signal) };
+              throw error;
+            } finally {
+              cancelWarning();
+            }
+          },
+          options,
+        );
         return;
       } catch (error) {
         if (hasResigned) return;
@@ -147,6 +189,7 @@ export class Election {
           return;
         }
         if (!failure && HoldfastError.is(error, 'closed')) return;
+        if (isFencing && (await this.#pauseAfterFence(error, options))) continue;
         // An error after the leadership was lost is a consequence of the loss.
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
         if (!isLost) throw error;
@@ -155,6 +198,16 @@ export class Election {
         this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
       }
     }
+  }
+
+  /** If all candidates gave up while a resource restarts, there would be no leader. Returns false for a lasting error. */
+  async #pauseAfterFence(error: unknown, { signal }: LeadOptions): Promise<boolean> {
+    if (!HoldfastError.is(error) || !PASSING_FENCE_CODES.includes(error.code)) return false;
+    const { authority, log } = this.#context;
+    const text = `"${this.name}": cannot raise the mark of a guard, campaigning again: ${error}`;
+    log('error', text, { election: this.name, error });
+    await sleep(authority.clock, FENCE_RETRY_MS, signal).catch(() => {});
+    return true;
   }
 
   /** This process does not campaign again until the work ends. Returns a function that cancels the warning. */
@@ -260,7 +313,7 @@ export class Leadership extends Grant {
   readonly proclaim = async (value: string | Bytes, options: WaitOptions = {}): Promise<void> => {
     this.ensureHeld();
     if (await rewrite(this, toBytes(value), options)) return;
-    throw new HoldfastError('not-leader', `"${this.name}": no longer the leader`);
+    throw new HoldfastError('grant-lost', `"${this.name}": no longer the leader`);
   };
 
   /** Ends the leadership. The next candidate in the line leads. Idempotent. */

@@ -114,7 +114,7 @@ describe('the write that fills the store is applied, although its answer is an e
     const { signal } = await hf.session();
     const makeRoom = fillAtNextWrite(recorded, 'semaphore/permit/');
     await expect(hf.semaphore('s', 1).acquire()).rejects.toMatchObject(full);
-    await expect(hf.once('name').claim('me')).rejects.toMatchObject({ code: 'no-space' });
+    await expect(hf.unique('name').claim('me')).rejects.toMatchObject({ code: 'no-space' });
     if (!isStillFull) makeRoom();
     await connect('b').semaphore('s', 1).acquire({ wait: '2s' });
     expect(signal.aborted).toBe(false);
@@ -126,7 +126,7 @@ describe('the write that fills the store is applied, although its answer is an e
     const text = await (await connect('b').lock('x').acquire()).detach({ ttl: '1h' });
     const makeRoom = fillAtNextWrite(recorded, 'x/');
     await expect(hf.resume(text)).rejects.toMatchObject(full);
-    await expect(hf.once('name').claim('me')).rejects.toMatchObject({ code: 'no-space' });
+    await expect(hf.unique('name').claim('me')).rejects.toMatchObject({ code: 'no-space' });
     makeRoom();
     await connect('b').lock('x').acquire({ wait: '2s' });
     expect(signal.aborted).toBe(false);

@@ -18,7 +18,6 @@ import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 import type { Compare, Revision } from '../model/transaction.ts';
-import { reportStale, type StaleOptions, type StaleReport } from './authority/stale.ts';
 import {
   CONFIRMATION_MS,
   Interruption,
@@ -61,6 +60,7 @@ export interface GrantInit {
    * reuse.
    */
   readonly reserveKey?: (() => boolean) | undefined;
+  readonly delayLease?: Holding['delayLease'];
   readonly beforeRevoke?: Holding['beforeRevoke'];
 }
 
@@ -74,11 +74,14 @@ const NONE: readonly Bytes[] = [];
 const ignore = (): void => {};
 
 export class Grant implements AsyncDisposable {
+  /** @internal */
   readonly kind: GrantKind;
   readonly name: string;
   /** Greater than all earlier tokens for this name. */
   readonly token: Token;
+  /** @internal */
   readonly key: Bytes;
+  /** @internal */
   readonly session: Session;
   readonly #init: GrantInit;
   readonly #holdings: Holding[];
@@ -91,6 +94,7 @@ export class Grant implements AsyncDisposable {
   #isDetached = false;
   #sealCache: SealCache | undefined;
 
+  /** @internal */
   constructor(init: GrantInit) {
     this.#init = init;
     this.kind = init.kind;
@@ -99,8 +103,10 @@ export class Grant implements AsyncDisposable {
     this.key = init.key;
     this.session = init.session;
     const lose: Holding['lose'] = (reason, message) => this.#end(reason, message);
-    const { createRevision, beforeRevoke } = init;
-    this.#holdings = [{ key: init.key, createRevision, lose, beforeRevoke, index: undefined }];
+    const { createRevision, beforeRevoke, delayLease } = init;
+    this.#holdings = [
+      { key: init.key, createRevision, lose, beforeRevoke, delayLease, index: undefined },
+    ];
     for (const key of init.otherKeys ?? NONE) {
       this.#holdings.push({ key, createRevision, lose, index: undefined });
     }
@@ -121,34 +127,37 @@ export class Grant implements AsyncDisposable {
     return this.session.authority.namespace + this.name;
   }
 
-  /** Only for resumed grants: guards use it to refuse earlier holders of the same grant. */
+  /** Only for resumed grants: guards use it to refuse earlier holders of the same grant. @internal */
   get generation(): number | undefined {
     return this.#init.generation;
   }
 
+  /** @internal */
   get mode(): 'read' | 'write' | undefined {
     return this.#init.mode;
   }
 
-  /** Identifies the authority, because guards cannot compare tokens of different authorities. */
+  /** Identifies the authority, because guards cannot compare tokens of different authorities. @internal */
   get authorityName(): string | undefined {
     return this.session.authorityName;
   }
 
+  /** @internal */
   get sessionId(): string {
     return leaseHex(this.session.id);
   }
 
+  /** @internal */
   get holder(): string {
     return this.session.identity.holder;
   }
 
-  /** Identifies the lock among the grants that enclose a call. */
+  /** Identifies the lock among the grants that enclose a call. @internal */
   get lockPrefixes(): readonly string[] {
     return this.#init.lockPrefixes;
   }
 
-  /** Also aborts the signal of the grant when `signal` aborts. The grant stays held until it is released. */
+  /** Also aborts the signal of the grant when `signal` aborts. The grant stays held until it is released. @internal */
   abortWith(signal: AbortSignal | undefined): () => void {
     if (!signal) return () => {};
     const abort = (): void => {
@@ -160,7 +169,7 @@ export class Grant implements AsyncDisposable {
     return () => {};
   }
 
-  /** Calls `listener` once, when the grant has ended. Returns a function that unsubscribes. */
+  /** Calls `listener` once, when the grant has ended. Returns a function that unsubscribes. @internal */
   onEnd(listener: () => void): () => void {
     if (this.#ended) {
       listener();
@@ -171,12 +180,12 @@ export class Grant implements AsyncDisposable {
     return () => this.#endListeners?.delete(listener);
   }
 
-  /** The grant that encloses this one. */
+  /** The grant that encloses this one. @internal */
   get within(): Grant | undefined {
     return this.#within;
   }
 
-  /** Ends this grant when `outer` ends. The lock stays taken until its release, because the work may still run. */
+  /** Ends this grant when `outer` ends. The lock stays taken until its release, because the work may still run. @internal */
   endWith(outer: Grant): void {
     this.#within = outer;
     const end = (): void =>
@@ -190,7 +199,7 @@ export class Grant implements AsyncDisposable {
     this.onEnd(this.abortWith(outer.signal));
   }
 
-  /** Whether the lock outlives this grant. */
+  /** Whether the lock outlives this grant. @internal */
   get isDetached(): boolean {
     return this.#isDetached;
   }
@@ -200,6 +209,7 @@ export class Grant implements AsyncDisposable {
     return !this.#ended && this.session.alive && this.#within?.held !== false && !this.#ended;
   }
 
+  /** @internal */
   get lossReason(): LossReason | undefined {
     return this.held ? undefined : this.#ended?.reason;
   }
@@ -212,13 +222,14 @@ export class Grant implements AsyncDisposable {
   /**
    * A comparison for transactions on the same authority. It is true while the grant exists. It stays true after
    * `detach` if the grant is a permit, or if this session has resumed it. Use `ownerships()` in these cases.
+   * @internal
    */
   readonly ownership = (): Compare =>
     this.#canPassOn && this.kind !== 'semaphore' && this.#init.reserveKey?.() !== false
       ? this.#isOnLease()
       : hasCreateRevision(this.key, this.#init.createRevision);
 
-  /** The comparisons that are true while the grant exists: at least one for each lock. */
+  /** The comparisons that are true while the grant exists: at least one for each lock. @internal */
   ownerships(): readonly Compare[] {
     const { createRevision } = this.#init;
     const compares = this.#holdings.map(({ key }) => hasCreateRevision(key, createRevision));
@@ -265,7 +276,7 @@ export class Grant implements AsyncDisposable {
    */
   readonly release = (): Promise<void> => this.session.releaseTimeout.limit(this.#deleteClaim());
 
-  /** Like `release`, but waits only a moment for the answer when `signal` aborts. */
+  /** Like `release`, but waits only a moment for the answer when `signal` aborts. @internal */
   async releaseUntil(signal: AbortSignal | undefined): Promise<void> {
     const answer = this.release();
     try {
@@ -318,15 +329,6 @@ export class Grant implements AsyncDisposable {
       session.activeCalls--;
       call.dispose();
     }
-  }
-
-  /**
-   * Call this with the guard's mark if a guard refuses a fresh grant. If the authority has lost a part of its history,
-   * as after a restore, and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `era-regressed`
-   * if they would have to be raised for a mark that a client may have invented.
-   */
-  reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
-    return reportStale(this.session.authority, mark, this.session.identity, options);
   }
 
   toJSON(): GrantRecord {

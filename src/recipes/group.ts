@@ -4,6 +4,7 @@
  * A leaving member marks its key before it deletes it. So others can distinguish it from a member whose
  * session was lost.
  */
+
 import { type Bytes, binaryString, toHex, utf8 } from '../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
@@ -25,6 +26,7 @@ import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interr
 import { rewrite } from './call/rewrite.ts';
 import { Grant } from './grant.ts';
 import { decodeClaim } from './line/claim.ts';
+import type { TtlOptions } from './lockable.ts';
 import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 
@@ -52,9 +54,11 @@ const JOIN_OPTIONS: OptionNames<JoinOptions> = { ...WAIT_OPTIONS, value: 'string
 export class Group {
   readonly name: string;
   readonly #context: ClientContext;
+  readonly #options: TtlOptions;
   readonly #prefix: Bytes;
 
-  constructor(name: string, context: ClientContext) {
+  constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
+    this.#options = options;
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
     this.#prefix = reservedKey(context.authority.namespace, 'group', name, '');
@@ -64,7 +68,9 @@ export class Group {
     const context = this.#context;
     const { value = '' } = options;
     const join = (interruption: Interruption): Promise<Membership> =>
-      withSession(context, {}, interruption, (session) => this.#join(session, value, interruption));
+      withSession(context, this.#options, interruption, (session) =>
+        this.#join(session, value, interruption),
+      );
     return withWaitOptions(context, options, join, JOIN_OPTIONS);
   }
 

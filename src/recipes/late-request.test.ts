@@ -190,8 +190,8 @@ it('no request of any recipe has an effect when it arrives a second time', async
   await (await hf.election('e').campaign()).resign();
   await (await hf.group('g').join()).leave();
   await hf.readWriteLock('rw').write(() => {});
-  await hf.once('name').claim('me');
-  await hf.once('name').release('me');
+  await hf.unique('name').claim('me');
+  await hf.unique('name').release('me');
   await hf.barrier('gate').hold();
   await hf.barrier('gate').release();
   await hf.counter('c').add(1);

@@ -10,7 +10,7 @@ import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { ANSWER_MS_MAX } from './authority/authority.ts';
 import { linePrefix } from './authority/keys.ts';
-import { type ClientContext, instrumented, withSession, withWaitOptions } from './call/context.ts';
+import { type ClientContext, withSession, withWaitOptions } from './call/context.ts';
 import type { Interruption, WaitOptions } from './call/interruption.ts';
 import { Grant } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
@@ -28,52 +28,30 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { runWithGrant } from './line/run-with-grant.ts';
+import { Lockable, NO_OPTIONS, type TtlOptions } from './lockable.ts';
 import type { Session } from './session/session.ts';
 
-export interface LockOptions {
+export interface LockOptions extends TtlOptions {
   /**
    * After a holder is lost without a release, the lock stays taken for this time. For resources that cannot
-   * check tokens. A normal release has no delay.
+   * check tokens. A release has no delay; closing the client without a release has.
    */
   readonly lockDelay?: Duration | undefined;
 }
 
-const LOCK_OPTIONS: OptionNames<LockOptions> = { lockDelay: true };
-const NO_OPTIONS: AcquireOptions = {};
+const LOCK_OPTIONS: OptionNames<LockOptions> = { ttl: true, lockDelay: true };
 
-export class Lock {
+export class Lock extends Lockable<Grant> {
   readonly name: string;
   readonly #context: ClientContext;
   readonly #delayMs: number;
 
   constructor(name: string, context: ClientContext, options: LockOptions = {}) {
     checkOptions(options, LOCK_OPTIONS);
+    super(context, options);
     this.name = name;
     this.#context = context;
     this.#delayMs = parseDurationStrict(options.lockDelay ?? 0, 'lockDelay');
-  }
-
-  /** Waits until the lock is free. */
-  acquire(options: AcquireOptions = NO_OPTIONS): Promise<Grant> {
-    return instrumented(this.#context, this.#event, () => this.#acquire(options, true));
-  }
-
-  /** Returns `undefined` if the lock is not free. */
-  tryAcquire(options: TryOptions = {}): Promise<Grant | undefined> {
-    return instrumented(this.#context, this.#event, () => this.#acquire(options, false));
-  }
-
-  /**
-   * Acquires the lock, runs `work`, and releases the lock. Rejects with `grant-lost` if the grant was lost
-   * before the work ended, because another holder may have run at the same time. `signal` ends the wait.
-   * While the work runs, it aborts the signal of the grant.
-   */
-  async run<T>(
-    work: (grant: Grant) => T | Promise<T>,
-    options: AcquireOptions = NO_OPTIONS,
-  ): Promise<T> {
-    return await runWithGrant(this.#context, () => this.acquire(options), work, options.signal);
   }
 
   /**
@@ -118,7 +96,8 @@ export class Lock {
     return forceRelease(this.#context, this.#prefix, breaking);
   }
 
-  get #event(): RecipeEvent {
+  /** @internal */
+  protected get event(): RecipeEvent {
     return { recipe: 'lock', name: this.name };
   }
 
@@ -126,10 +105,8 @@ export class Lock {
     return linePrefix(this.#context.authority.namespace, this.name);
   }
 
-  /** A claim that may wait ends in a grant or an error. */
-  #acquire(options: AcquireOptions, mayWait: true): Promise<Grant>;
-  #acquire(options: AcquireOptions, mayWait: boolean): Promise<Grant | undefined>;
-  #acquire(options: AcquireOptions, mayWait: boolean): Promise<Grant | undefined> {
+  /** @internal */
+  protected take(options: AcquireOptions, mayWait: boolean): Promise<Grant | undefined> {
     const context = this.#context;
     const take = (interruption?: Interruption): Promise<Grant | undefined> =>
       withSession(context, sessionRetry(options), interruption, (session) =>
@@ -151,7 +128,9 @@ export class Lock {
     const take = (delayLease?: LeaseId): Promise<Grant | undefined> => {
       const target = { kind: 'lock', name: this.name, delayLease, within: options.within } as const;
       const claim = new LockClaim(target, [line], mayWait, options.onWait);
-      return claim.take(interruption).then((init) => init && new Grant(init));
+      return claim
+        .take(interruption)
+        .then((init) => init && new Grant(delayLease ? { ...init, delayLease } : init));
     };
     return this.#delayMs > 0 ? this.#takeWithDelay(session, interruption, take) : take();
   }

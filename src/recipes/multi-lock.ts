@@ -1,9 +1,10 @@
 /** Several locks at once, all or nothing. Single locks of the same names wait in the same lines. */
+
 import { invalidArgument } from '../model/errors.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 import { checkName, linePrefix } from './authority/keys.ts';
-import { type ClientContext, instrumented, withSession } from './call/context.ts';
+import { type ClientContext, withSession } from './call/context.ts';
 import { Grant, type GrantInit } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
 import { lineOf } from './line/line.ts';
@@ -11,10 +12,9 @@ import {
   type AcquireOptions,
   LockClaim,
   sessionRetry,
-  type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { runWithGrant } from './line/run-with-grant.ts';
+import { Lockable, type TtlOptions } from './lockable.ts';
 import { SealCache, type SealOptions } from './session/seals.ts';
 
 /** Engines limit the number of operations in a transaction, and each lock needs several. */
@@ -56,17 +56,18 @@ export class MultiGrant extends Grant {
     return all;
   }
 
-  /** One comparison could only show that one of the locks is held. */
+  /** One comparison could only show that one of the locks is held. @internal */
   override readonly ownership = (): never => {
     throw invalidArgument('a grant of several locks has a comparison for each: use `ownerships()`');
   };
 }
 
-export class MultiLock {
+export class MultiLock extends Lockable<MultiGrant> {
   readonly names: readonly string[];
   readonly #context: ClientContext;
 
-  constructor(names: readonly string[], context: ClientContext) {
+  constructor(names: readonly string[], context: ClientContext, options: TtlOptions) {
+    super(context, options);
     if (!Array.isArray(names)) {
       throw invalidArgument("locks(names) takes a list: locks(['a', 'b'])");
     }
@@ -78,31 +79,13 @@ export class MultiLock {
     this.#context = context;
   }
 
-  /** Waits until all locks are free. */
-  acquire(options: AcquireOptions = {}): Promise<MultiGrant> {
-    return instrumented(this.#context, this.#event, () => this.#acquire(options, true));
-  }
-
-  /** Returns `undefined` unless all locks are free. */
-  tryAcquire(options: TryOptions = {}): Promise<MultiGrant | undefined> {
-    return instrumented(this.#context, this.#event, () => this.#acquire(options, false));
-  }
-
-  async run<T>(
-    work: (grant: MultiGrant) => T | Promise<T>,
-    options: AcquireOptions = {},
-  ): Promise<T> {
-    return await runWithGrant(this.#context, () => this.acquire(options), work, options.signal);
-  }
-
-  get #event(): RecipeEvent {
+  /** @internal */
+  protected get event(): RecipeEvent {
     return { recipe: 'multi-lock', name: this.names.join(' ') };
   }
 
-  /** A claim that may wait ends in a grant or an error. */
-  #acquire(options: AcquireOptions, mayWait: true): Promise<MultiGrant>;
-  #acquire(options: AcquireOptions, mayWait: boolean): Promise<MultiGrant | undefined>;
-  #acquire(options: AcquireOptions, mayWait: boolean): Promise<MultiGrant | undefined> {
+  /** @internal */
+  protected take(options: AcquireOptions, mayWait: boolean): Promise<MultiGrant | undefined> {
     const context = this.#context;
     const { namespace } = context.authority;
     const target = { kind: 'multi-lock', name: this.names.join('", "') } as const;

@@ -292,7 +292,7 @@ describe('an election', () => {
     const found = await Promise.all([
       hf.election('e').leader(),
       hf.lock('l').inspect(),
-      hf.once('name').claim('ada'),
+      hf.unique('name').claim('ada'),
     ]);
     const [leader, line, claim] = JSON.parse(JSON.stringify(found));
     expect(leader.token).toBe(String(token));

@@ -4,8 +4,9 @@
  * Guards check a writer like the holder of any lock. A reader with token r passes while no writer with a
  * token above r has acted. Readers do not raise the mark of writers, because earlier readers may still read.
  */
+import { invalidArgument } from '../model/errors.ts';
 import { checkName, sharedLockPrefix } from './authority/keys.ts';
-import { type ClientContext, instrumented, withSession } from './call/context.ts';
+import { type ClientContext, withSession } from './call/context.ts';
 import { Grant } from './grant.ts';
 import type { RecipeEvent } from './instrumentation.ts';
 import { type Line, lineOf } from './line/line.ts';
@@ -16,7 +17,7 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { runWithGrant } from './line/run-with-grant.ts';
+import { Lockable, type RunOptions, type TtlOptions } from './lockable.ts';
 import type { Session } from './session/session.ts';
 
 export type ReadWriteMode = 'read' | 'write';
@@ -24,55 +25,58 @@ export type ReadWriteMode = 'read' | 'write';
 export class ReadWriteLock {
   readonly name: string;
   readonly #context: ClientContext;
+  readonly #options: TtlOptions;
 
-  constructor(name: string, context: ClientContext) {
+  constructor(name: string, context: ClientContext, options: TtlOptions) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
+    this.#options = options;
   }
 
-  acquire(mode: ReadWriteMode, options: AcquireOptions = {}): Promise<Grant> {
-    return instrumented(this.#context, this.#event, () => this.#acquire(mode, options, true));
+  async acquire(mode: ReadWriteMode, options?: AcquireOptions): Promise<Grant> {
+    return await this.#in(mode).acquire(options);
   }
 
   /** Returns `undefined` if the lock is not free in this mode. */
-  tryAcquire(mode: ReadWriteMode, options: TryOptions = {}): Promise<Grant | undefined> {
-    return instrumented(this.#context, this.#event, () => this.#acquire(mode, options, false));
+  async tryAcquire(mode: ReadWriteMode, options?: TryOptions): Promise<Grant | undefined> {
+    return await this.#in(mode).tryAcquire(options);
   }
 
-  async read<T>(work: (grant: Grant) => T | Promise<T>, options: AcquireOptions = {}): Promise<T> {
-    return await runWithGrant(
-      this.#context,
-      () => this.acquire('read', options),
-      work,
-      options.signal,
-    );
+  read<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+    return this.#in('read').run(work, options);
   }
 
-  async write<T>(work: (grant: Grant) => T | Promise<T>, options: AcquireOptions = {}): Promise<T> {
-    return await runWithGrant(
-      this.#context,
-      () => this.acquire('write', options),
-      work,
-      options.signal,
-    );
+  write<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+    return this.#in('write').run(work, options);
   }
 
-  get #event(): RecipeEvent {
+  #in(mode: ReadWriteMode): LockInMode {
+    if (mode !== 'read' && mode !== 'write')
+      throw invalidArgument("mode: expected 'read' or 'write'");
+    return new LockInMode(this.name, mode, this.#context, this.#options);
+  }
+}
+
+class LockInMode extends Lockable<Grant> {
+  readonly name: string;
+  readonly #mode: ReadWriteMode;
+  readonly #context: ClientContext;
+
+  constructor(name: string, mode: ReadWriteMode, context: ClientContext, options: TtlOptions) {
+    super(context, options);
+    this.name = name;
+    this.#mode = mode;
+    this.#context = context;
+  }
+
+  /** @internal */
+  protected get event(): RecipeEvent {
     return { recipe: 'read-write-lock', name: this.name };
   }
 
-  /** A claim that may wait ends in a grant or an error. */
-  #acquire(mode: ReadWriteMode, options: AcquireOptions, mayWait: true): Promise<Grant>;
-  #acquire(
-    mode: ReadWriteMode,
-    options: AcquireOptions,
-    mayWait: boolean,
-  ): Promise<Grant | undefined>;
-  #acquire(
-    mode: ReadWriteMode,
-    options: AcquireOptions,
-    mayWait: boolean,
-  ): Promise<Grant | undefined> {
+  /** @internal */
+  protected take(options: AcquireOptions, mayWait: boolean): Promise<Grant | undefined> {
+    const mode = this.#mode;
     const context = this.#context;
     const about = { kind: 'read-write-lock', name: this.name } as const;
     return withAcquireLimits(context, options, mayWait, (interruption) =>

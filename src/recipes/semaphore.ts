@@ -4,6 +4,7 @@
  * A call that finds no free permit waits in a line like that of a lock. Only the first one watches the
  * permits, so a released permit wakes one waiter.
  */
+
 import { type Bytes, concatBytes, text, toHex, utf8 } from '../base/bytes.ts';
 import type { Random } from '../base/random.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
@@ -13,7 +14,7 @@ import { tokenAt } from '../model/token.ts';
 import type { Compare, KeyValue, RangeResult, TxnResult } from '../model/transaction.ts';
 import { parseRecord } from './authority/authority.ts';
 import { checkName, sharedLockPrefix } from './authority/keys.ts';
-import { type ClientContext, instrumented, withSession } from './call/context.ts';
+import { type ClientContext, withSession } from './call/context.ts';
 import { follow } from './call/follow.ts';
 import type { Interruption } from './call/interruption.ts';
 import { Grant, type GrantInit } from './grant.ts';
@@ -26,16 +27,15 @@ import {
   notAcquiredError,
   selfDeadlockError,
   sessionRetry,
-  type TryOptions,
   unconfirmedEndError,
   untilSessionLost,
   type WaitReport,
   withAcquireLimits,
 } from './line/lock-claim.ts';
 import { readOldest } from './line/read-oldest.ts';
-import { runWithGrant } from './line/run-with-grant.ts';
 import { logWait } from './line/wait-log.ts';
 import { enclosingGrants, type WithinOptions } from './line/within.ts';
+import { Lockable, type TtlOptions } from './lockable.ts';
 import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 
@@ -69,13 +69,14 @@ interface HeldPermits {
   readonly count: number;
 }
 
-export class Semaphore {
+export class Semaphore extends Lockable<Permit> {
   readonly name: string;
   readonly permits: number;
   readonly #context: ClientContext;
 
   /** All clients must use the same number of permits. Another number is refused while a permit is held. */
-  constructor(name: string, permits: number, context: ClientContext) {
+  constructor(name: string, permits: number, context: ClientContext, options: TtlOptions) {
+    super(context, options);
     this.name = checkName(name, context.authority.namespace);
     if (!Number.isSafeInteger(permits) || permits < 1) {
       throw invalidArgument('permits: expected a whole number from 1 on');
@@ -84,28 +85,19 @@ export class Semaphore {
     this.#context = context;
   }
 
-  acquire(options: AcquireOptions = {}): Promise<Permit> {
-    const take = async (call: Call): Promise<Permit> =>
+  /** @internal */
+  protected take(options: AcquireOptions, mayWait: boolean): Promise<Permit | undefined> {
+    const wait = async (call: Call): Promise<Permit> =>
       (await this.#takeFreeInTurn(call)) ?? (await this.#waitInLine(call));
-    return instrumented(this.#context, this.#event, () => this.#call(options, true, take));
+    if (mayWait) return this.#call(options, true, wait);
+    return this.#call(options, false, (call) => this.#takeFree(call)).catch((error) => {
+      if (HoldfastError.is(error, 'not-acquired') && error.outcome === 'rejected') return undefined;
+      throw error;
+    });
   }
 
-  /** Returns `undefined` if no permit is free or other calls wait. */
-  tryAcquire(options: TryOptions = {}): Promise<Permit | undefined> {
-    return instrumented(this.#context, this.#event, () =>
-      this.#call(options, false, (call) => this.#takeFree(call)).catch((error) => {
-        if (HoldfastError.is(error, 'not-acquired') && error.outcome === 'rejected')
-          return undefined;
-        throw error;
-      }),
-    );
-  }
-
-  async run<T>(work: (permit: Permit) => T | Promise<T>, options: AcquireOptions = {}): Promise<T> {
-    return await runWithGrant(this.#context, () => this.acquire(options), work, options.signal);
-  }
-
-  get #event(): RecipeEvent {
+  /** @internal */
+  protected get event(): RecipeEvent {
     return { recipe: 'semaphore', name: this.name };
   }
 

@@ -2,7 +2,7 @@
  * Finds the day on which a schedule does not run because the clocks of its zone skip the hour of its ticks. Only
  * expressions with a wildcard or a step, such as every 15 minutes from 02:00 to 02:59, are affected: see `expression.ts`.
  */
-import { type Expression, nextMoment } from './expression.ts';
+import { type Expression, intervalMsOf, nextMoment } from './expression.ts';
 
 interface ClockChange {
   readonly atMs: number;
@@ -21,6 +21,7 @@ const FOUND = new Map<string, readonly ClockChange[]>();
 
 /** Returns the first such day within a year from `nowMs`, as `2027-03-28`. */
 export function findDayWithoutRun(expression: Expression, nowMs: number): string | undefined {
+  if (intervalMsOf(expression)) return undefined;
   for (const { atMs, beforeMs, afterMs } of changesFrom(expression.timeZone, nowMs)) {
     const day = Math.floor((atMs + afterMs) / DAY_MS) * DAY_MS;
     const hasRunIn = (timeZone: string, fromMs: number, untilMs: number): boolean =>

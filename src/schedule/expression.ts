@@ -5,10 +5,17 @@
  * only the first time on the day on which it exists twice. Expressions with a wildcard or a step in the hours or
  * minutes follow the clock.
  */
+
 import { Cron } from 'croner';
+import { type Duration, parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+
+/** A cron expression, or an interval. Intervals count from 1970 in UTC, so all processes agree on the ticks. */
+export type Recurrence = string | { readonly every: Duration };
 
 export interface Expression {
+  /** An interval has the form `@every 5m`. */
   readonly cron: string;
   readonly timeZone: string;
 }
@@ -16,6 +23,22 @@ export interface Expression {
 /** A parsed expression takes 85 KB, so only some are kept. */
 const PARSED_MAX = 50;
 const PARSED = new Map<string, Cron>();
+
+const EVERY = '@every ';
+
+export function cronOf(when: Recurrence): string {
+  if (typeof when !== 'object' || when === null) return when;
+  checkOptions(when, { every: true });
+  return `${EVERY}${when.every}${typeof when.every === 'number' ? 'ms' : ''}`;
+}
+
+/** Undefined for a cron expression. Errors: `invalid-argument`. */
+export function intervalMsOf({ cron }: Expression): number | undefined {
+  if (!cron.startsWith(EVERY)) return undefined;
+  const ms = Math.round(parseDuration(cron.slice(EVERY.length), 'every'));
+  if (ms > 0 && ms % 1_000 === 0) return ms;
+  throw invalidArgument(`every: expected whole seconds, such as '30s' or '5m', got ${ms} ms`);
+}
 
 function idOf({ cron, timeZone }: Expression): string {
   return JSON.stringify([timeZone, cron]);
@@ -34,11 +57,18 @@ function parse(expression: Expression): Cron {
 
 /** Returns the first moment after `afterMs`, or `undefined` if there is none. */
 export function nextMoment(expression: Expression, afterMs: number): number | undefined {
+  const intervalMs = intervalMsOf(expression);
+  if (intervalMs) return (Math.floor(afterMs / intervalMs) + 1) * intervalMs;
   return parse(expression).nextRun(new Date(afterMs))?.getTime();
 }
 
 /** Returns the newest moments up to `untilMs`, at most `count` of them, the oldest first. */
 export function newestMoments(expression: Expression, untilMs: number, count: number): number[] {
+  const intervalMs = intervalMsOf(expression);
+  if (intervalMs) {
+    const first = Math.floor(untilMs / intervalMs) - count + 1;
+    return Array.from({ length: count }, (_, index) => (first + index) * intervalMs);
+  }
   // `previousRuns` excludes its start time and ignores milliseconds.
   const before = new Date(Math.floor(untilMs / 1_000) * 1_000 + 1_000);
   return parse(expression)
@@ -55,6 +85,7 @@ export function firstTickAfter(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
   if (typeof cron !== 'string')
     throw invalidArgument(`expected a cron expression, got ${String(cron)}`);
+  if (intervalMsOf(expression)) return nextMoment(expression, nowMs)!;
   checkDialect(cron);
   // Checking a time zone is slow, and the cache contains only expressions whose zone was used before.
   const isKnown = PARSED.has(idOf(expression));

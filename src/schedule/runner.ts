@@ -433,7 +433,7 @@ export class ScheduleRunner implements Schedule {
       resolve();
       this.setTimer();
     };
-    const running = runWithGrant(this.#context, () => Promise.resolve(grant), work);
+    const running = runWithGrant(this.#context, () => Promise.resolve(grant), work, {});
     running.catch(onFailure).then(end, end);
   }
 

@@ -82,10 +82,15 @@ test('a tick runs in one process, and in another one after this one is lost', as
 });
 
 test('stop leaves retries to another process, and starts only the ticks that this one has asked for', async () => {
-  const schedule = a.schedule('s', CRON, { retries: 1, backOff: '1h' }, ({ scheduledAt }) => {
-    write(Number(scheduledAt) % 10_000 === 0 ? 'tick' : 'run');
-    throw new Error('no paper');
-  });
+  const schedule = a.schedule(
+    's',
+    CRON,
+    ({ scheduledAt }) => {
+      write(Number(scheduledAt) % 10_000 === 0 ? 'tick' : 'run');
+      throw new Error('no paper');
+    },
+    { retries: 1, backOff: '1h' },
+  );
   await until(-5);
   schedule.run().catch(() => {});
   await until(-2);
@@ -174,9 +179,14 @@ test('a job can stop its own schedule', async () => {
 
 test('a job that ended at the beginning of a long outage is recorded afterwards', async () => {
   const { network } = world.processes[0]!;
-  a.schedule('s', '*/10 * * * *', { missed: 'skip' }, () => {
-    network.partitioned = log.push('ran') === 1;
-  });
+  a.schedule(
+    's',
+    '*/10 * * * *',
+    () => {
+      network.partitioned = log.push('ran') === 1;
+    },
+    { missed: 'skip' },
+  );
   await world.run(world.clock.now() + 700_000, () => log.length > 0);
   await world.run(world.clock.now() + 4 * TTL_MS);
   network.partitioned = false;
@@ -196,7 +206,7 @@ test('a tick whose record arrived just before a long outage is not reported as r
     network.partitioned = true;
     throw new HoldfastError('unavailable', 'the answer is lost', { outcome: 'unknown' });
   });
-  a.schedule('s', '*/10 * * * *', { missed: 'skip' }, () => {});
+  a.schedule('s', '*/10 * * * *', () => {}, { missed: 'skip' });
   await world.run(world.clock.now() + 700_000, () => log.length > 0);
   await world.run(world.clock.now() + 4 * TTL_MS);
   network.partitioned = false;
@@ -290,8 +300,11 @@ test('an attempt that was lost is taken over with a higher token', async () => {
 
 test('ticks that were skipped are back-filled once, also after their history was removed', async () => {
   const filled: number[] = [];
-  const schedule = a.schedule('s', CRON, { historyMax: 4 }, ({ scheduledAt }) =>
-    filled.push((scheduledAt.getTime() - firstMs) / 1_000),
+  const schedule = a.schedule(
+    's',
+    CRON,
+    ({ scheduledAt }) => filled.push((scheduledAt.getTime() - firstMs) / 1_000),
+    { historyMax: 4 },
   );
   await until(-1);
   await finish(b.schedules.pause('s'));
@@ -396,15 +409,15 @@ test('a schedule that the clocks of its zone skip for a day is reported', async 
   const log = (_level: string, message: string): unknown => lines.push(message);
   const client = new Client(world.engine, { clock: world.clock, log });
   const timeZone = 'Europe/Berlin';
-  client.schedule('skipped', '*/15 2 * * *', { timeZone }, () => {});
-  client.schedule('fixed', '15 2 * * *', { timeZone }, () => {});
+  client.schedule('skipped', '*/15 2 * * *', () => {}, { timeZone });
+  client.schedule('fixed', '15 2 * * *', () => {}, { timeZone });
   expect(lines).toEqual([expect.stringMatching(/^schedule "skipped" does not run on 20\d\d-03-/)]);
   await finish(client.close());
 });
 
 describe('a tick that is due while the previous one runs', () => {
   const run = async (overlap: ScheduleOptions['overlap']): Promise<string[]> => {
-    a.schedule('s', CRON, { overlap }, jobOf(12));
+    a.schedule('s', CRON, jobOf(12), { overlap });
     await until(25);
     return log;
   };
@@ -445,9 +458,9 @@ describe('a tick that is due while the previous one runs', () => {
 });
 
 test('a job is cancelled by the next tick also after stop, and another process goes on', async () => {
-  const schedule = a.schedule('s', CRON, { overlap: 'cancel' }, jobOf(1_000));
+  const schedule = a.schedule('s', CRON, jobOf(1_000), { overlap: 'cancel' });
   await until(2);
-  b.schedule('s', CRON, { overlap: 'cancel' }, jobOf(1_000));
+  b.schedule('s', CRON, jobOf(1_000), { overlap: 'cancel' });
   void schedule.stop().then(() => write('stopped'));
   await until(15);
   expect(log).toEqual(['0 begins 0', '0 ends 10', 'stopped 10', '10 begins 11']);
@@ -468,8 +481,8 @@ test.each([false, true])(
 );
 
 test('back-filled ticks run one by one, also if ticks may overlap', async () => {
-  const schedule = a.schedule('s', CRON, { overlap: 'allow' }, jobOf(7));
-  b.schedule('s', CRON, { overlap: 'allow' }, jobOf(7));
+  const schedule = a.schedule('s', CRON, jobOf(7), { overlap: 'allow' });
+  b.schedule('s', CRON, jobOf(7), { overlap: 'allow' });
   await until(1);
   await finish(schedule.backfill(new Date(firstMs - 40_000), new Date(firstMs - 20_000)));
   await until(30);
@@ -484,8 +497,12 @@ test('with jitter, each schedule is late by a time of its own, always the same',
     ['t', new Set()],
   ]);
   for (const [name, seconds] of delays) {
-    a.schedule(name, CRON, { jitter: '9s' }, ({ scheduledAt }) =>
-      seconds.add(Math.floor((world.clock.wall() - scheduledAt.getTime()) / 1_000)),
+    a.schedule(
+      name,
+      CRON,
+      ({ scheduledAt }) =>
+        seconds.add(Math.floor((world.clock.wall() - scheduledAt.getTime()) / 1_000)),
+      { jitter: '9s' },
     );
   }
   await until(49);
@@ -499,7 +516,7 @@ test('a job that ignores its signal loses its lock ten seconds after its time li
     tokens.push(token);
     return new Promise(() => {});
   };
-  a.schedule('s', CRON, { timeLimit: '3s', overlap: 'one-more' }, job);
+  a.schedule('s', CRON, job, { timeLimit: '3s', overlap: 'one-more' });
   await until(12);
   expect(tokens).toHaveLength(1);
   await until(14);
@@ -513,7 +530,7 @@ test('each failure of a job is an error in the log, whatever its code', async ()
   const log = (level: string, message: string): unknown => lines.push(`${level}: ${message}`);
   const client = new Client(world.engine, { clock: world.clock, log });
   const late = { timeLimit: '1s', retries: 1, backOff: '1ms' };
-  client.schedule('late', CRON, late, ({ signal }) => sleep(world.clock, 5_000, signal));
+  client.schedule('late', CRON, ({ signal }) => sleep(world.clock, 5_000, signal), late);
   client.schedule('grant', CRON, async () => {
     const grant = await b.lock('other').acquire();
     await grant.release();
@@ -774,7 +791,7 @@ test('processes with different rules for overlaps do not run a tick at the same 
   const leader = new Client(world.engine, { clock: world.clock });
   leader.schedule('s', CRON, () => {});
   await until(-8);
-  a.schedule('s', CRON, { overlap: 'allow' }, jobOf(5));
+  a.schedule('s', CRON, jobOf(5), { overlap: 'allow' });
   b.schedule('s', CRON, jobOf(5));
   await until(-5);
   // Now both start the next tick, and at the same time.
@@ -813,7 +830,7 @@ test('the expression of a process that has ended gives way, also to one with the
 });
 
 test('a removed schedule is gone with its history, and comes back with a process that has it', async () => {
-  const first = a.schedule('s', CRON, { overlap: 'allow' }, jobOf(5));
+  const first = a.schedule('s', CRON, jobOf(5), { overlap: 'allow' });
   await until(1);
   const cancelled = expect(first.run()).rejects.toMatchObject({ code: 'job-failed' });
   void first.stop();
@@ -887,11 +904,16 @@ test('a tick runs when there is room again, if its start filled the store', asyn
 
 test('a failure counts once, also if its record filled the store', async () => {
   let makeRoom = (): void => {};
-  a.schedule('s', CRON, { retries: 1, backOff: '1s' }, ({ attempt }) => {
-    if (attempt > 1) return;
-    makeRoom = fillAtNextWrite(world.processes[0]!.network, 'schedule/s/');
-    throw new Error('once');
-  });
+  a.schedule(
+    's',
+    CRON,
+    ({ attempt }) => {
+      if (attempt > 1) return;
+      makeRoom = fillAtNextWrite(world.processes[0]!.network, 'schedule/s/');
+      throw new Error('once');
+    },
+    { retries: 1, backOff: '1s' },
+  );
   await until(3);
   makeRoom();
   await until(9);
@@ -925,7 +947,7 @@ test('the history keeps the newest 100 reports, shrinks to a lower limit, and en
   await until(1_205);
   expect(await seconds()).toEqual(Array.from({ length: 100 }, (_, i) => 1_200 - 10 * i));
   await finish(first.stop());
-  a.schedule('s', CRON, { historyMax: 2 }, () => {});
+  a.schedule('s', CRON, () => {}, { historyMax: 2 });
   await until(1_305);
   expect(await seconds()).toEqual([1_300, 1_290]);
   await finish(b.schedules.remove('s'));
@@ -965,7 +987,7 @@ test('a call with a time limit ends within it, also if its first request is slow
 });
 
 test('a schedule that waits for its jitter is not late', async () => {
-  a.schedule('s', CRON, { jitter: '10h' }, jobOf(0));
+  a.schedule('s', CRON, jobOf(0), { jitter: '10h' });
   await until(120);
   expect(log).toEqual([]);
   expect(await finish(b.schedules.list())).toMatchObject([{ state: 'waiting' }]);

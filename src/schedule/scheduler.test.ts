@@ -61,14 +61,14 @@ test('the time limit of a call includes the storing of its schedule', async () =
 test('a name that is too long for the locks of overlapping ticks is refused', async () => {
   await using engine = await openMemoryEngine();
   await using hf = new Client(engine, {});
-  const add = () => hf.schedule('s'.repeat(500), '0 0 * * *', { overlap: 'allow' }, () => {});
+  const add = () => hf.schedule('s'.repeat(500), '0 0 * * *', () => {}, { overlap: 'allow' });
   expect(add).toThrow('is not a name');
 });
 
 test('a schedule is refused with a name that is in use, a wrong option, or a closed client', async () => {
   await using engine = await openMemoryEngine();
   const hf = new Client(engine, {});
-  const yearly = (name: string, options = {}) => hf.schedule(name, '0 0 1 1 *', options, () => {});
+  const yearly = (name: string, options = {}) => hf.schedule(name, '0 0 1 1 *', () => {}, options);
   yearly('first');
   expect(() => yearly('first')).toThrow('already has a schedule "first"');
   expect(() => yearly('second', { missed: 'twice' })).toThrow('missed: expected one of');

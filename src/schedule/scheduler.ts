@@ -18,7 +18,7 @@ import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../recipes/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
 import { processName } from './definition.ts';
-import { firstTickAfter } from './expression.ts';
+import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';
 import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
 import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
@@ -102,17 +102,25 @@ export class Scheduler {
   }
 
   /** Errors: `invalid-argument`. */
-  add(name: string, cron: string, options: ScheduleOptions, job: Job): Schedule {
-    const { authority, closing } = this.#context;
-    if (closing()) throw new HoldfastError('closed', 'the client has been closed');
+  add(name: string, when: Recurrence, job: Job, options: ScheduleOptions): Schedule {
+    const { authority, closing, drain } = this.#context;
+    if (closing() || drain.signal.aborted)
+      throw new HoldfastError('closed', 'the client has been closed');
     checkName(name, authority.namespace);
     if (typeof job !== 'function')
-      throw invalidSchedule('expected the job, a function, as last argument');
+      throw invalidSchedule(
+        'expected schedule(name, when, job, options), with a function as the job',
+      );
     const former = this.#schedules.get(name);
     if (former?.isStopped === false) {
       throw invalidSchedule(`this client already has a schedule "${name}": stop it first`);
     }
-    const settings = parseSettings(name, cron, options);
+    const settings = parseSettings(name, cronOf(when), options);
+    if (typeof when === 'object' && settings.timeZone !== 'UTC') {
+      throw invalidSchedule(
+        'an interval has no time zone: for a local time, use a cron expression',
+      );
+    }
     // Each of these ticks has its own lock, whose name is longer.
     if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
     this.#checkMoments(name, settings);
@@ -146,6 +154,11 @@ export class Scheduler {
     const waitMs = parseDuration(options.wait ?? 0, 'wait');
     const leftMs = Math.max(Math.round(startMs + waitMs - clock.now()), 1);
     return waitMs === 0 ? options : { ...options, wait: leftMs };
+  }
+
+  /** Starts no further ticks. Resolves when the running ones have ended. */
+  stopAll(): Promise<unknown> {
+    return Promise.all([...this.#schedules.values()].map((schedule) => schedule.stop()));
   }
 
   #checkMoments(name: string, settings: Settings): void {

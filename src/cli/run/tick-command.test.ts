@@ -45,7 +45,7 @@ test('a command that ignores SIGTERM is dead before the next attempt starts', as
   const script = `[ -e pid ] && { grep "^State:.[^ZX]" /proc/$(cat pid)/status > alive; exit 0; }
     trap '' TERM; echo $$ > pid; while :; do sleep 0.1; done`;
   const options = { timeLimit: '3s', retries: 1, backOff: '1ms' };
-  const report = await hf.schedule('slow', '0 0 1 1 *', options, shell(script)).run();
+  const report = await hf.schedule('slow', '0 0 1 1 *', shell(script), options).run();
   expect(report.attempts).toBe(2);
   expect(readFileSync(join(directory, 'alive'), 'utf8')).toBe('');
 });
@@ -91,7 +91,7 @@ test('a command that must end has its grace time, also if the TTL is shorter', a
   const client = await connect(join(directory, 'short'), { ttl: '4s', log: () => {} });
   onTestFinished(() => client.close());
   const script = `trap 'sleep 4.2; touch cleaned; exit' TERM; while :; do sleep 0.05; done`;
-  const schedule = client.schedule('short', '0 0 1 1 *', { timeLimit: '3s' }, shell(script));
+  const schedule = client.schedule('short', '0 0 1 1 *', shell(script), { timeLimit: '3s' });
   await schedule.run().catch(() => {});
   await expect.poll(() => existsSync(join(directory, 'cleaned')), { timeout: 10_000 }).toBe(true);
 });

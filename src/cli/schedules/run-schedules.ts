@@ -90,7 +90,7 @@ export async function runSchedules(values: Values): Promise<number> {
   const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
   const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
-    hf.schedule(name, cron, options, jobOf(command, stopping.signal)),
+    hf.schedule(name, cron, jobOf(command, stopping.signal), options),
   );
   const next = new Date(nextMs).toISOString();
   console.error(

@@ -111,7 +111,7 @@ const CALLS: Readonly<Record<string, Call>> = {
     }, options),
   'a unique claim': (client, options, lose) => {
     lose();
-    return client.once('name').claim('ann', options);
+    return client.unique('name').claim('ann', options);
   },
 };
 
@@ -151,13 +151,13 @@ it('a transaction is not applied twice if the authority refuses its history for 
 
 it('a unique claim whose session was lost after it was applied belongs to its claimant', async () => {
   const { world, client, connection, other } = await setUp();
-  const claiming = trackSettlement(client.once('name').claim('ann'));
+  const claiming = trackSettlement(client.unique('name').claim('ann'));
   await loseNext(connection);
   await world.advance(2 * TTL_MS);
   connection.cut = false;
   await world.until(() => claiming.settled, 'the claim');
   expect(claiming.error).toBeUndefined();
-  expect(claiming.value).toEqual(await other.once('name').owner());
+  expect(claiming.value).toEqual(await other.unique('name').owner());
 });
 
 it('an applied request is not reported as rejected when its retry is refused', async () => {

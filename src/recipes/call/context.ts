@@ -1,4 +1,5 @@
 /** The context that the recipes of one client share, and the wrappers for limits, retries and sessions. */
+
 import { linkAbort } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -15,6 +16,7 @@ import {
 import type { Grant } from '../grant.ts';
 import type { Instrumentation, RecipeEvent } from '../instrumentation.ts';
 import type { Session } from '../session/session.ts';
+import type { Drain } from './drain.ts';
 import { follow, type RangeUpdate } from './follow.ts';
 import { checkSignal, Interruption, WAIT_OPTIONS, type WaitOptions } from './interruption.ts';
 import { LONG_WAIT_MS, type Log } from './log.ts';
@@ -23,6 +25,7 @@ export interface ClientContext {
   readonly authority: Authority;
   readonly identity: Identity;
   readonly log: Log;
+  readonly drain: Drain;
   /** Absent if the client has neither an observer nor a tracer. */
   readonly instrumentation: Instrumentation | undefined;
   /** Returns the shared session with this TTL, synchronously if it is open. Rejects if it cannot be opened soon. */

@@ -117,7 +117,7 @@ describe('claims of our own clients', () => {
   test('the keys of other recipes are no claims', async () => {
     await one.counter('n').add(1);
     await one.barrier('b').hold();
-    await one.once('username/ann').claim('one');
+    await one.unique('username/ann').claim('one');
     await one.cell('orders/42').compareAndSet(0, 'x');
     expect(await summaries()).toEqual([]);
   });

@@ -19,6 +19,8 @@ import type { Session } from './session.ts';
 
 /** A key held on the session. It is lost with the session, or when the key is deleted. */
 export interface Holding extends Indexed {
+  /** The lease of its lock-delay. */
+  readonly delayLease?: bigint | undefined;
   readonly key: Bytes;
   readonly createRevision: Revision;
   lose(reason: LossReason, message: string): void;

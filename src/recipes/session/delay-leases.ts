@@ -61,8 +61,9 @@ export class DelayLeases {
     await Promise.all(renewing);
   }
 
-  /** All leases, including those that are still being granted. */
-  all(): Promise<LeaseId>[] {
-    return [...this.#byDelay.values()].map(({ granting }) => granting);
+  /** The other leases, including those that are still being granted. */
+  except(kept: readonly LeaseId[]): Promise<LeaseId>[] {
+    const others = [...this.#byDelay.values()].filter(({ id }) => !id || !kept.includes(id));
+    return others.map(({ granting }) => granting);
   }
 }

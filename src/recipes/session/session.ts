@@ -288,8 +288,9 @@ export class Session implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    // A lost session keeps the leases of its lock-delays, because the delays must run their full time.
-    const delayLeases = this.alive ? this.#delayLeases.all() : [];
+    // The work under a grant that was not released may still run, so its lock-delay must run its full time.
+    const inUse = [...this.#holdings].flatMap(({ delayLease }) => delayLease ?? []);
+    const delayLeases = this.alive ? this.#delayLeases.except(inUse) : [];
     const lastWrites = [...this.#holdings].flatMap(({ beforeRevoke }) => beforeRevoke?.() ?? []);
     this.#lose('closed', 'the session was closed');
     const { clock } = this.authority;

@@ -84,7 +84,7 @@ const ELECTIONS = [
     run: async (world: World) => {
       const leader = await world.client('a').election('e').campaign();
       await world.fixture.engine.txn({ success: [{ type: 'delete', key: leader.key }] });
-      await expectError(leader.proclaim('x'), ['not-leader', 'grant-lost']);
+      await expectError(leader.proclaim('x'), 'grant-lost');
       const other = await world.client('b').election('e').campaign();
       await other.resign();
       await expectError(other.proclaim('x'), 'grant-lost');

@@ -145,14 +145,14 @@ const DATA = [
   {
     name: 'a unique claim belongs to its first claimant until it is released',
     run: async (world: World) => {
-      const once = world.client('a').once('user/ada');
-      const { token } = await once.claim('ada-1');
-      expectEqual((await world.client('b').once('user/ada').claim('ada-1')).token, token);
-      await expectError(world.client('b').once('user/ada').claim('ada-2'), 'taken');
-      expectEqual(await once.release('ada-2'), false);
-      expectEqual((await once.owner())?.by, 'ada-1');
-      expectEqual(await once.release('ada-1'), true);
-      expectTrue((await once.claim('ada-2')).token > token, 'the token rose');
+      const unique = world.client('a').unique('user/ada');
+      const { token } = await unique.claim('ada-1');
+      expectEqual((await world.client('b').unique('user/ada').claim('ada-1')).token, token);
+      await expectError(world.client('b').unique('user/ada').claim('ada-2'), 'taken');
+      expectEqual(await unique.release('ada-2'), false);
+      expectEqual((await unique.owner())?.by, 'ada-1');
+      expectEqual(await unique.release('ada-1'), true);
+      expectTrue((await unique.claim('ada-2')).token > token, 'the token rose');
     },
   },
   {
@@ -256,14 +256,14 @@ const ERAS = [
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
       const mark = grant.token + 2 ** 32;
-      await expectError(grant.reportStale(mark), 'era-regressed');
+      await expectError(world.client('a').reportStale(mark), 'era-regressed');
       expectTrue(grant.held, 'an untrusted mark does not end the session');
-      const report = await grant.reportStale(mark, { trusted: true });
+      const report = await world.client('a').reportStale(mark, { trusted: true });
       expectEqual(report, { raised: true });
       await grant.release();
       const next = await hf.lock('a').acquire();
       expectTrue(next.token > mark, 'above the mark');
-      expectEqual((await next.reportStale(mark)).raised, false);
+      expectEqual((await world.client('a').reportStale(mark)).raised, false);
     },
   },
   {
@@ -281,14 +281,14 @@ const ERAS = [
   {
     name: 'a unique claim that is made again in a new era exceeds all marks of the old one',
     run: async (world: World) => {
-      const once = world.client('a').once('name');
-      const above = (await once.claim('me')).token + 1_000;
+      const unique = world.client('a').unique('name');
+      const above = (await unique.claim('me')).token + 1_000;
       const { engine } = world.fixture;
       await engine.raiseEra((await engine.status()).header.era + 1, { above });
-      const { token } = await once.claim('me');
+      const { token } = await unique.claim('me');
       expectTrue(token > above, 'above all tokens of the old era');
-      expectEqual((await once.claim('me')).token, token);
-      expectEqual((await world.client('b').once('name').owner())?.token, token);
+      expectEqual((await unique.claim('me')).token, token);
+      expectEqual((await world.client('b').unique('name').owner())?.token, token);
     },
   },
   {
@@ -313,7 +313,7 @@ const ERAS = [
     run: async (world: World) => {
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
-      await expectError(grant.reportStale(2 ** 47, { trusted: true }), 'era-regressed');
+      await expectError(world.client('a').reportStale(2 ** 47, { trusted: true }), 'era-regressed');
       const again = await hf.lock('b').acquire();
       expectEqual(again.session.era, grant.session.era);
     },

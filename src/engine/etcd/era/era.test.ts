@@ -78,13 +78,13 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [b, ...idle] = await Promise.all([1, 2, 3, 4].map(() => clientAt(port)));
     const { id } = await b!.engine.grantLease({ ttlMs: 60_000 });
     await b!.engine.raiseEra(1);
-    const claim = await b!.once('invoice').claim('b');
+    const claim = await b!.unique('invoice').claim('b');
     // A lock of another etcd client, which stores no era.
     await b!.engine.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.lock('orders').acquire();
     // An ordinary refusal: a newer holder has acted.
     expect(await idle[0]!.reportStale(newest.token)).toEqual({ raised: false });
-    expect((await idle[1]!.once('invoice').owner())?.token).toBe(claim.token);
+    expect((await idle[1]!.unique('invoice').owner())?.token).toBe(claim.token);
     expect((await idle[2]!.lock('l').inspect()).holder!.token).toBeGreaterThan(claim.token);
     newest.ensureHeld();
   });

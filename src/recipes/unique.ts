@@ -19,7 +19,7 @@ export interface UniqueClaim {
   readonly token: Token;
 }
 
-export class Once {
+export class Unique {
   readonly name: string;
   readonly #context: ClientContext;
   readonly #key: Bytes;
@@ -27,7 +27,7 @@ export class Once {
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
-    this.#key = reservedKey(context.authority.namespace, 'once', name);
+    this.#key = reservedKey(context.authority.namespace, 'unique', name);
   }
 
   /** Claims the name for `by`. Throws `taken` if it belongs to another claimant. */
