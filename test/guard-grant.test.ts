@@ -179,12 +179,12 @@ describe('a grant at a guard', () => {
     const marks: number[] = [];
     await using directory = await FencedDirectory.open(root, {
       lock: 'file',
-      onFreshRefused: ({ mark }) => marks.push(mark),
+      onRefuse: ({ mark }) => marks.push(mark!),
     });
     // A token of the authority from before it was restored from an old backup.
     await directory.write({ lock: 'file', token: 900_000 }, 'f', 'before the restore');
     const grant = await client.lock('file').acquire();
-    await expect(directory.write({ grant, fresh: true }, 'f', 'x')).rejects.toMatchObject({
+    await expect(directory.write(grant, 'f', 'x')).rejects.toMatchObject({
       code: 'stale',
     });
     expect(marks).toEqual([900_000]);

@@ -39,7 +39,7 @@ export const naive: LocalGuard = {
       step('compared');
       effect(directory, token);
       step('effect');
-      const claim = { resource: 'r', token, holder: undefined, fresh: false };
+      const claim = { resource: 'r', token, holder: undefined };
       await marks.raise(claim, 'reusable', 0);
       step('marked');
     } finally {

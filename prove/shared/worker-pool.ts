@@ -7,7 +7,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { admit, NO_MARK } from '../../src/guard/fence.ts';
+import { NO_MARK } from '../../src/guard/fence.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 export interface Acknowledged {
@@ -129,7 +129,7 @@ export class WorkerPool {
     if (earlier && token <= earlier.token) this.nonIncreasingTokens++;
     this.#greatest = Math.max(token, this.#greatest);
     this.#reported.push({ token: this.#greatest, atMs: nowMs() });
-    this.#mark = admit(this.#mark, token, 'reusable').mark;
+    this.#mark = Math.max(this.#mark, token);
     if (worker.pid) this.onHolder?.(worker.pid);
     send(worker, { type: 'values', guarded: this.#guarded, open: this.#open });
   }
@@ -137,13 +137,12 @@ export class WorkerPool {
   #write(token: number, guarded: number, open: number): void {
     this.#open = open;
     this.openWrites++;
-    const { admitted, mark } = admit(this.#mark, token, 'reusable');
-    if (!admitted) {
+    if (token < this.#mark) {
       this.refused++;
       return;
     }
     if (token < this.#greatest) this.twoHolders++;
-    this.#mark = mark;
+    this.#mark = token;
     this.#guarded = guarded;
     this.accepted++;
   }

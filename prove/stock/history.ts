@@ -5,7 +5,7 @@
  */
 import { sleep } from '../../src/base/clock.ts';
 import type { Random } from '../../src/base/random.ts';
-import { admit, NO_MARK } from '../../src/guard/fence.ts';
+import { NO_MARK } from '../../src/guard/fence.ts';
 import { type ErrorCode, HoldfastError } from '../../src/model/errors.ts';
 import type { Token } from '../../src/model/token.ts';
 import { Share } from '../../src/offline/share.ts';
@@ -112,9 +112,9 @@ class BoxOffice {
     const recorded = this.#shares.get(lock) ?? { mark: NO_MARK, sales: new Map() };
     this.#shares.set(lock, recorded);
     if (!this.#fenced) return recorded;
-    const { admitted, mark } = admit(recorded.mark, token, 'reusable');
-    recorded.mark = mark;
-    return admitted ? recorded : undefined;
+    if (token < recorded.mark) return undefined;
+    recorded.mark = token;
+    return recorded;
   }
 }
 

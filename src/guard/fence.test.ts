@@ -1,12 +1,19 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { RULE_CASES } from '../../test/support/rule-cases.ts';
 import { TOKEN_MAX } from '../model/token.ts';
-import { admit, NO_MARK, refusalText, type TokenRule } from './fence.ts';
-import { compareWithMark, highestToken, type Mark } from './marks/mark.ts';
+import { NO_MARK, refusalText, type TokenRule } from './fence.ts';
+import { compareWithMark, highestToken, type Mark, refusalBy } from './marks/mark.ts';
 
 const token = fc.oneof(fc.integer({ min: 1, max: 20 }), fc.integer({ min: 1, max: TOKEN_MAX }));
 const rule = fc.constantFrom<TokenRule>('reusable', 'single-use');
 const attempts = fc.array(fc.record({ token, rule }), { maxLength: 40 });
+
+function admit(before: number, token: number, rule: TokenRule) {
+  const grant = { resource: 'r', token, holder: undefined };
+  const { admitted, mark } = compareWithMark({ token: before }, grant, rule, 0);
+  return { admitted, mark: mark.token };
+}
 
 function replay(list: readonly { readonly token: number; readonly rule: TokenRule }[]) {
   let mark = NO_MARK;
@@ -93,13 +100,15 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('compares the highest tokens exactly', () => {
-    expect(
-      admit(Number.MAX_SAFE_INTEGER - 1, Number.MAX_SAFE_INTEGER - 2, 'reusable').admitted,
-    ).toBe(false);
-    expect(
-      admit(Number.MAX_SAFE_INTEGER - 2, Number.MAX_SAFE_INTEGER - 1, 'single-use').admitted,
-    ).toBe(true);
+  it.each(RULE_CASES)('$name', ({ floor, steps }) => {
+    let mark: Mark | undefined = floor ? { token: floor, isFloor: true } : undefined;
+    const results = steps.map((step) => {
+      const grant = { ...step, resource: 'r', holder: undefined };
+      const verdict = compareWithMark(mark, grant, step.access, 0);
+      if (verdict.raised) mark = verdict.mark;
+      return verdict.admitted ? 'admitted' : refusalBy(verdict.mark, grant).code;
+    });
+    expect(results).toEqual(steps.map(({ expected }) => expected));
   });
 
   it('names the refused token and the mark', () => {
@@ -118,7 +127,7 @@ describe('the rule with readers', () => {
         let newestWriter = 0;
         let newestReader = 0;
         for (const each of list) {
-          const grant = { resource: 'r', token: each.token, holder: undefined, fresh: false };
+          const grant = { resource: 'r', token: each.token, holder: undefined };
           const verdict = compareWithMark(mark, grant, each.reads ? 'read' : each.rule, 0);
           if (each.reads) expect(verdict.admitted).toBe(each.token >= newestWriter);
           else if (verdict.admitted) {

@@ -1,5 +1,5 @@
 /**
- * The rule of every guard, as pure functions.
+ * The order of holders, by which every guard decides (`marks/mark.ts`).
  *
  * The mark is the highest token that a resource has admitted. An operation is admitted only if its token
  * passes the mark, and then the token becomes the mark. So a mark never falls, and a stale holder that
@@ -25,17 +25,6 @@ export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
 
 /** The mark of a resource that has admitted no token yet. Every token passes it. */
 export const NO_MARK: Token = 0;
-
-export interface Verdict {
-  readonly admitted: boolean;
-  /** The mark after the decision. A refusal does not change it. */
-  readonly mark: Token;
-}
-
-export function admit(mark: Token, token: Token, rule: TokenRule): Verdict {
-  const admitted = rule === 'reusable' ? token >= mark : token > mark;
-  return { admitted, mark: admitted ? token : mark };
-}
 
 /** The place of a holder. A grant that passes to another process keeps its token, and gets a higher generation. */
 export interface Position {

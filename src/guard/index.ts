@@ -1,7 +1,4 @@
-/**
- * What all guards share, for those who write their own. Each guard is an entry point of its own beside this file, and
- * needs no registration here.
- */
+/** The types that all guards share, and the keys for sealed tokens. Each guard is an entry point of its own. */
 export type { GrantData, LockKind } from '../model/grant.ts';
 export {
   isSealed,
@@ -10,22 +7,15 @@ export {
   type SealedToken,
 } from '../model/seal.ts';
 export { type PublicSealKey, readSealKeys, SEAL_KEYS_PATH } from '../model/seal-keys.ts';
-export {
-  admit,
-  NO_MARK,
-  refusalText,
-  type TokenRule,
-  type Verdict,
-} from './fence.ts';
+export type { TokenRule } from './fence.ts';
 export type {
   AdmissionEvent,
   GuardOptions,
   RefusalEvent,
   SealRule,
 } from './grants/guard-options.ts';
-export type { GrantWithOptions, PresentedGrant } from './grants/presented-grant.ts';
-export type { VerifiedGrant } from './grants/verified-grant.ts';
-export type { Mark } from './marks/mark.ts';
+export type { PresentedGrant } from './grants/presented-grant.ts';
+export type { EnterOptions, Guard } from './guard.ts';
 export {
   type FetchedSealKeys,
   type FetchSealKeysOptions,

@@ -204,7 +204,7 @@ describe('the stream guard', () => {
     await expect.poll((await connect('holdfast 5\none\n')).heard).toBe('ok 5\n');
     const waiting = await connect('holdfast 6\n');
     await expect.poll(async () => (await marks.mark('printer')).token).toBe(6);
-    await marks.raise({ resource: 'printer', token: 7, holder: 'h', fresh: false }, 'reusable', 0);
+    await marks.raise({ resource: 'printer', token: 7, holder: 'h' }, 'reusable', 0);
     device.slowDown();
     await expect.poll(waiting.heard, { timeout: 10_000 }).toMatch(/^stale: token 6 < mark 7/);
   });

@@ -29,8 +29,9 @@ export interface GrantRecord {
   readonly generation?: number | undefined;
 }
 
-/** Guards store the name with each mark. */
+/** Guards store the name. */
 export const AUTHORITY_NAME_LENGTH_MAX = 64;
+const SESSION_ID_LENGTH_MAX = 64;
 
 /** A recipe whose grants exclude each other by name. */
 export type LockKind = 'lock' | 'read-write-lock' | 'semaphore';
@@ -60,8 +61,6 @@ export interface GrantData {
 /** A grant that this process holds. */
 export interface HeldGrant extends GrantData {
   readonly ensureHeld?: () => void;
-  /** The caller has just confirmed at the authority that it holds this grant. */
-  readonly fresh?: boolean | undefined;
 }
 
 /** A guard that can refuse all earlier holders of a lock at once. `run` and `lead` take it in their option `guards`. */
@@ -77,7 +76,7 @@ export type GrantLike = HeldGrant | SealedToken;
 
 /** The result of `validateGrant`. `locks` and `token` are `undefined` if only the seal contains them. */
 export interface ValidatedGrant
-  extends Omit<HeldGrant, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld' | 'fresh'> {
+  extends Omit<HeldGrant, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld'> {
   readonly ensureHeld?: (() => void) | undefined;
   readonly locks: readonly string[] | undefined;
   readonly token: Token | undefined;
@@ -97,13 +96,10 @@ export function formatGrant(grant: object): string {
   return JSON.stringify(grant).replace(/[\u007f-\uffff]/g, escaped);
 }
 
-/** `revive` may replace values, as in `JSON.parse`. Errors: `token-invalid`. */
-export function parseGrant(
-  text: string,
-  revive?: (name: string, value: unknown) => unknown,
-): GrantData {
+/** Errors: `token-invalid`. */
+export function parseGrant(text: string): GrantData {
   try {
-    const parsed: unknown = JSON.parse(text, revive);
+    const parsed: unknown = JSON.parse(text);
     if (typeof parsed === 'object' && parsed !== null) return parsed as GrantData;
   } catch {
     // Reported below.
@@ -118,7 +114,7 @@ export function validateGrant(
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
-  const { token, authorityName, mode, generation } = grant as HeldGrant;
+  const { token, authorityName, mode, generation, sessionId } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? refuseEnded : undefined } =
     grant as HeldGrant;
@@ -132,8 +128,9 @@ export function validateGrant(
     locks.length > 0 &&
     // Different names with lone surrogates can be the same name to the authority.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
-    [holder, authorityName, kind, seal].every(isText) &&
+    [holder, authorityName, kind, seal, sessionId].every(isText) &&
     (authorityName?.length ?? 0) <= AUTHORITY_NAME_LENGTH_MAX &&
+    (sessionId?.length ?? 0) <= SESSION_ID_LENGTH_MAX &&
     (mode === undefined || mode === 'read' || mode === 'write') &&
     (ensureHeld === undefined || typeof ensureHeld === 'function') &&
     (kind === 'semaphore' ? isCount(slot, 0) : slot === undefined) &&
@@ -147,6 +144,7 @@ export function validateGrant(
     kind: exclusiveKind(kind),
     slot,
     generation,
+    sessionId: sessionId || undefined,
     holder,
     // Clients in other languages send '' for a missing name. It must not replace the name of the real authority.
     authorityName: authorityName || undefined,

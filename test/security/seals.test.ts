@@ -172,7 +172,7 @@ describe('a guard that requires seals', () => {
     expect(validMs).toBeLessThanOrEqual(20_000);
     const late = clockAt(21_000);
     expect(await (await guarded({ keys, required: true }, late)).send(seal, 'x')).toBe(403);
-    const patient = { keys, required: true, skewMs: 60_000 };
+    const patient = { keys, required: true, skew: '1m' };
     expect(await (await guarded(patient, late)).send(seal, 'x')).toBe(200);
   });
 

@@ -2,15 +2,14 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { systemClock } from '../../base/node/system.ts';
-import { highestToken } from '../../guard/marks/mark.ts';
-import { readMarks } from '../../guard/marks/mark-store.ts';
+import { readHighest } from '../../guard/marks/mark-store.ts';
 import { MarkTable } from '../../guard/marks/mark-table.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const CHECK = 'guard';
-/** Where guards keep marks: those with a directory for marks, `FencedDirectory`, and the guard of git branches. */
+/** Where guards keep marks: those with a directory for marks, the file guard, and the guard of git branches. */
 const PLACES = ['marks', '.holdfast/marks/marks', 'holdfast/marks', '.git/holdfast/marks'];
 
 /** A grant that was just made. */
@@ -34,9 +33,7 @@ export async function checkGuard(directory: string, grant: FreshGrant): Promise<
   }
   const table = MarkTable.open(dirname(file), systemClock);
   try {
-    const marks = await readMarks(table);
-    const known = marks.map((mark) => ({ token: highestToken(mark), authority: mark.authority }));
-    return compareWithGuard(directory, known, grant);
+    return compareWithGuard(directory, [await readHighest(table)], grant);
   } catch (error) {
     return fault(CHECK, HoldfastError.from(error).message, 'see docs/guards');
   } finally {

@@ -142,10 +142,10 @@ interface Running {
 async function sealRule(values: Values): Promise<Sealed> {
   checkOptionDependencies(values, { tenant: 'sealKeys' });
   const { sealKeys: place, tenant } = values;
-  const skewMs = values.skew * 1_000;
+  const skew = values.skew * 1_000;
   if (place === undefined) return {};
   const keys = await sealKeysFrom(place);
-  return { seal: { keys, required: true, skewMs, ...(tenant === undefined ? {} : { tenant }) } };
+  return { seal: { keys, required: true, skew, ...(tenant === undefined ? {} : { tenant }) } };
 }
 
 function seconds(text: string): number {

@@ -34,13 +34,7 @@ import { checkGuardOptions, type GuardOptions, hasLockForEach } from '../grants/
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { type Access, compareWithMark, type MarkVerdict } from '../marks/mark.ts';
-import {
-  FileMarks,
-  raiseInTransaction,
-  restoreMark,
-  type StoredMark,
-  storedMark,
-} from '../marks/mark-store.ts';
+import { FileMarks, restoreMark, type StoredMark, storedMark } from '../marks/mark-store.ts';
 import { MarkTable, type TableTransaction } from '../marks/mark-table.ts';
 import { checkChanges, checkName, type FileChange, foldCase, PRIVATE } from './changes.ts';
 import { type FileState, FileStates } from './file-states.ts';
@@ -323,7 +317,7 @@ export class FencedDirectory {
     atMs: number,
   ): readonly StoredMark[] {
     return grants.map((grant) => {
-      const verdict = raiseInTransaction(table, grant, access, atMs);
+      const verdict = this.#marks.raiseIn(table, grant, { access, atMs });
       this.#ensureAdmitted(verdict, grant);
       return storedMark(grant.resource, verdict.mark);
     });

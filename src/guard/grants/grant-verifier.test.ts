@@ -49,17 +49,20 @@ describe('a verifier that requires seals', () => {
     // Another permit would have another mark, behind which a stale holder could hide.
     expect(await verifier.verify(permit, 'orders/42')).toMatchObject({ resource: 'orders/42' });
     const odd = JSON.stringify({ grant: seal, holder: 7 });
-    await expect(verifier.verify(odd, 'orders/42')).rejects.toMatchObject({
-      code: 'token-invalid',
-    });
+    expect(await verifier.verify(odd, 'orders/42')).toMatchObject({ holder: 'worker-2' });
+  });
+
+  it('fetches the seal of a grant that this process holds', async () => {
+    const sealedToken = async () => ({ seal: sealToken(keys, claims) });
+    const live = { lock: 'orders/42', token: 34, ensureHeld() {}, sealedToken };
+    expect(await verifier.verify(live, 'orders/42')).toMatchObject({ isSealed: true });
   });
 });
 
 describe('a verifier', () => {
-  it('reads the text of a tick with options', async () => {
+  it('reads the text of a tick', async () => {
     const text = JSON.stringify({
       grant: { token: '5', grant: { lock: 'r', token: '5' } },
-      fresh: true,
     });
     const presented = presentedFromText(text, { lock: 'r' }, 'ann');
     const verified = await new GrantVerifier('test', {}).verify(presented, 'r');
@@ -71,16 +74,34 @@ describe('a verifier', () => {
     await expect(verifying).rejects.toThrow('this is a promise');
   });
 
-  it('refuses a mistyped option beside the grant', async () => {
-    const mistyped = { grant: held(1), holdr: 'a' };
-    await expect(new GrantVerifier('test', {}).verify(mistyped, 'r')).rejects.toThrow(
-      'a grant has no option "holdr"; the options are: holder, fresh',
-    );
+  it('takes the value of a header, unless it is missing or repeated', async () => {
+    const verifier = new GrantVerifier('test', {});
+    const text = JSON.stringify({ ...held(5), sessionId: 'a' });
+    expect(await verifier.verify([text], 'r')).toMatchObject({ token: 5, session: 'a' });
+    for (const value of [undefined, null, [], [text, text]]) {
+      await expect(verifier.verify(value, 'r')).rejects.toMatchObject({ code: 'token-invalid' });
+    }
   });
 
-  it('names the holder that raised the mark, and reports when a fresh token is refused', async () => {
-    const fresh: unknown[] = [];
-    const verifier = new GrantVerifier('test', { onFreshRefused: ({ mark }) => fresh.push(mark) });
+  it('lets a received grant enter only where one lock is named', async () => {
+    const received = { lock: 'seats/1', token: 5 };
+    const live = { ...received, ensureHeld() {} };
+    const enter = (grant: typeof received, declared?: string, lock?: string) =>
+      new GrantVerifier('test', { lock: declared }).verifyEntry(grant, lock).then(
+        () => 'entered',
+        ({ code }) => code,
+      );
+    expect(await enter(received)).toBe('invalid-argument');
+    expect(await enter(received, 'seats/{name}')).toBe('invalid-argument');
+    expect(await enter(received, undefined, 'seats/2')).toBe('wrong-lock');
+    expect(await enter(received, undefined, 'seats/1')).toBe('entered');
+    expect(await enter(received, 'seats/1')).toBe('entered');
+    expect(await enter(live, 'seats/{name}')).toBe('entered');
+    expect(await enter(live, 'halls/{name}')).toBe('wrong-lock');
+  });
+
+  it('names the holder that raised the mark', async () => {
+    const verifier = new GrantVerifier('test', {});
     const stale = await verifier.verify(held(33), 'r');
     const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
     const error = verifier.reportRefused(stale, mark);
@@ -92,9 +113,6 @@ describe('a verifier', () => {
       outcome: 'rejected',
       details: { token: 33, mark: 34 },
     });
-    expect(fresh).toEqual([]);
-    verifier.reportRefused(await verifier.verify({ lock: 'r', token: 33, fresh: true }, 'r'), mark);
-    expect(fresh).toEqual([34]);
   });
 
   it('ignores the error of a hook, also of an async one', async () => {
@@ -123,26 +141,6 @@ describe('a verifier', () => {
     });
     expect(await verify({ grant, holder: 'desk' })).toMatchObject({ holder: 'desk' });
     await expect(verify({ grant, holder: null })).rejects.toMatchObject({ code: 'token-invalid' });
-  });
-
-  it('believes the text of a client that its grant is fresh only with a seal', async () => {
-    const clock = new ManualClock({ wallMs: 5_000 });
-    const verifier = new GrantVerifier('test', { clock, seal: { keys, tenant: 'shop' } });
-    const needed = { lock: 'orders/42', kind: 'lock' } as const;
-    const isFresh = async (sent: object): Promise<boolean> => {
-      const presented = presentedFromText(JSON.stringify(sent), needed);
-      return (await verifier.verify(presented, 'orders/42')).fresh;
-    };
-    const grant = { lock: 'orders/42', token: '34' };
-    const fresh = { ...grant, fresh: true };
-    for (const sent of [fresh, { grant, fresh: true }, { grant: fresh }]) {
-      expect(await isFresh(sent)).toBe(false);
-      expect(await isFresh({ ...sent, grant: JSON.stringify(fresh) })).toBe(false);
-    }
-    expect(await isFresh({ grant: sealToken(keys, claims), fresh: true })).toBe(true);
-    // Here `fresh` comes from this process, not from the client's text.
-    const text = { grant: JSON.stringify(grant), fresh: true };
-    expect(await verifier.verify(text, 'orders/42')).toMatchObject({ fresh: true });
   });
 
   it('refuses values that are not grants, and seals that it has no keys for', async () => {

@@ -4,16 +4,23 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import type { Attributes, Span } from '../../base/tracer.ts';
+import type { Span } from '../../base/tracer.ts';
+import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
-import { refusalText, resumedText } from '../fence.ts';
-import { hasPassedOn, highestToken, type Mark } from '../marks/mark.ts';
+import { type Mark, refusalBy } from '../marks/mark.ts';
 import { verifySeal } from '../seals/seal.ts';
-import { checkPlaceholders, type GuardOptions, lockOf } from './guard-options.ts';
+import {
+  checkPlaceholders,
+  type GuardOptions,
+  hasLockForEach,
+  lockOf,
+  matchesLock,
+  type RefusalEvent,
+} from './guard-options.ts';
 import { type ParsedGrant, type PresentedGrant, parsePresented } from './presented-grant.ts';
-import type { VerifiedGrant } from './verified-grant.ts';
+import type { LockGrant, VerifiedGrant } from './verified-grant.ts';
 
 const HOLDER_LENGTH_MAX = 200;
 /** The name prefix of marks that belong to no resource. No lock name begins with it. */
@@ -27,7 +34,18 @@ interface GrantContent {
   readonly token: Token;
   readonly holder: string | undefined;
   readonly authority?: string | undefined;
+  readonly session?: string | undefined;
   readonly isSealed?: boolean;
+}
+
+/** What a grant must be of. */
+interface Expectation {
+  /** For reports. Default: the grant's lock. */
+  readonly resource?: string;
+  readonly lock: string | undefined;
+  readonly pattern?: string | undefined;
+  /** Nothing says which lock is needed, so only this process can have chosen the right grant. */
+  readonly mustBeLive?: boolean;
 }
 
 export class GrantVerifier {
@@ -57,35 +75,46 @@ export class GrantVerifier {
     stored?: { lock: string },
   ): Promise<VerifiedGrant> {
     checkResource(resource);
-    return await this.#traced(resource, async () => {
-      const declared = lockOf(this.#options, resource);
-      const { lock } = stored ?? declared;
-      const { slot, grant } = await this.#check(presented, resource, lock);
-      const sharedMark = declared.kind === 'lock' ? 'all' : `all/${declared.kind}`;
-      return Object.assign(grant, {
-        resource: markName(resource, 'lock', slot),
-        lock: `${declared.kind} ${lock}`,
-        permitOf: stored || slot === undefined ? undefined : resource,
-        lockMark: stored ? undefined : markName(lock, sharedMark, slot),
-      });
+    const declared = lockOf(this.#options, resource);
+    const { lock } = stored ?? declared;
+    const { slot, grant } = await this.#check(presented, { resource, lock });
+    const sharedMark = declared.kind === 'lock' ? 'all' : `all/${declared.kind}`;
+    return this.#observed({
+      ...grant,
+      resource: markName(resource, 'lock', slot),
+      lock: `${declared.kind} ${lock}`,
+      permitOf: stored || slot === undefined ? undefined : resource,
+      lockMark: stored ? undefined : markName(lock, sharedMark, slot),
     });
   }
 
   /**
-   * Verifies a grant for a guard whose marks belong to locks. Returns one result for each lock of the grant. If `lock`
-   * or the option `kind` is set, grants of other locks or kinds are refused.
+   * Verifies a grant for a guard whose marks belong to locks. Returns one result for each lock of the grant. The grant
+   * must fit `lock`, and the options `lock` and `kind`, as far as these are set.
    */
-  async verifyAny(
+  verifyAny(presented: PresentedGrant, lock?: string): Promise<readonly LockGrant[]> {
+    return this.#verifyLocks(presented, { lock, pattern: this.#options.lock });
+  }
+
+  /**
+   * Like `verifyAny`, for the `enter` of a guard that cannot tell which lock the work needs. A received grant is refused
+   * (`invalid-argument`) unless `lock` or the guard's options name one lock.
+   */
+  verifyEntry(presented: PresentedGrant, lock?: string): Promise<readonly LockGrant[]> {
+    const mustBeLive = lock === undefined && hasLockForEach(this.#options);
+    return this.#verifyLocks(presented, { lock, pattern: this.#options.lock, mustBeLive });
+  }
+
+  async #verifyLocks(
     presented: PresentedGrant,
-    lock: string | undefined = this.#options.lock,
-  ): Promise<readonly VerifiedGrant[]> {
-    const { locks, kind, slot, grant } = await this.#check(presented, 'grant', lock);
-    for (const name of locks) checkLength(name);
+    expected: Expectation,
+  ): Promise<readonly LockGrant[]> {
+    const { locks, kind, slot, grant } = await this.#check(presented, expected);
     // Sorted, so that two transactions cannot wait for each other.
-    const resources = [...locks].sort().map((name) => markName(name, kind, slot));
-    const trace = (resource: string): Promise<VerifiedGrant> =>
-      this.#traced(resource, async () => ({ resource, ...grant }));
-    return await Promise.all(resources.map(trace));
+    return [...new Set(locks)].sort().map((lockName) => {
+      checkLength(lockName);
+      return this.#observed({ ...grant, lockName, resource: markName(lockName, kind, slot) });
+    });
   }
 
   /** The name of the mark that `verify` returns for a resource. Each permit of a semaphore has its own. */
@@ -107,99 +136,112 @@ export class GrantVerifier {
     throw invalidArgument(`slot: expected ${expected}, got ${slot}`);
   }
 
-  /** Calls the hook, and ends the span. */
   reportAdmitted(grant: VerifiedGrant): void {
-    const span = this.#spans?.get(grant);
-    if (span) this.#endSpan(grant, span, { 'holdfast.result': 'admitted' });
-    const { onAdmit } = this.#options;
-    if (onAdmit) callHook(onAdmit, { guard: this.#guard, ...grant });
+    const span = this.#takeSpan(grant);
+    span?.set({ 'holdfast.result': 'admitted' });
+    span?.end();
+    const { resource, token, holder } = grant;
+    callHook(this.#options.onAdmit, { guard: this.#guard, resource, token, holder });
   }
 
-  /** Calls the hooks, ends the span, and returns the error for the caller to throw. */
+  /** Reports that the mark has refused the grant. Returns the error, `stale` or `too-old`, for the caller to throw. */
   reportRefused(grant: VerifiedGrant, mark: Mark): HoldfastError {
-    const { token } = grant;
-    const highest = highestToken(mark);
-    const text = hasPassedOn(grant, mark)
-      ? resumedText(token)
-      : `${refusalText(token, highest)}${highest === mark.token ? raisedBy(mark) : ' (raised by a holder that has not written)'}`;
-    const error = new HoldfastError('stale', text, { token, mark: highest });
-    const span = this.#spans?.get(grant);
-    if (span) {
-      span.fail(error);
-      const attributes = { 'holdfast.result': 'stale', 'holdfast.mark': highest };
-      this.#endSpan(grant, span, attributes);
-    }
-    const event = { guard: this.#guard, ...grant, error, mark: highest };
-    callHook(this.#options.onRefuse, event);
-    if (grant.fresh) callHook(this.#options.onFreshRefused, event);
+    const error = refusalBy(mark, grant);
+    this.#report(grant, error, this.#takeSpan(grant));
     return error;
   }
 
-  /** Starts a span that ends with the guard's decision. If the guard never decides, the span is not recorded. */
-  async #traced(resource: string, verify: () => Promise<VerifiedGrant>): Promise<VerifiedGrant> {
-    if (!this.#spans) return await verify();
+  #report(
+    { resource, token, holder }: Pick<RefusalEvent, 'resource' | 'token' | 'holder'>,
+    error: HoldfastError,
+    span: Span | undefined,
+  ): void {
+    const { mark } = error.details;
+    span?.set({ 'holdfast.result': error.code, ...(mark && { 'holdfast.mark': mark }) });
+    span?.fail(error);
+    span?.end();
+    const event = { guard: this.#guard, resource, token, holder, mark, error };
+    const { onRefuse, hf } = this.#options;
+    callHook(onRefuse, event);
+    hf?.reportRefusal(event);
+  }
+
+  /** Makes later refusals of the grant reach the hooks, and starts a span that ends with the guard's decision. */
+  #observed<G extends VerifiedGrant>(checked: G): G {
+    const onRefuse = (error: HoldfastError): void =>
+      this.#report(grant, error, this.#takeSpan(grant));
+    const ensureHeld = (): void => {
+      try {
+        checked.ensureHeld?.();
+      } catch (error) {
+        onRefuse(HoldfastError.from(error));
+        throw error;
+      }
+    };
+    const grant: G = { ...checked, onRefuse, ensureHeld: checked.ensureHeld && ensureHeld };
+    const span = this.#startSpan(grant.resource);
+    span?.set({ 'holdfast.token': grant.token });
+    if (span) this.#spans?.set(grant, span);
+    return grant;
+  }
+
+  #startSpan(resource: string): Span | undefined {
     const attributes = { 'holdfast.guard': this.#guard, 'holdfast.resource': resource };
-    const span = this.#options.tracer!.start('holdfast.guard.check', { attributes });
-    try {
-      const grant = await verify();
-      span.set({ 'holdfast.token': grant.token });
-      this.#spans.set(grant, span);
-      return grant;
-    } catch (error) {
-      span.set({ 'holdfast.result': HoldfastError.from(error).code });
-      span.fail(error);
-      span.end();
-      throw error;
-    }
+    return this.#options.tracer?.start('holdfast.guard.check', { attributes });
   }
 
-  /** A guard may decide about one grant several times. Only the first decision counts. */
-  #endSpan(grant: VerifiedGrant, span: Span, attributes: Attributes): void {
+  /** A guard may decide about one grant several times. Only the first decision has a span. */
+  #takeSpan(grant: VerifiedGrant): Span | undefined {
+    const span = this.#spans?.get(grant);
     this.#spans?.delete(grant);
-    span.set(attributes);
-    span.end();
+    return span;
   }
 
-  async #check(presented: PresentedGrant, resource: string, lock: string | undefined) {
-    let parsed: Partial<ParsedGrant> = {};
+  async #check(presented: PresentedGrant, expected: Expectation) {
+    let parsed: ParsedGrant | undefined;
     try {
       parsed = parsePresented(presented);
-      parsed.ensureHeld?.();
-      const { generation, ensureHeld, mode } = parsed;
-      const content = await this.#checkSeal(parsed as ParsedGrant, lock);
-      const { locks, kind, slot, token, authority, isSealed = false } = content;
-      this.#checkLock(locks, kind, lock);
-      // A client's claim of `fresh` counts only with a seal. Otherwise a client could raise a false alarm with an old
-      // or invented grant.
-      const fresh = parsed.fresh === true || (parsed.fresh === 'claimed' && isSealed);
+      const { generation, ensureHeld, mode, live } = parsed;
+      ensureHeld?.();
+      if (expected.mustBeLive && !live) throw lockNotNamed();
+      const content = await this.#checkSeal(parsed, expected.lock);
+      this.#checkLock(content, expected);
+      const { locks, kind, slot, token, session, authority, isSealed = false } = content;
       const holder = shorten(content.holder);
       const isReader = mode === 'read';
-      const grant = { token, holder, fresh, isSealed, generation, authority, isReader, ensureHeld };
+      const grant = {
+        token,
+        generation,
+        session,
+        holder,
+        isSealed,
+        authority,
+        isReader,
+        ensureHeld,
+      };
       return { locks, kind, slot, grant };
     } catch (error) {
-      if (HoldfastError.is(error)) {
-        const { holder } = parsed;
-        const fresh = parsed.fresh === true;
-        const event = { guard: this.#guard, resource, holder: shorten(holder), fresh, error };
-        callHook(this.#options.onRefuse, event);
-      }
+      const resource = expected.resource ?? expected.lock ?? shorten(parsed?.locks?.[0]) ?? 'grant';
+      const refused = { resource, token: parsed?.token, holder: shorten(parsed?.holder) };
+      this.#report(refused, HoldfastError.from(error), this.#startSpan(resource));
       throw error;
     }
   }
 
-  #checkLock(locks: readonly string[], kind: string, lock: string | undefined): void {
-    const { kind: expected = lock === undefined ? kind : 'lock' } = this.#options;
-    if (kind === expected && (lock === undefined || locks.includes(lock))) return;
-    const needed = lock === undefined ? `a ${expected}` : `the ${expected} "${lock}"`;
-    throw new HoldfastError(
-      'wrong-lock',
-      `this is protected by ${needed}, and the grant is of the ${kind} "${locks.join('", "')}": acquire ${needed} first`,
-    );
+  #checkLock({ locks, kind }: GrantContent, { lock, pattern }: Expectation): void {
+    const name = lock ?? pattern;
+    const { kind: neededKind = name === undefined ? kind : 'lock' } = this.#options;
+    if (pattern !== undefined && !locks.some((each) => matchesLock(pattern, each))) {
+      throw wrongLock({ kind: neededKind, lock: pattern }, kind, locks);
+    }
+    if (kind === neededKind && (lock === undefined || locks.includes(lock))) return;
+    throw wrongLock({ kind: neededKind, lock: name }, kind, locks);
   }
 
   async #checkSeal(parsed: ParsedGrant, lock: string | undefined): Promise<GrantContent> {
-    const { seal, locks, token, holder, kind, slot, authorityName } = parsed;
+    const { locks, token, holder, kind, slot, authorityName, sessionId, live } = parsed;
     const rule = this.#options.seal;
+    const seal = parsed.seal ?? (rule?.required ? (await live?.sealedToken?.())?.seal : undefined);
     if (seal === undefined && rule?.required) {
       const text = 'this guard admits only sealed tokens: show `await grant.sealedToken()`';
       throw new HoldfastError('token-unsealed', text, { seal: 'missing' });
@@ -207,7 +249,7 @@ export class GrantVerifier {
     if (seal === undefined || !rule) {
       // A guard without keys accepts a plain token that comes with a seal, but reads no token from the seal itself.
       if (locks && token !== undefined)
-        return { locks, kind, slot, token, holder, authority: authorityName };
+        return { locks, kind, slot, token, holder, authority: authorityName, session: sessionId };
       throw new HoldfastError('token-unsealed', 'this guard has no keys to verify a seal with', {
         seal: 'unknown-key',
       });
@@ -217,10 +259,20 @@ export class GrantVerifier {
       throw new HoldfastError('token-invalid', 'a sealed token has no generation');
     }
     await rule.keys.ready?.(seal);
-    const { tenant = '', skewMs, lifeMsMax = ACCEPTED_LIFE_MS_MAX } = rule;
-    const expected = { resource: lock, tenant, token, skewMs, lifeMsMax };
+    const { tenant = '', skew = 0 } = rule;
+    const skewMs = parseDuration(skew, 'seal.skew');
+    const expected = { resource: lock, tenant, token, skewMs, lifeMsMax: ACCEPTED_LIFE_MS_MAX };
     const claims = verifySeal(rule.keys, seal, expected, this.clock.wall());
-    return { ...claims, locks: [claims.resource], kind: 'lock', slot: undefined, isSealed: true };
+    // The session is not signed either, so only that of a grant of this process counts.
+    const session = live && sessionId;
+    return {
+      ...claims,
+      session,
+      locks: [claims.resource],
+      kind: 'lock',
+      slot: undefined,
+      isSealed: true,
+    };
   }
 }
 
@@ -250,13 +302,28 @@ function checkLength(resource: string): void {
   );
 }
 
-function raisedBy({ holder, atMs }: Mark): string {
-  const at = atMs === undefined ? '' : ` at ${new Date(atMs).toISOString()}`;
-  return holder || at ? ` (raised${holder ? ` by ${holder}` : ''}${at})` : '';
+export function wrongLock(
+  protector: { readonly kind: string; readonly lock: string | undefined },
+  kind: string,
+  locks: readonly string[],
+): HoldfastError {
+  const needed =
+    protector.lock === undefined
+      ? `a ${protector.kind}`
+      : `the ${protector.kind} "${protector.lock}"`;
+  const text = `this is protected by ${needed}, and the grant is of the ${kind} "${locks.join('", "')}": acquire ${needed} first`;
+  return new HoldfastError('wrong-lock', text);
+}
+
+function lockNotNamed(): HoldfastError {
+  return invalidArgument(
+    "a received grant may be of any lock: say which one the work needs, as in enter(grant, work, { lock: 'seats/1' })",
+  );
 }
 
 function callHook<E>(hook: ((event: E) => void) | undefined, event: E): void {
+  if (!hook) return;
   // A hook only observes: its error must not make a completed effect look failed. A hook may be async.
-  const call = async (): Promise<void> => hook?.(event);
+  const call = async (): Promise<void> => hook(event);
   call().catch(() => {});
 }

@@ -3,31 +3,37 @@
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
 import type { Client } from '../../client.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
+import { Forgetting } from '../marks/forgetting.ts';
 import type { SealKeySet } from '../seals/seal.ts';
-import type { VerifiedGrant } from './verified-grant.ts';
 
-export interface AdmissionEvent extends VerifiedGrant {
+export interface AdmissionEvent {
   /** The kind of guard, such as `file`. */
   readonly guard: string;
+  readonly resource: string;
+  readonly token: Token;
+  readonly holder: string | undefined;
 }
 
-export interface RefusalEvent extends Omit<VerifiedGrant, 'token'> {
-  readonly guard: string;
+export interface RefusalEvent extends Omit<AdmissionEvent, 'token'> {
   readonly error: HoldfastError;
-  /** Absent if the text that was presented contains no token. */
-  readonly token?: Token;
+  /** Absent if no token could be read. */
+  readonly token?: Token | undefined;
   /** Absent if the grant was refused before it was compared with the mark. */
-  readonly mark?: Token;
+  readonly mark?: Token | undefined;
 }
 
 export interface SealRule {
   /** A fixed set of keys, or keys that are fetched from their authority (`fetchSealKeys`). */
   readonly keys: SealKeySet & { ready?(sealed: string): Promise<void> };
-  /** Refuse grants without a seal. Otherwise a seal is verified only if there is one. @default false */
+  /**
+   * Refuse received grants without a seal, and fetch one for a grant that this process holds. Otherwise a seal is
+   * verified only if there is one. @default false
+   */
   readonly required?: boolean | undefined;
   /**
    * The tenant whose seals are accepted. By default only seals without a tenant are accepted, because any tenant can
@@ -35,12 +41,7 @@ export interface SealRule {
    */
   readonly tenant?: string | undefined;
   /** The largest difference between the clocks of the guard and the authority. @default 0 */
-  readonly skewMs?: number | undefined;
-  /**
-   * The longest remaining validity of a seal. A longer one means that the guard's clock is behind, and the seal is
-   * refused. @default 11 minutes
-   */
-  readonly lifeMsMax?: number | undefined;
+  readonly skew?: Duration | undefined;
 }
 
 export interface GuardOptions {
@@ -57,10 +58,10 @@ export interface GuardOptions {
   readonly onAdmit?: ((event: AdmissionEvent) => void) | undefined;
   readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
   /**
-   * Called when a token is refused although its holder has just confirmed it at the authority. The authority has then
-   * lost history, as after a restore: run `holdfast advance --above MARK`.
+   * Forgets the marks that were not used for this time. A token that is not newer than all of them is then refused
+   * with `too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
    */
-  readonly onFreshRefused?: ((event: RefusalEvent & { readonly mark: Token }) => void) | undefined;
+  readonly forgetAfter?: Duration | undefined;
   readonly seal?: SealRule | undefined;
   readonly clock?: Clock | undefined;
   /** Records a span for each check, from the presented grant to the decision. */
@@ -73,7 +74,7 @@ const GUARD_OPTIONS: OptionNames<GuardOptions> = {
   kind: true,
   onAdmit: 'function',
   onRefuse: 'function',
-  onFreshRefused: 'function',
+  forgetAfter: true,
   seal: true,
   clock: true,
   tracer: true,
@@ -87,8 +88,7 @@ const SEAL_RULE: OptionNames<SealRule> = {
   keys: true,
   required: 'boolean',
   tenant: 'string',
-  skewMs: 'number',
-  lifeMsMax: 'number',
+  skew: true,
 };
 
 /** Refuses unknown options, also in `seal`, and an unknown `kind`. `own` names the options that only this guard has. */
@@ -98,6 +98,14 @@ export function checkGuardOptions<T extends GuardOptions>(
 ): void {
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
   if (options.seal !== undefined) checkSealRule(options.seal);
+  if (options.hf !== undefined && typeof options.hf?.lock !== 'function') {
+    throw invalidArgument('hf: expected the result of `await connect(…)`');
+  }
+  if (Forgetting.after(options.forgetAfter) && !hasLockForEach(options)) {
+    throw invalidArgument(
+      `forgetAfter needs a lock for each name, such as '${options.lock}/{name}': a long-lived holder of one lock for all would be refused`,
+    );
+  }
   const { kind = 'lock' } = options;
   if (Object.hasOwn(KINDS, kind)) return;
   const text = `kind: expected ${Object.keys(KINDS).join(', ')}, got ${JSON.stringify(kind)}`;
@@ -106,6 +114,7 @@ export function checkGuardOptions<T extends GuardOptions>(
 
 function checkSealRule(rule: SealRule): void {
   checkOptions(rule, SEAL_RULE);
+  parseDuration(rule.skew ?? 0, 'seal.skew');
   if (rule.keys?.verifiers) return;
   const text = 'seal.keys: expected the result of `sealKeySet(…)` or of `await fetchSealKeys(…)`';
   throw invalidArgument(text);
@@ -129,6 +138,15 @@ export function lockOf(
   resource: string,
 ): { readonly lock: string; readonly kind: LockKind } {
   return { kind, lock: lock.replaceAll(NAME, () => resource) };
+}
+
+/** Whether the pattern gives this lock for some resource. */
+export function matchesLock(pattern: string, lock: string): boolean {
+  const parts = pattern.split(NAME);
+  if (parts.length === 1) return lock === pattern;
+  const start = parts[0]!.length;
+  const nameLength = (lock.length - parts.join('').length) / (parts.length - 1);
+  return nameLength > 0 && parts.join(lock.slice(start, start + nameLength)) === lock;
 }
 
 /** Refuses placeholders that would be taken literally. Errors: `invalid-argument`. */

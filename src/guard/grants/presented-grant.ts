@@ -3,78 +3,74 @@ import { HoldfastError } from '../../model/errors.ts';
 import {
   type GrantData,
   type GrantLike,
-  type HeldGrant,
   parseGrant,
   type ValidatedGrant,
   validateGrant,
 } from '../../model/grant.ts';
-import { isSealed } from '../../model/seal.ts';
+import { isSealed, type SealedToken } from '../../model/seal.ts';
 
 /**
- * A grant, its text (`String(grant)` or `JSON.stringify(grant)`), a sealed token, or `{ lock, token }`.
- * With options: `{ grant, holder: 'ann' }`.
+ * A grant, a tick, a sealed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
+ * as it is: a missing or repeated header is refused.
  */
-export type PresentedGrant = GrantLike | string | GrantWithOptions;
+export type PresentedGrant =
+  | GrantLike
+  | GrantCarrier
+  | string
+  | readonly string[]
+  | null
+  | undefined;
 
-export interface GrantWithOptions {
-  /** The last form, an object with a `grant`, accepts the tick of a schedule. */
-  readonly grant: GrantLike | string | { readonly grant: GrantLike };
-  /** For messages. */
+/** A tick, or another object that contains a grant. */
+export interface GrantCarrier {
+  readonly grant: GrantLike | string;
+  /** Replaces the name of the holder in messages. */
   readonly holder?: string | undefined;
-  /** The caller has just confirmed at the authority that it holds this grant. */
-  readonly fresh?: boolean | undefined;
 }
 
-const OPTIONS = ['holder', 'fresh'];
+/** What a guard uses of a grant that this process holds. */
+interface LiveGrant {
+  toJSON?(): GrantData;
+  ensureHeld(): void;
+  sealedToken?(): Promise<SealedToken>;
+}
 
 export interface ParsedGrant extends ValidatedGrant {
-  /** `true` if this process says so. `claimed` if only the presented text says so, which any client can write. */
-  readonly fresh: unknown;
+  /** Absent for a grant that was received as text or data. */
+  readonly live?: LiveGrant;
 }
 
 /** Errors: `token-invalid`. */
 export function parsePresented(presented: PresentedGrant): ParsedGrant {
-  const added = withOptions(presented);
-  // The text that a client has sent may have options, too. A guard adds the holder to it.
-  const own = withOptions(added.grant);
-  // The inner value may be a tick, which contains the real grant.
-  const { grant } = withOptions(own.grant);
-  const { holder = own.holder, fresh = own.fresh } = added;
-  if (typeof grant !== 'string') {
-    const read = validateGrant(grant as GrantLike, { holder });
-    return Object.assign(read, { fresh: fresh ?? (grant as HeldGrant).fresh });
+  const outer = unwrap(onlyValue(presented));
+  // A server wraps the text that it has received, which may be that of a tick.
+  const inner = unwrap(outer.grant);
+  const { grant } = unwrap(inner.grant);
+  const { holder = inner.holder } = outer;
+  if (typeof grant === 'string') {
+    // The content of a sealed token counts only after its signature is verified.
+    return { locks: undefined, token: undefined, kind: 'lock', seal: grant };
   }
-  // A sealed token. Its content counts only after the signature is verified. The options are validated now, with a
-  // dummy grant.
-  const checked = validateGrant({ lock: '-', token: 1 }, { holder });
-  return { ...checked, locks: undefined, token: undefined, seal: grant, fresh };
+  if (!isLive(grant)) return validateGrant(grant, { holder });
+  const data = validateGrant(grant.toJSON?.() ?? grant, { holder });
+  return { ...data, ensureHeld: () => grant.ensureHeld(), live: grant };
 }
 
-function withOptions(presented: PresentedGrant): GrantWithOptions {
-  const parsed = parseText(presented);
-  const hasOptions = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;
-  if (!hasOptions) return { grant: parsed };
-  // A tick has a token and other fields beside its grant.
-  if (!('token' in parsed)) checkNames(parsed);
-  return parsed;
+function isLive(grant: unknown): grant is LiveGrant {
+  return typeof (grant as Partial<LiveGrant> | undefined)?.ensureHeld === 'function';
 }
 
-/** Errors: `token-invalid`. */
-function checkNames(options: GrantWithOptions): void {
-  const unknown = Object.keys(options).find((name) => name !== 'grant' && !OPTIONS.includes(name));
-  if (unknown === undefined) return;
-  const text = `a grant has no option ${JSON.stringify(unknown.slice(0, 40))}; the options are: ${OPTIONS.join(', ')}`;
-  throw new HoldfastError('token-invalid', text);
+function onlyValue(presented: PresentedGrant): unknown {
+  if (!Array.isArray(presented)) return presented;
+  if (presented.length < 2) return presented[0];
+  throw new HoldfastError('token-invalid', `expected one grant, got ${presented.length}`);
 }
 
 /** Sealed tokens remain text. */
-function parseText(presented: PresentedGrant): PresentedGrant {
-  const isOtherText = typeof presented === 'string' && !isSealed(presented);
-  return isOtherText ? (parseGrant(presented, markClaim) as GrantLike) : presented;
-}
-
-function markClaim(name: string, value: unknown): unknown {
-  return name === 'fresh' && value === true ? 'claimed' : value;
+function unwrap(value: unknown): GrantCarrier {
+  const parsed = typeof value === 'string' && !isSealed(value) ? parseGrant(value) : value;
+  const isCarrier = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;
+  return (isCarrier ? parsed : { grant: parsed }) as GrantCarrier;
 }
 
 /**

@@ -7,11 +7,10 @@ export interface VerifiedGrant {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** The holder has just confirmed at the authority that it holds this grant. */
-  readonly fresh: boolean;
   /** The guard has verified the signature of the authority. Any client can invent other grants. */
   readonly isSealed?: boolean;
   readonly generation?: number | undefined;
+  readonly session?: string | undefined;
   readonly authority?: string | undefined;
   /** The declared lock of the resource, such as `lock orders/42`. Absent where marks belong to locks. */
   readonly lock?: string | undefined;
@@ -26,14 +25,25 @@ export interface VerifiedGrant {
   readonly isReader?: boolean;
   /** Throws when the grant was released or lost. Absent if another process holds it. */
   readonly ensureHeld?: (() => void) | undefined;
+  /** Passes a refusal to the guard's hooks. */
+  readonly onRefuse?: (error: HoldfastError) => void;
+}
+
+/** A grant as the holder of one of its locks. */
+export interface LockGrant extends VerifiedGrant {
+  readonly lockName: string;
+}
+
+/** Reports the refusal, and throws it. */
+export function refuse(grant: VerifiedGrant, error: HoldfastError): never {
+  grant.onRefuse?.(error);
+  throw error;
 }
 
 /** To be called right before an effect. Errors: `grant-lost`, `wrong-lock`. */
-export function ensureCanWrite({ ensureHeld, isReader }: VerifiedGrant): void {
-  ensureHeld?.();
-  if (!isReader) return;
-  throw new HoldfastError(
-    'wrong-lock',
-    'this grant is for reading: acquire the lock for writing first',
-  );
+export function ensureCanWrite(grant: VerifiedGrant): void {
+  grant.ensureHeld?.();
+  if (!grant.isReader) return;
+  const text = 'this grant is for reading: acquire the lock for writing first';
+  refuse(grant, new HoldfastError('wrong-lock', text));
 }

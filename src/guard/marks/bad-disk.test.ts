@@ -15,7 +15,7 @@ const [, module, directory, ...tokens] = process.argv;
 const { FileMarks } = await import(module);
 const marks = FileMarks.open(directory);
 for (const token of tokens) {
-  const grant = { resource: 'r', token: Number(token), holder: 'h', fresh: false };
+  const grant = { resource: 'r', token: Number(token), holder: 'h' };
   const answer = marks.raise(grant, 'reusable', 1);
   console.log(await answer.then(() => 'done', (error) => error.outcome + ' ' + error));
 }

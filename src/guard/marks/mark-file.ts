@@ -89,6 +89,10 @@ export class MarkFile {
     return this.#values.get(key)?.value;
   }
 
+  keys(): Iterable<string> {
+    return this.#values.keys();
+  }
+
   entries(): [key: string, value: unknown][] {
     return [...this.#values].map(([key, { value }]) => [key, value]);
   }

@@ -16,7 +16,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
-import { admit, type TokenRule } from '../fence.ts';
+import type { TokenRule } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { FileMarks, MemoryMarks } from './mark-store.ts';
 import { MarkTable } from './mark-table.ts';
@@ -34,7 +34,6 @@ const grant = (token: number, resource = 'r'): VerifiedGrant => ({
   resource,
   token,
   holder: 'h',
-  fresh: false,
 });
 
 describe('stored marks', () => {
@@ -114,6 +113,39 @@ describe('stored marks', () => {
     }
   });
 
+  it('pin one authority, also for new names', async () => {
+    for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
+      const onRefuse = vi.fn();
+      const raise = (authority: string, name: string) =>
+        store.raise({ ...grant(5, name), authority, onRefuse }, 'reusable', 1);
+      await raise('real', 'old');
+      await expect(raise('other', 'new')).rejects.toMatchObject({ code: 'wrong-lock' });
+      expect(onRefuse).toHaveBeenCalledOnce();
+      expect(await raise('real', 'new')).toMatchObject({ admitted: true });
+      await store.close();
+    }
+  });
+
+  it('are folded into a floor, unless they are in use or ahead of the clock', async () => {
+    const root = fresh();
+    const marks = FileMarks.open(root, { forgetAfter: '4d' });
+    const raise = (token: number, name: string, day: number) =>
+      marks.raise(grant(token, name), 'reusable', Date.UTC(2026, 0, day));
+    for (const [name, token] of Object.entries({ busy: 3, idle: 9, lower: 7, invented: 2 ** 52 }))
+      await raise(token, name, 1);
+    await raise(3, 'busy', 4);
+    expect(await marks.mark('lower')).toMatchObject({ token: 7 });
+    await raise(20, 'other', 7);
+    expect(await raise(8, 'idle', 7)).toMatchObject({ admitted: false, mark: { isFloor: true } });
+    expect(await raise(3, 'busy', 7)).toMatchObject({ admitted: true });
+    expect(await raise(10, 'idle', 7)).toMatchObject({ admitted: true });
+    await marks.close();
+    // A guard without the option obeys the floor, too.
+    const again = FileMarks.open(root);
+    expect(await again.mark('lower')).toEqual({ token: 9, isFloor: true });
+    await again.close();
+  });
+
   it('are damaged when their file is empty', async () => {
     const root = fresh();
     const marks = FileMarks.open(root);
@@ -139,7 +171,9 @@ describe('stored marks', () => {
         for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
           const marks = { a: 0, b: 0 };
           for (const { token, rule, resource } of list) {
-            const expected = admit(marks[resource as 'a'], token, rule);
+            const before = marks[resource as 'a'];
+            const admitted = rule === 'reusable' ? token >= before : token > before;
+            const expected = { admitted, mark: Math.max(before, token) };
             const verdict = await store.raise(grant(token, resource), rule, 1);
             expect(verdict.admitted).toBe(expected.admitted);
             expect(verdict.mark.token).toBe(expected.mark);

@@ -3,13 +3,17 @@
  * durably *before* the effect begins, so the mark is never behind the effects.
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { Token } from '../../model/token.ts';
 import { NO_MARK } from '../fence.ts';
-import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import type { GuardOptions } from '../grants/guard-options.ts';
+import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { Forgetting } from './forgetting.ts';
 import {
   type Access,
   compareWithMark,
   decodeMark,
   ensureComparable,
+  highestToken,
   type Mark,
   type MarkVerdict,
   undoneMark,
@@ -23,6 +27,7 @@ export interface MarkStore {
   readonly directoryId?: string;
   /** Compares and raises in one durable step. Errors: `storage-failed`, `corrupt`, `closed`. */
   raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict>;
+  /** Returns the floor (`isFloor`) if the mark may have been forgotten. */
   mark(resource: string): Promise<Mark>;
   close(): Promise<void>;
 }
@@ -34,71 +39,86 @@ export function checkMarkStore(marks: MarkStore): void {
   throw invalidArgument(text);
 }
 
-/** Access to the stored marks while one is raised. */
-interface Marks {
-  get(resource: string): Mark | undefined;
-  put(resource: string, mark: Mark): void;
+/** The key of the name of the first admitted authority. */
+const AUTHORITY = 'authority';
+/** The key of the highest token of all forgotten marks. */
+const FLOOR = 'floor';
+const MARK = 'mark/';
+/** Limits the size of one transaction. */
+const SWEPT_MARKS_MAX = 1_000;
+
+type Marks = Pick<TableAccess, 'get' | 'put'>;
+
+interface Use {
+  readonly access: Access;
+  readonly atMs: number;
+  readonly forgetting?: Forgetting | undefined;
 }
 
 /** Raises all marks that belong to a grant, or none. Errors: `grant-lost`, `wrong-lock`. */
-function raiseMarks(marks: Marks, grant: VerifiedGrant, access: Access, atMs: number): MarkVerdict {
-  const verdict = compareWithMark(marks.get(grant.resource), grant, access, atMs);
-  const { permitOf, lock, lockMark } = grant;
-  if (verdict.admitted && lockMark !== undefined) {
+function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
+  const { resource, permitOf, lock, lockMark } = grant;
+  const { access, atMs } = use;
+  const authority = marks.get(AUTHORITY) as string | undefined;
+  // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
+  const shared = permitOf === undefined ? undefined : markIn(marks, permitOf);
+  ensureComparable({ authority, lock: shared?.lock }, grant);
+  const verdict = compareWithMark(markIn(marks, resource), grant, access, atMs);
+  if (!verdict.admitted) return verdict;
+  if (lockMark !== undefined) {
     // The rule `single-use` applies to one resource, not to the whole lock. `lock` is left out,
     // because the name of this mark contains it.
     const ofLock = { ...grant, lock: undefined };
     const lockAccess = access === 'read' ? 'read' : 'reusable';
-    const whole = compareWithMark(marks.get(lockMark), ofLock, lockAccess, atMs);
+    const whole = compareWithMark(markIn(marks, lockMark), ofLock, lockAccess, atMs);
     if (!whole.admitted) return whole;
-    if (whole.raised) marks.put(lockMark, whole.mark);
+    store(marks, lockMark, { ...whole, ...use });
   }
-  if (!verdict.raised) return verdict;
   if (permitOf !== undefined) {
-    // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
-    const shared = marks.get(permitOf) ?? { token: NO_MARK };
-    ensureComparable({ lock: shared.lock }, grant);
-    if (shared.lock === undefined) marks.put(permitOf, { ...shared, lock });
+    const mark = { token: NO_MARK, ...decodeMark(marks.get(MARK + permitOf)), lock };
+    store(marks, permitOf, { mark, raised: shared?.lock === undefined, ...use });
   }
-  marks.put(grant.resource, verdict.mark);
+  store(marks, resource, { ...verdict, ...use });
+  if (grant.authority && !authority) marks.put(AUTHORITY, grant.authority);
   return verdict;
 }
 
-/** Returns what `raise` would return now, or undefined if it would change a mark. Errors: `grant-lost`, `wrong-lock`. */
-function verdictWithoutChange(
-  table: TableReader,
-  grant: VerifiedGrant,
-  access: Access,
-  atMs: number,
-): MarkVerdict | undefined {
-  let isChanged = false;
-  const marks: Marks = {
-    get: (resource) => markIn(table, resource),
-    put: () => {
-      isChanged = true;
-    },
-  };
-  const verdict = raiseMarks(marks, grant, access, atMs);
-  return isChanged ? undefined : verdict;
+/** Stores a mark that has changed, or that would soon look unused. */
+function store(
+  marks: Marks,
+  name: string,
+  { mark, raised, atMs, forgetting }: Use & { readonly mark: Mark; readonly raised: boolean },
+): void {
+  const isAging = forgetting && atMs - (mark.atMs ?? 0) > forgetting.intervalMs;
+  if (raised || isAging) marks.put(MARK + name, { ...mark, atMs });
+}
+
+function markIn(table: TableReader, name: string): Mark {
+  const mark = decodeMark(table.get(MARK + name));
+  if (mark) return mark;
+  const floor = table.get(FLOOR) as Token | undefined;
+  return floor ? { token: floor, isFloor: true } : { token: NO_MARK };
 }
 
 /**
- * Once all marks together reach this size, an unsealed grant from another process cannot add a mark. Marks are never
- * deleted, so a client could fill the disk and the memory with invented names.
+ * Once all marks together reach this size, an unsealed grant from another process cannot add a mark. Otherwise
+ * a client could fill the disk and the memory with invented names.
  */
 const NEW_NAMES_BYTES_MAX = 2 ** 28;
 
 /** Keeps the marks of any number of resources in a directory, which processes of one machine may share. */
 export class FileMarks implements MarkStore {
   readonly #table: MarkTable;
+  readonly #forgetting: Forgetting | undefined;
 
-  constructor(table: MarkTable) {
+  constructor(table: MarkTable, { forgetAfter }: Pick<GuardOptions, 'forgetAfter'> = {}) {
+    this.#forgetting = Forgetting.after(forgetAfter);
     this.#table = table;
   }
 
   /** Creates the directory if it is missing. Errors: `resource-unsuitable`, `storage-failed`. */
-  static open(directory: string | URL): FileMarks {
-    return new FileMarks(MarkTable.openStandalone(directory));
+  static open(directory: string | URL, options?: Pick<GuardOptions, 'forgetAfter'>): FileMarks {
+    return new FileMarks(MarkTable.openStandalone(directory), options);
   }
 
   get directory(): string {
@@ -112,24 +132,67 @@ export class FileMarks implements MarkStore {
   async raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict> {
     // Most operations use the token of the mark and change nothing, so they need no lock and no sync.
     const verdict = await this.#table.read((table) =>
-      verdictWithoutChange(table, grant, access, atMs),
+      this.verdictWithoutChange(table, grant, { access, atMs }),
     );
-    if (verdict) return verdict;
-    return await this.#table.update((table) => {
-      if (this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX) this.#ensureKnown(table, grant);
-      return raiseInTransaction(table, grant, access, atMs);
-    });
+    return (
+      verdict ?? (await this.#table.update((table) => this.raiseIn(table, grant, { access, atMs })))
+    );
+  }
+
+  /** Returns what `raise` would return now, or undefined if it would change a mark. */
+  verdictWithoutChange(
+    table: TableReader,
+    grant: VerifiedGrant,
+    use: Use,
+  ): MarkVerdict | undefined {
+    let isChanged = false;
+    const marks: Marks = {
+      get: (key) => table.get(key),
+      put: () => {
+        isChanged = true;
+      },
+    };
+    const verdict = raiseMarks(marks, grant, { ...use, forgetting: this.#forgetting });
+    return isChanged ? undefined : verdict;
+  }
+
+  /** Compares and raises within a transaction, which may contain other changes. */
+  raiseIn(table: TableAccess, grant: VerifiedGrant, use: Use): MarkVerdict {
+    // A full store must still forget, or it would stay full.
+    const isFull = this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX;
+    if (isFull && this.#sweep(table, use.atMs) === 0) this.#ensureKnown(table, grant);
+    const verdict = raiseMarks(table, grant, { ...use, forgetting: this.#forgetting });
+    if (verdict.admitted) this.#sweep(table, use.atMs);
+    return verdict;
+  }
+
+  /** Folds unused marks into the floor, and returns their number. */
+  #sweep(table: TableAccess, atMs: number): number {
+    const sweep = this.#forgetting?.dueSweep(atMs);
+    if (!sweep) return 0;
+    let count = 0;
+    for (const key of this.#table.keys()) {
+      const mark = key.startsWith(MARK) ? (table.get(key) as Mark | undefined) : undefined;
+      if (!mark || (mark.atMs ?? 0) >= sweep.beforeMs || highestToken(mark) > sweep.tokenMax)
+        continue;
+      table.put(FLOOR, Math.max(highestToken(mark), (table.get(FLOOR) as Token) ?? NO_MARK));
+      table.remove(key);
+      if (++count === SWEPT_MARKS_MAX) return count;
+    }
+    this.#forgetting?.finishSweep(atMs);
+    return count;
   }
 
   /** Errors: `resource-exhausted`. */
-  #ensureKnown(table: TableAccess, { resource, isSealed, ensureHeld }: VerifiedGrant): void {
-    if (isSealed || ensureHeld || table.get(markKey(resource)) !== undefined) return;
-    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guards/seals.md)`;
-    throw new HoldfastError('resource-exhausted', text);
+  #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
+    const { resource, isSealed, ensureHeld } = grant;
+    if (isSealed || ensureHeld || table.get(MARK + resource) !== undefined) return;
+    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use forgetAfter, or sealed tokens (docs/guards/seals.md)`;
+    refuse(grant, new HoldfastError('resource-exhausted', text));
   }
 
   async mark(resource: string): Promise<Mark> {
-    return (await this.#table.read((table) => markIn(table, resource))) ?? { token: NO_MARK };
+    return await this.#table.read((table) => markIn(table, resource));
   }
 
   async close(): Promise<void> {
@@ -137,44 +200,24 @@ export class FileMarks implements MarkStore {
   }
 }
 
-/** Compares and raises within a transaction, which may contain other changes. */
-export function raiseInTransaction(
-  table: TableAccess,
-  grant: VerifiedGrant,
-  access: Access,
-  atMs: number,
-): MarkVerdict {
-  const marks: Marks = {
-    get: (resource) => markIn(table, resource),
-    put: (resource, mark) => table.put(...storedMark(resource, mark)),
-  };
-  return raiseMarks(marks, grant, access, atMs);
-}
-
-/** The key of the one mark that earlier versions kept for a directory. It is the lower limit of all marks. */
-const FLOOR = 'mark';
-
-function markIn(table: TableReader, resource: string): Mark | undefined {
-  return decodeMark(table.get(markKey(resource)) ?? table.get(FLOOR));
-}
-
-function markKey(resource: string): string {
-  return `mark/${resource}`;
-}
-
-/** The marks of all resources in a table that a guard has made. */
-export async function readMarks(table: MarkTable): Promise<Mark[]> {
-  const entries = await table.entries();
-  return entries
-    .filter(([key]) => key === FLOOR || key.startsWith(markKey('')))
-    .flatMap(([, stored]) => decodeMark(stored) ?? []);
+/** The highest token in a table that a guard has made, and the authority that it has pinned. */
+export function readHighest(
+  table: MarkTable,
+): Promise<{ token: Token; authority: string | undefined }> {
+  return table.transact(({ get }) => {
+    let token = (get(FLOOR) as Token | undefined) ?? NO_MARK;
+    for (const key of table.keys()) {
+      if (key.startsWith(MARK)) token = Math.max(token, highestToken(get(key) as Mark));
+    }
+    return { token, authority: get(AUTHORITY) as string | undefined };
+  });
 }
 
 export type StoredMark = readonly [key: string, mark: Mark];
 
 /** A mark as it is stored in a table. */
 export function storedMark(resource: string, mark: Mark): StoredMark {
-  return [markKey(resource), mark];
+  return [MARK + resource, mark];
 }
 
 /** Stores the mark from before a write that was undone. Keeps the readers that have raised the mark since. */
@@ -185,18 +228,18 @@ export function restoreMark(table: TableAccess, [key, unused]: StoredMark): void
 
 /** For tests, and for effects that end with the process. Invented names can fill the memory. */
 export class MemoryMarks implements MarkStore {
-  readonly #marks = new Map<string, Mark>();
+  readonly #marks = new Map<string, unknown>();
 
   async raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict> {
     const marks: Marks = {
-      get: (resource) => this.#marks.get(resource),
-      put: (resource, mark) => void this.#marks.set(resource, mark),
+      get: (key) => this.#marks.get(key),
+      put: (key, value) => void this.#marks.set(key, value),
     };
-    return raiseMarks(marks, grant, access, atMs);
+    return raiseMarks(marks, grant, { access, atMs });
   }
 
   async mark(resource: string): Promise<Mark> {
-    return this.#marks.get(resource) ?? { token: NO_MARK };
+    return markIn(this.#marks, resource);
   }
 
   /** Keeps the marks, so that a late call does not admit an old token. */

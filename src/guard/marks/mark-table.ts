@@ -169,6 +169,11 @@ export class MarkTable {
     return await this.update(look);
   }
 
+  /** The durable keys. They are current only within a transaction. */
+  keys(): Iterable<string> {
+    return this.#file.keys();
+  }
+
   /** All durable keys and values. */
   async entries(): Promise<[key: string, value: unknown][]> {
     return await this.transact(() => this.#file.entries());

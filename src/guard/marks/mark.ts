@@ -1,22 +1,35 @@
-/** The mark of a resource, which is the highest token that it has admitted, and the comparison of a grant with it. */
+/**
+ * The rule of every guard: compare `(token, generation)` with the mark, and for equal ones the session. The Lua and SQL
+ * versions run the same cases (`test/support/rule-cases.ts`).
+ */
 import { HoldfastError } from '../../model/errors.ts';
 import { parseToken, type Token } from '../../model/token.ts';
-import { isOlder, NO_MARK, type Position, type TokenRule } from '../fence.ts';
-import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
+import {
+  isOlder,
+  NO_MARK,
+  type Position,
+  refusalText,
+  resumedText,
+  type TokenRule,
+} from '../fence.ts';
+import { ensureCanWrite, refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
 
 export interface Mark {
   /** The newest writer. */
   readonly token: Token;
   readonly generation?: number | undefined;
-  /** The newest holder that has read, or was only admitted, if it is newer than the writer. */
+  /** The newest holder that has only read or fenced, if it is newer than the writer. */
   readonly readers?: Token | undefined;
   readonly readersGeneration?: number | undefined;
-  readonly authority?: string | undefined;
+  /** The session of the newest holder. */
+  readonly session?: string | undefined;
   /** The declared lock. Two guards with different locks would each admit a holder. */
   readonly lock?: string | undefined;
-  /** The holder that raised the mark, and when, for the message of a refusal. */
+  /** The newest holder, and when it last stored the mark. */
   readonly holder?: string | undefined;
   readonly atMs?: number | undefined;
+  /** The resource has no mark, and `token` is the highest of all forgotten marks. Never stored. */
+  readonly isFloor?: boolean | undefined;
 }
 
 export interface MarkVerdict {
@@ -30,10 +43,15 @@ export interface Comparison extends MarkVerdict {
 }
 
 /**
- * What the holder is about to do: write, under one of the rules, or read. `admit` keeps older holders from
- * writing, and leaves a single-use token unused.
+ * What the holder is about to do: write, under one of the rules, or read. `admit` is the fence of a writer: it keeps
+ * older holders from writing, and leaves a single-use token unused.
  */
 export type Access = TokenRule | 'read' | 'admit';
+
+/** The access with which a holder fences. */
+export function fenceAccess({ isReader }: VerifiedGrant): Access {
+  return isReader ? 'read' : 'admit';
+}
 
 /**
  * Compares a grant with the stored mark. The caller must store the result in the same atomic step. Errors: `grant-lost`,
@@ -47,20 +65,40 @@ export function compareWithMark(
 ): Comparison {
   const mark = stored ?? { token: NO_MARK };
   ensureComparable(mark, grant);
-  const { token, generation, holder, authority = mark.authority, lock = mark.lock } = grant;
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
+  if (isRefused(mark, grant, access)) return { admitted: false, raised: false, mark };
+  const isWrite = access !== 'read' && access !== 'admit';
+  const isNewest = isOlder(newestHolder(mark), grant);
+  if (!(isWrite ? isOlder(mark, grant) : isNewest)) return { admitted: true, raised: false, mark };
+  const { token, generation, holder, lock = mark.lock } = grant;
+  const session = grant.session ?? (isNewest ? undefined : mark.session);
+  // A floor becomes the writer of the new mark, so that the readers before a forgotten writer stay refused.
+  const places = isWrite
+    ? { token, generation }
+    : {
+        token: mark.token,
+        generation: mark.generation,
+        readers: token,
+        readersGeneration: generation,
+      };
+  return { admitted: true, raised: true, mark: { ...places, session, lock, holder, atMs } };
+}
+
+function isRefused(mark: Mark, grant: VerifiedGrant, access: Access): boolean {
+  if (mark.isFloor) return grant.token <= mark.token;
   const newest = newestHolder(mark);
   // Readers never refuse each other. A writer must pass them, so that data does not change after a newer holder has read it.
-  const isStale = isOlder(grant, access === 'read' ? mark : newest);
+  if (access === 'read' && newest !== mark) return isOlder(grant, mark);
   const isUsed = access === 'single-use' && !isOlder(mark, grant);
-  if (isStale || isUsed) return { admitted: false, raised: false, mark };
-  const isWrite = access !== 'read' && access !== 'admit';
-  if (!isOlder(isWrite ? mark : newest, grant)) return { admitted: true, raised: false, mark };
-  const next = isWrite
-    ? { token, generation, holder, atMs }
-    : { ...mark, readers: token, readersGeneration: generation };
-  return { admitted: true, raised: true, mark: { ...next, authority, lock } };
+  return isOlder(grant, newest) || isRival(grant, mark) || isUsed;
+}
+
+/** Whether another session has the same token, as after a split brain. */
+function isRival(grant: VerifiedGrant, mark: Mark): boolean {
+  if (!grant.session || !mark.session || grant.session === mark.session) return false;
+  const newest = newestHolder(mark);
+  return !isOlder(grant, newest) && !isOlder(newest, grant);
 }
 
 /** The newest holder that has read or written. */
@@ -69,13 +107,12 @@ function newestHolder(mark: Mark): Position {
   return isOlder(mark, reader) ? reader : mark;
 }
 
-/**
- * The mark after a write was undone. `unused` is the mark from before the write. Newer readers in `present` are kept.
- */
+/** The mark after a write was undone. `unused` is the mark from before the write. Newer readers are kept. */
 export function undoneMark(unused: Mark, present: Mark): Mark {
-  const { readers = NO_MARK, readersGeneration } = present;
-  const isNewer = isOlder(newestHolder(unused), { token: readers, generation: readersGeneration });
-  return isNewer ? { ...unused, readers, readersGeneration } : unused;
+  const hasNewerReader = isOlder(newestHolder(unused), newestHolder(present));
+  return hasNewerReader
+    ? { ...present, token: unused.token, generation: unused.generation }
+    : unused;
 }
 
 /** The lowest token that may still write. */
@@ -89,26 +126,44 @@ export function hasPassedOn(grant: Position, mark: Mark): boolean {
   return grant.token === newest.token && isOlder(grant, newest);
 }
 
-/** Only tokens of the same lock and authority can be compared. Errors: `wrong-lock`. */
+/** The error for a grant that this mark has refused: `stale`, or `too-old` for a floor. */
+export function refusalBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
+  const details = { token: grant.token, mark: highestToken(mark) };
+  if (!mark.isFloor) return new HoldfastError('stale', staleText(mark, grant), details);
+  const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (forgetAfter): acquire the lock again`;
+  return new HoldfastError('too-old', text, details);
+}
+
+function staleText(mark: Mark, grant: VerifiedGrant): string {
+  const { token } = grant;
+  if (hasPassedOn(grant, mark)) return resumedText(token);
+  const text = isRival(grant, mark)
+    ? `stale: another session has used the same token ${token}`
+    : refusalText(token, highestToken(mark));
+  const by = mark.holder ? ` by ${mark.holder}` : '';
+  const at = mark.atMs === undefined ? '' : ` at ${new Date(mark.atMs).toISOString()}`;
+  return by || at ? `${text} (raised${by}${at})` : text;
+}
+
+/** Only tokens of the same lock, and of the authority that the guard has pinned, can be compared. Errors: `wrong-lock`. */
 export function ensureComparable(
-  mark: Pick<Mark, 'authority' | 'lock'>,
-  { authority, lock, resource, permitOf = resource }: VerifiedGrant,
+  known: { readonly authority?: string | undefined; readonly lock?: string | undefined },
+  grant: VerifiedGrant,
 ): void {
-  if (lock && mark.lock && lock !== mark.lock) {
-    throw new HoldfastError(
-      'wrong-lock',
-      `${permitOf} is protected by the ${quoted(mark.lock)}, and this guard was opened for the ${quoted(lock)}: open all guards of it with the same lock`,
-    );
+  const { authority, lock, resource, permitOf = resource } = grant;
+  if (lock && known.lock && lock !== known.lock) {
+    const text = `${permitOf} is protected by the ${quoted(known.lock)}, and this guard was opened for the ${quoted(lock)}: open all guards of it with the same lock`;
+    refuse(grant, new HoldfastError('wrong-lock', text));
   }
-  if (!authority || !mark.authority || authority === mark.authority) return;
-  throw new HoldfastError('wrong-lock', otherAuthority(authority, mark.authority));
+  if (!authority || !known.authority || authority === known.authority) return;
+  refuse(grant, new HoldfastError('wrong-lock', otherAuthority(authority, known.authority)));
 }
 
 function otherAuthority(granted: string, known: string): string {
   return (
     `the grant is of the authority ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
     'Does this process use another directory or URL for its locks than the others? ' +
-    `Has a client invented the name ${known}? Then remove the mark (docs/guards, "Invented numbers"). ` +
+    `Has a client invented the name ${known}? Then remove it (docs/guards, "Invented numbers"). ` +
     'To move to another store, copy the old one: holdfast copy OLD NEW. ' +
     `Only if the store of ${known} is lost for good, let the new one take its place: holdfast adopt STORE ${known}`
   );
@@ -121,7 +176,7 @@ function quoted(lock: string): string {
 
 export function decodeMark(stored: unknown): Mark | undefined {
   if (stored === undefined) return undefined;
-  const { token, readers, readersGeneration, holder, atMs, generation, authority, lock } =
+  const { token, readers, readersGeneration, holder, atMs, generation, session, lock } =
     stored as Record<string, unknown>;
   return {
     // A reader may come before the first writer.
@@ -131,7 +186,7 @@ export function decodeMark(stored: unknown): Mark | undefined {
     ...(typeof holder === 'string' ? { holder } : {}),
     ...(typeof atMs === 'number' ? { atMs } : {}),
     ...(typeof generation === 'number' ? { generation } : {}),
-    ...(typeof authority === 'string' ? { authority } : {}),
+    ...(typeof session === 'string' ? { session } : {}),
     ...(typeof lock === 'string' ? { lock } : {}),
   };
 }

@@ -27,7 +27,6 @@ test('an earlier holder never writes after a later one has read, been admitted o
         lock: 'lock L',
         lockMark: 'L',
         holder: undefined,
-        fresh: false,
       };
       const { admitted } = await marks.raise(grant, access, 0);
       log.push(`${resource} token ${token} holder ${from} ${access} ${admitted}`);

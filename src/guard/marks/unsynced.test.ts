@@ -17,7 +17,7 @@ vi.mock('node:fs', async (original) => {
 
 test('a mark that another process has written is not used before it is durable', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-unsynced-'));
-  const grant = { resource: 'r', token: 9, holder: 'h', fresh: false };
+  const grant = { resource: 'r', token: 9, holder: 'h' };
   const dead = FileMarks.open(root);
   await dead.raise(grant, 'reusable', 1);
   await dead.close();
