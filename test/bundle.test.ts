@@ -28,6 +28,7 @@ function bundled(directory: string, format: (typeof FORMATS)[number], contents: 
   buildSync({
     bundle: true,
     format,
+    minify: true,
     outfile,
     platform: 'node',
     target: 'node20',
@@ -51,6 +52,17 @@ test.each(FORMATS)('a command in a bundle of format %s needs the package beside 
   mkdirSync(join(directory, 'node_modules'));
   symlinkSync(join(import.meta.dirname, '..'), join(directory, 'node_modules/holdfast'));
   expect(run()).toMatchObject({ status: 0, stderr: '' });
+});
+
+test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {
+  const directory = freshDirectory('bundle');
+  const open = JSON.stringify(join(import.meta.dirname, '../src/engine/postgres/open.ts'));
+  const program = `import { loadPg } from ${open};
+    console.log(await loadPg().then(({ Pool }) => typeof Pool, String));`;
+  const run = bundled(directory, 'esm', program);
+  expect(run().stdout).toContain('npm install pg');
+  symlinkSync(join(import.meta.dirname, '../node_modules'), join(directory, 'node_modules'));
+  expect(run().stdout).toBe('function\n');
 });
 
 test.skipIf(!locate('deno'))(

@@ -4,7 +4,7 @@ import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { abortError, errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { type Driver, type PgPool, pgDriver } from './driver.ts';
@@ -281,18 +281,23 @@ export interface PgModule {
   readonly Pool: new (config: Readonly<Record<string, unknown>>) => PgPool;
 }
 
-/** Errors: `unsupported` if the package is not installed. */
+/** Errors: `unsupported` if the package cannot be loaded. */
 export async function loadPg(): Promise<PgModule> {
   // Not a literal, so that bundlers do not treat it as a dependency.
   const name: string = 'pg';
   try {
-    const module = (await import(name)) as PgModule & { readonly default?: PgModule };
+    // Some bundlers find it all the same. A copy in an ES module cannot load, because it calls `require`.
+    const module = await import(name).catch(() => importUnbundled(name));
     return module.default ?? module;
   } catch (cause) {
     throw new HoldfastError(
       'unsupported',
-      'postgres:// needs the package "pg": install it beside holdfast (npm install pg)',
+      `postgres:// needs the package "pg" beside holdfast or your bundle (npm install pg): ${errorMessage(cause)}`,
       { cause },
     );
   }
+}
+
+function importUnbundled(name: string): Promise<unknown> {
+  return import(/* webpackIgnore: true */ name);
 }
