@@ -7,14 +7,14 @@
  */
 import { spawnSync } from 'node:child_process';
 import { chmodSync, readFileSync } from 'node:fs';
-import { delimiter, join } from 'node:path';
+import { delimiter, dirname, join } from 'node:path';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
-import { locate } from '../scripts/packages.mjs';
+import { installProgram } from './support/conda.ts';
 
 const VERSIONS = ['22', '24', '26'];
 const TOO_OLD = '18';
 const SHORT = ['src/base', 'src/wire/http2', 'test/conformance-file', 'test/bundle'];
-const INSTALL_MS_MAX = 300_000;
+const START_MS_MAX = 300_000;
 const TESTS_MS_MAX = 1_800_000;
 
 export const experiment: Experiment = {
@@ -35,7 +35,7 @@ async function run(context: Context): Promise<Report> {
   }
   const old = spawnSync(join(installNode(context, TOO_OLD), 'node'), ['scripts/start.mjs'], {
     encoding: 'utf8',
-    timeout: INSTALL_MS_MAX,
+    timeout: START_MS_MAX,
   });
   const broke = old.status === 1 && /^Node 20\.\d+ or newer is required/m.test(old.stderr);
   return {
@@ -47,20 +47,9 @@ async function run(context: Context): Promise<Report> {
 
 /** Installs a version from conda-forge, and returns the folder with its programs. */
 function installNode({ scratch }: Context, version: string): string {
-  const micromamba = locate('micromamba');
-  if (!micromamba) {
-    throw new Error('micromamba is not installed; it is needed to install versions of Node.js');
-  }
   // Some tests run programs as another user.
   chmodSync(scratch, 0o755);
-  const folder = join(scratch, `node-${version}`);
-  const args = ['create', '--yes', '--quiet', '--prefix', folder, '--channel', 'conda-forge'];
-  const ran = spawnSync(micromamba, [...args, `nodejs=${version}`], {
-    encoding: 'utf8',
-    timeout: INSTALL_MS_MAX,
-  });
-  if (ran.status !== 0) throw new Error(`Node.js ${version} was not installed: ${ran.stderr}`);
-  return join(folder, 'bin');
+  return dirname(installProgram(scratch, `nodejs=${version}`, 'node'));
 }
 
 interface VitestReport {

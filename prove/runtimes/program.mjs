@@ -1,0 +1,54 @@
+/** A user's program. It is copied into a project that has installed the packed package. */
+import { readFile, writeFile } from 'node:fs/promises';
+import { connect, HoldfastError } from 'holdfast';
+import { guardFiles } from 'holdfast/guard/file';
+import { guardPostgres } from 'holdfast/guard/postgres';
+import postgres from 'postgres';
+
+export async function tryGuards() {
+  const { FOLDER, DATABASE_URL } = process.env;
+  return { files: await tryFiles(FOLDER), postgres: await tryPostgres(DATABASE_URL) };
+}
+
+async function tryFiles(folder) {
+  const hf = await connect(`${folder}/locks`);
+  const guard = await guardFiles(`${folder}/data`, { hf, lock: 'seat' });
+  return await writeLate(hf, guard, {
+    write: (dir, owner) => dir.write('seat', owner),
+    read: () => readFile(`${folder}/data/seat`, 'utf8'),
+    unguarded: { write: (name, owner) => writeFile(`${folder}/data/${name}`, owner) },
+  });
+}
+
+async function tryPostgres(url) {
+  const hf = await connect(url);
+  const sql = postgres(url, { onnotice: () => {} });
+  await sql`create table seat as select '' as owner`;
+  return await writeLate(hf, await guardPostgres(sql, { hf }), {
+    write: (tx, owner) => tx`update seat set owner = ${owner}`,
+    read: async () => (await sql`select owner from seat`)[0].owner,
+    unguarded: sql,
+  }).finally(() => sql.end());
+}
+
+/** Two holders write in turn. Then the first one writes again: through the guard, and as the control without it. */
+async function writeLate(hf, guard, { write, read, unguarded }) {
+  // As text, the grant does not learn of its end, so only the resource can refuse it.
+  const stale = await guard.withLock('seat', async (handle, grant) => {
+    await write(handle, 'first');
+    return String(grant);
+  });
+  await guard.withLock('seat', (handle) => write(handle, 'second'));
+  const late = await guard
+    .enter(stale, (handle) => write(handle, 'late'), { lock: 'seat' })
+    .then(
+      () => 'accepted',
+      (error) => (HoldfastError.is(error) ? error.code : String(error)),
+    );
+  const guarded = await read();
+  await write(unguarded, 'late');
+  const control = await read();
+  await guard.close();
+  await hf.close();
+  return { late, guarded, control };
+}
