@@ -4,7 +4,7 @@
  * write is not.
  */
 import { once } from 'node:events';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { open as openFile, rename } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { type AddressInfo, createConnection, createServer as createDevice } from 'node:net';
@@ -13,11 +13,11 @@ import { Redis } from 'ioredis';
 import pg from 'pg';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
-import { createGuardProxy, FileMarks, HttpGuard, MemoryMarks } from '../src/guard/http/index.ts';
+import { guardHttp, guardProxy } from '../src/guard/http/index.ts';
 import { ObjectGuard } from '../src/guard/object/index.ts';
 import { PostgresGuard } from '../src/guard/postgres/index.ts';
 import { RedisGuard } from '../src/guard/redis.ts';
-import { StreamGuard } from '../src/guard/stream.ts';
+import { guardStream } from '../src/guard/stream/index.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
 import { startPostgres } from '../test/servers/postgres.ts';
 import { startRedis } from '../test/servers/redis.ts';
@@ -83,7 +83,7 @@ function report(rows: readonly string[]): string {
     '- PostgreSQL: one more round trip, and an update of the row of the mark.',
     '- Redis: a script that compares the marks, and records the run so that a second copy of it does nothing.',
     '- File: the mark and the intent are synced before the file changes.',
-    '- HTTP: a file for each running request, by which other processes find it. The proxy also opens a connection for each.',
+    '- HTTP: a file for each running request, by which other processes find it. By default the proxy also opens a connection for each.',
     '- Object: five requests instead of one.',
     '',
     '| guard | plain write | at once | plain | guarded | ratio |',
@@ -159,13 +159,14 @@ async function file(context: Context): Promise<Pair[]> {
 }
 
 async function http(context: Context): Promise<Pair[]> {
-  const guard = new HttpGuard(marks(context, 'http'));
+  const guard = await guardHttp(`${context.scratch}/http`);
+  context.cleanup(() => guard.close());
   const listener = (_request: unknown, response: { end(): unknown }): unknown => response.end();
   const bare = await listen(context, createServer(listener));
   const behind = await listen(
     context,
     createServer(async (request, response) => {
-      await guard.run(request, request.url!.slice(1), async () => {});
+      await guard.enter(request, async () => {}, { resource: request.url!.slice(1), response });
       response.end();
     }),
   );
@@ -174,13 +175,17 @@ async function http(context: Context): Promise<Pair[]> {
 }
 
 async function proxy(context: Context): Promise<Pair[]> {
-  const guard = new HttpGuard(marks(context, 'proxy'));
   const service = createServer((_request, response) => response.end());
   const routes = [{ path: /^\/(.+)$/, resource: (match: RegExpExecArray) => match[1]! }];
   const upstream = await listen(context, service);
-  const behind = await listen(context, createGuardProxy(guard, { upstream, routes }));
-  const pair = { plain: poster(upstream), guarded: poster(behind) };
-  return [{ name: 'http proxy', against: 'the service, directly', ...pair }];
+  const pair = async (name: string, reuseConnections: boolean): Promise<Pair> => {
+    const marks = `${context.scratch}/proxy-${reuseConnections}`;
+    const guard = await guardProxy(upstream, { marks, routes, reuseConnections });
+    context.cleanup(() => guard.close());
+    const guarded = poster(await listen(context, guard.server));
+    return { name, against: 'the service, directly', plain: poster(upstream), guarded };
+  };
+  return [await pair('http proxy', false), await pair('http proxy, `reuseConnections`', true)];
 }
 
 function poster(url: string): Cycle {
@@ -217,7 +222,11 @@ async function stream(context: Context): Promise<Pair[]> {
       const held = createConnection(port, '127.0.0.1');
       context.cleanup(() => held.destroy());
       await once(held, 'connect');
-      const guard = new StreamGuard(held, new MemoryMarks(), { resource: 'd', delimiter: 10 });
+      const guard = await guardStream(held, {
+        marks: `${context.scratch}/stream`,
+        resource: 'd',
+        delimiter: 10,
+      });
       guard.server.listen(0, '127.0.0.1');
       await once(guard.server, 'listening');
       context.cleanup(() => guard.close());
@@ -246,12 +255,4 @@ async function line(
     socket.write('x\n');
     await answered;
   };
-}
-
-function marks(context: Context, name: string): FileMarks {
-  const directory = `${context.scratch}/${name}`;
-  mkdirSync(directory);
-  const marks = FileMarks.open(directory);
-  context.cleanup(() => marks.close());
-  return marks;
 }

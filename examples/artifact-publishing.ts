@@ -9,8 +9,10 @@
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { createGuardProxy, FileMarks, HttpGuard, refusalOf } from '../src/guard/http/index.ts';
+import { guardedService, guardProxy } from '../src/guard/http/index.ts';
+import type { Grant } from '../src/index.ts';
 import { listen } from '../test/support/listening.ts';
+import { pausingFetch } from './support/pausing-fetch.ts';
 import {
   isWorker,
   openAuthority,
@@ -47,7 +49,7 @@ async function runOnce(context: Context, laptops: Laptops, guarded: boolean): Pr
   const registry = await startRegistry(context);
   const to = guarded ? await startGuard(context, registry.url) : registry.url;
   const { 'laptop-1': sleeper, 'laptop-2': colleague } = laptops;
-  const details = { to, lock: guarded ? 'release' : 'release of the control' };
+  const details = { to, guarded };
   const { refused } = await overtake(context, sleeper, colleague, 'publish', details);
   const latest = PACKAGES.map((name) => registry.latest.get(name) ?? 'none');
   context.log(
@@ -74,33 +76,31 @@ async function startRegistry(context: Context) {
 }
 
 async function startGuard(context: Context, upstream: string): Promise<string> {
-  const marks = FileMarks.open(join(context.scratch, 'marks'));
-  context.cleanup(() => marks.close());
+  const marks = join(context.scratch, 'marks');
   // The whole registry is one resource, because a release is all of its packages.
-  const proxy = createGuardProxy(new HttpGuard(marks), { upstream, resource: 'release' });
-  return await listen(context, proxy);
+  const proxy = await guardProxy(upstream, { marks, resource: 'release' });
+  context.cleanup(() => proxy.close());
+  return await listen(context, proxy.server);
 }
 
 if (isWorker) {
   await runWorker({
-    publish: async ({ hf, name, pause }, { to, lock, pause: pauses }) => {
-      const grant = await hf.lock(String(lock)).acquire();
-      const { token } = grant;
-      const headers = { 'holdfast-token': String(grant), connection: 'close' };
-      const upload = async (artifact: string): Promise<void> => {
-        const body = name;
-        const response = await fetch(`${to}/${artifact}`, { method: 'PUT', headers, body });
-        const refusal = refusalOf(response.status, await response.text());
-        if (refusal) throw refusal;
-        if (!response.ok) throw new Error(`the registry answered ${response.status}`);
-      };
-      const verdict = await outcomeOf(async () => {
-        for (const [at, artifact] of PACKAGES.entries()) {
-          if (at === 1 && pauses) pause({ token });
-          await upload(artifact);
+    publish: async ({ hf, name, pause }, { to, guarded, pause: pauses }) => {
+      let token = 0;
+      const send = pausingFetch(String(to), () => pauses && pause({ token }));
+      const release = async (fetch: typeof send, grant: Grant): Promise<void> => {
+        token = grant.token;
+        for (const artifact of PACKAGES) {
+          const response = await fetch(`/${artifact}`, { method: 'PUT', body: name });
+          if (!response.ok) throw new Error(`the registry answered ${response.status}`);
         }
+      };
+      const registry = await guardedService(String(to), { hf, fetch: send });
+      const verdict = await outcomeOf(async () => {
+        if (guarded) return await registry.withLock('release', release);
+        await using grant = await hf.lock('release').acquire();
+        await release(send, grant);
       });
-      await grant.release();
       return { token, verdict };
     },
   });

@@ -9,7 +9,7 @@
  */
 import { createServer } from 'node:http';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { CacheAgent, FileMarks, varnishCache, varnishVcl } from '../src/guard/cache/index.ts';
+import { guardCache, varnishCache, varnishVcl } from '../src/guard/cache/index.ts';
 import { connect } from '../src/index.ts';
 import { startVarnish } from '../test/servers/cache.ts';
 import { listen } from '../test/support/listening.ts';
@@ -115,14 +115,12 @@ async function startCache(
   origin: { readonly url: string },
   guarded: boolean,
 ): Promise<{ readonly url: string; readonly purge: Purge; readonly forget: () => Promise<void> }> {
-  const marks = FileMarks.open(`${context.scratch}/floors-${guarded}`);
+  const marks = `${context.scratch}/floors-${guarded}`;
   const caches: ReturnType<typeof varnishCache>[] = [];
-  const agent = new CacheAgent(marks, { lock: 'edit/{name}', origin: origin.url, caches });
+  const agent = await guardCache(origin.url, { marks, lock: 'edit/{name}', caches });
+  context.cleanup(() => agent.close());
   const server = createServer((request, response) => void agent.serve(request, response));
   const agentUrl = await listen(context, server);
-  context.cleanup(async () => {
-    await marks.close();
-  });
   const { hostname: host, port } = new URL(guarded ? agentUrl : origin.url);
   const varnish = await startVarnish(varnishVcl({ host, port: Number(port) }));
   context.cleanup(() => varnish.stop());

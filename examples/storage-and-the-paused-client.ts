@@ -1,19 +1,21 @@
 /**
  * The classic example of fencing tokens. Two clients change one file of a storage service under a lock.
- * Client 1 gets token 33 and is paused right before its write. Its lease expires; client 2 gets token 34
- * and writes. Then client 1 resumes, and its write reaches the storage.
+ * Client 1 reads, and is paused right before its write. Its lease expires; client 2 gets a higher token,
+ * reads and writes. Then client 1 resumes, and its write reaches the storage.
  *
  * No check in client 1 can prevent this, because the pause comes after the check. The storage can: each
- * write carries its token, and the storage refuses tokens below the highest that it has seen.
+ * request carries its token, and the storage refuses tokens below the highest that it has seen. Reads
+ * carry it too, or client 1 could still write between the read and the write of client 2.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
-import { problemOf, refusalOf } from '../src/guard/http/index.ts';
-import { connect } from '../src/index.ts';
+import { guardedService, guardHttp, problemOf } from '../src/guard/http/index.ts';
+import type { Grant } from '../src/index.ts';
 import { listen } from '../test/support/listening.ts';
+import { pausingFetch } from './support/pausing-fetch.ts';
 import {
   isWorker,
   openAuthority,
@@ -37,7 +39,6 @@ export const story: Story = {
       'client-1',
       'client-2',
     );
-    await advanceTo(authority, 32);
     const results = await runOnce(context, clients, true);
     const control = await runOnce(context, clients, false);
     const ok = results['updates lost'] === 0 && results['late writes refused'] === 1;
@@ -51,7 +52,7 @@ async function runOnce(context: Context, clients: Clients, guarded: boolean): Pr
   context.log(guarded ? 'The storage checks the token:' : 'The storage does not check the token:');
   const storage = await startStorage(context, guarded);
   const { 'client-1': one, 'client-2': two } = clients;
-  const details = { storage: storage.url, lock: guarded ? 'list' : 'list of the control' };
+  const details = { storage: storage.url, guarded };
   const { refused } = await overtake(context, one, two, 'update', details);
   // After a refusal a client takes the lock again and reads the new state.
   if (refused) {
@@ -66,58 +67,43 @@ async function runOnce(context: Context, clients: Clients, guarded: boolean): Pr
   };
 }
 
-/** The storage service. Only the two lines with `grant` are there for the guard. */
 async function startStorage(context: Context, guarded: boolean) {
-  const folder = join(context.scratch, guarded ? 'guarded' : 'plain');
-  const directory = await FencedDirectory.open(folder, { lock: 'list' });
-  context.cleanup(() => directory.close());
-  const file = join(folder, FILE);
+  const guard = await guardHttp(join(context.scratch, 'marks'));
+  context.cleanup(() => guard.close());
+  const file = join(context.scratch, FILE);
   writeFileSync(file, 'milk');
   const server = createServer(async (request, response) => {
-    if (request.method === 'GET') return void response.end(readFileSync(file));
-    let body = '';
-    for await (const chunk of request) body += chunk;
+    const handle = async (): Promise<Buffer> => {
+      if (request.method === 'PUT') writeFileSync(file, await text(request));
+      return readFileSync(file);
+    };
     try {
-      const grant = String(request.headers['holdfast-token']);
-      if (guarded) await directory.write(grant, FILE, body);
-      else writeFileSync(file, body);
-      response.end();
+      if (guarded) response.end(await guard.enter(request, handle, { resource: 'list', response }));
+      else response.end(await handle());
     } catch (error) {
-      const { status, body: problem } = problemOf(error);
-      response.writeHead(status).end(problem);
+      const { status, headers, body } = problemOf(error);
+      response.writeHead(status, headers).end(body);
     }
   });
   return { url: await listen(context, server), content: () => readFileSync(file, 'utf8') };
 }
 
-/** Writes to the authority until the next token is 33: a token is the revision of its claim. */
-async function advanceTo(authority: string, revision: number): Promise<void> {
-  await using hf = await connect(authority);
-  const other = new TextEncoder().encode('other work');
-  for (let at = 0; at < revision; ) {
-    const { header } = await hf.engine.txn({
-      success: [{ type: 'put', key: other, value: other }],
-    });
-    at = header.revision;
-  }
-}
-
 if (isWorker) {
   await runWorker({
-    update: async ({ hf, name, pause }, { storage, lock, pause: pauses }) => {
-      const grant = await hf.lock(String(lock)).acquire();
-      const { token } = grant;
-      const headers = { 'holdfast-token': String(grant), connection: 'close' };
-      const list = await (await fetch(String(storage))).text();
-      grant.ensureHeld();
-      if (pauses) pause({ token });
+    update: async ({ hf, name, pause }, { storage: url, guarded, pause: pauses }) => {
+      let token = 0;
+      const send = pausingFetch(String(url), () => pauses && pause({ token }));
+      const update = async (fetch: typeof send, grant: Grant): Promise<void> => {
+        token = grant.token;
+        const list = await (await fetch('/list')).text();
+        await fetch('/list', { method: 'PUT', body: `${list}, what ${name} needs` });
+      };
+      const storage = await guardedService(String(url), { hf, fetch: send });
       const verdict = await outcomeOf(async () => {
-        const body = `${list}, what ${name} needs`;
-        const response = await fetch(String(storage), { method: 'PUT', headers, body });
-        const refusal = refusalOf(response.status, await response.text());
-        if (refusal) throw refusal;
+        if (guarded) return await storage.withLock('list', update);
+        await using grant = await hf.lock('list').acquire();
+        await update(send, grant);
       });
-      await grant.release();
       return { token, verdict };
     },
   });

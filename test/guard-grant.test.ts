@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, test } from 'vitest';
 import { type Client, connect } from '../src/client.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
-import { HttpGuard } from '../src/guard/http/index.ts';
+import { HttpGuard } from '../src/guard/http/guard.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { ObjectGuard } from '../src/guard/object/index.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
@@ -150,7 +150,9 @@ describe('a grant at a guard', () => {
     }
     const http = new HttpGuard(new MemoryMarks(), options);
     const request = { headers: { 'holdfast-token': String(token) } };
-    await expect(http.run(request, 'report', async () => {})).rejects.toThrow('needs its mode');
+    await expect(http.enter(request, async () => {}, { resource: 'report' })).rejects.toThrow(
+      'needs its mode',
+    );
     await expect(directory.write(late, 'f', 'y')).rejects.toMatchObject({ code: 'stale' });
   });
 
@@ -224,7 +226,7 @@ test('an HTTP guard accepts the text form of a grant, and refuses a grant of ano
   const grant = await client.lock('orders/42').acquire();
   const request = { headers: { 'holdfast-token': String(grant) } };
   const work = async (): Promise<string> => 'done';
-  expect(await guard.run(request, 'orders/42', work)).toBe('done');
-  const refused = guard.run(request, 'orders/43', work);
+  expect(await guard.enter(request, work, { resource: 'orders/42' })).toBe('done');
+  const refused = guard.enter(request, work, { resource: 'orders/43' });
   await expect(refused).rejects.toMatchObject({ code: 'wrong-lock' });
 });

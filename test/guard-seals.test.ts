@@ -18,7 +18,7 @@ import { JobGuard, MemoryJobs } from '../src/guard/job.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { ObjectGuard } from '../src/guard/object/index.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../src/guard/seals/seal.ts';
-import { StreamGuard } from '../src/guard/stream.ts';
+import { StreamGuard } from '../src/guard/stream/guard.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
 import { lateKeys } from './late-keys.ts';
 
@@ -82,7 +82,7 @@ const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promis
   'write of an object': async (seal, as) => (await openObjectGuard(seal)).write(as, 'r', 'x'),
   'deletion of an object': async (seal, as) => (await openObjectGuard(seal)).delete(as, 'r'),
   'entry of a request': async (seal, as) => {
-    const turnstile = new Turnstile('test', new MemoryMarks(), { seal });
+    const turnstile = new Turnstile(new MemoryMarks(), { seal });
     (await turnstile.enter(as, 'r')).leave();
   },
   'start of a job': (seal, as) => new JobGuard(new MemoryJobs(), { seal }).start(as, 'r'),

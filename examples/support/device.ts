@@ -9,8 +9,7 @@ import {
 } from 'node:net';
 import { createInterface } from 'node:readline';
 import type { Context } from '../../scripts/experiment.ts';
-import { FileMarks } from '../../src/guard/http/index.ts';
-import { StreamGuard, type StreamGuardOptions } from '../../src/guard/stream.ts';
+import { guardStream, type StreamGuardOptions } from '../../src/guard/stream/index.ts';
 import { type Grant, HoldfastError } from '../../src/index.ts';
 
 const LINE_FEED = 10;
@@ -48,12 +47,16 @@ export async function guardDevice(
   resource: string,
   { host = LOOPBACK, ...options }: GuardedDeviceOptions = {},
 ): Promise<number> {
-  const marks = FileMarks.open(`${context.scratch}/marks-of-${resource}`);
-  context.cleanup(() => marks.close());
+  const marks = `${context.scratch}/marks-of-${resource}`;
   const connection = createConnection(device.port, host);
   await once(connection, 'connect');
   context.cleanup(() => connection.destroy());
-  const guard = new StreamGuard(connection, marks, { resource, delimiter: LINE_FEED, ...options });
+  const guard = await guardStream(connection, {
+    marks,
+    resource,
+    delimiter: LINE_FEED,
+    ...options,
+  });
   const port = await listen(guard.server, host);
   context.cleanup(() => guard.close());
   return port;

@@ -12,10 +12,12 @@ import { createServer } from 'node:http';
 import { type AddressInfo, createConnection } from 'node:net';
 import { Duplex } from 'node:stream';
 import { pathToFileURL } from 'node:url';
-import { CacheAgent } from '../../src/guard/cache/index.ts';
+import { guardCache } from '../../src/guard/cache/index.ts';
 import { FencedDirectory } from '../../src/guard/file/index.ts';
-import { FileMarks, HttpGuard, problemOf, refusalOf } from '../../src/guard/http/index.ts';
-import { StreamGuard } from '../../src/guard/stream.ts';
+import { guardHttp, problemOf } from '../../src/guard/http/index.ts';
+import { refusalOf } from '../../src/guard/http/problems.ts';
+import { FileMarks } from '../../src/guard/marks/mark-store.ts';
+import { guardStream } from '../../src/guard/stream/index.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
@@ -72,14 +74,18 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
   http: {
     steps: ['marked', 'effect', 'answered'],
     write: async (directory, token, step) => {
-      const marks = FileMarks.open(`${directory}/marks`);
-      const guard = new HttpGuard(marks, { onAdmit: () => step('marked') });
+      const marks = `${directory}/marks`;
+      const guard = await guardHttp(marks, { onAdmit: () => step('marked') });
       const server = createServer(async (request, response) => {
         try {
-          await guard.run(request, 'r', async () => {
-            effect(directory, token);
-            step('effect');
-          });
+          await guard.enter(
+            request,
+            async () => {
+              effect(directory, token);
+              step('effect');
+            },
+            { resource: 'r' },
+          );
           response.end();
         } catch (error) {
           const { status, headers, body } = problemOf(error);
@@ -97,7 +103,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
       } finally {
         server.closeAllConnections();
         server.close();
-        await marks.close();
+        await guard.close();
       }
     },
     mark: storedMark,
@@ -106,7 +112,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
   stream: {
     steps: ['marked', 'effect', 'answered'],
     write: async (directory, token, step) => {
-      const marks = FileMarks.open(`${directory}/marks`);
+      const marks = `${directory}/marks`;
       const device = new Duplex({
         read: () => {},
         write: (_chunk, _encoding, taken) => {
@@ -117,7 +123,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
         },
       });
       const onAdmit = (): void => step('marked');
-      const guard = new StreamGuard(device, marks, { resource: 'r', delimiter: 10, onAdmit });
+      const guard = await guardStream(device, { marks, resource: 'r', delimiter: 10, onAdmit });
       guard.server.listen(0, '127.0.0.1');
       await once(guard.server, 'listening');
       try {
@@ -133,7 +139,6 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
         step('answered');
       } finally {
         await guard.close();
-        await marks.close();
       }
     },
     mark: storedMark,
@@ -142,7 +147,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
   cache: {
     steps: ['marked', 'effect', 'answered'],
     write: async (directory, token, step) => {
-      const marks = FileMarks.open(`${directory}/marks`);
+      const marks = `${directory}/marks`;
       const cache = createServer((_request, response) => {
         // The cache has no content, so each admitted purge reaches it and is confirmed.
         response.writeHead(404, { 'cache-control': 'no-store' }).end();
@@ -154,14 +159,14 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
         effect(directory, token);
         step('effect');
       };
-      const agent = new CacheAgent(marks, { lock: 'r', origin: url, caches: [{ url, purge }] });
+      const agent = await guardCache(url, { marks, lock: 'r', caches: [{ url, purge }] });
       try {
         await agent.purge(held(token), '/r');
         step('answered');
       } finally {
         cache.closeAllConnections();
         cache.close();
-        await marks.close();
+        await agent.close();
       }
     },
     mark: (directory) => storedMark(directory, '/r'),

@@ -10,7 +10,7 @@ import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { FencedDirectory } from '../../src/guard/file/index.ts';
-import { refusalOf } from '../../src/guard/http/index.ts';
+import { refusalOf } from '../../src/guard/http/problems.ts';
 import { ObjectGuard } from '../../src/guard/object/index.ts';
 import { PostgresGuard } from '../../src/guard/postgres/index.ts';
 import { RedisGuard } from '../../src/guard/redis.ts';

@@ -15,10 +15,10 @@ import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { CacheAgent, varnishCache, varnishVcl } from '../../src/guard/cache/index.ts';
-import { createGuardProxy, FileMarks, HttpGuard } from '../../src/guard/http/index.ts';
+import { guardCache, varnishCache, varnishVcl } from '../../src/guard/cache/index.ts';
+import { guardProxy } from '../../src/guard/http/index.ts';
 import { PostgresGuard } from '../../src/guard/postgres/index.ts';
-import { StreamGuard } from '../../src/guard/stream.ts';
+import { guardStream } from '../../src/guard/stream/index.ts';
 import { ObjectServer } from '../../src/testing/object-server.ts';
 import { startVarnish } from '../../test/servers/cache.ts';
 import { startPostgres } from '../../test/servers/postgres.ts';
@@ -91,22 +91,16 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
 
   http: async (guarded, directory) => {
     const service = await startService();
-    const marks = FileMarks.open(`${directory}/marks`);
-    const proxy = await listen(
-      // Reads pass the guard too: what is read before the mark has risen, an older holder may still
-      // change rightfully.
-      createGuardProxy(new HttpGuard(marks), {
-        upstream: service.url,
-        routes: [{ resource: lockOf('http') }],
-      }),
-    );
+    const marks = `${directory}/marks`;
+    const guard = await guardProxy(service.url, { marks, resource: lockOf('http') });
+    const proxy = await listen(guard.server);
     return {
       address: { guard: 'http', guarded, at: guarded ? proxy.url : service.url },
       history: async () => service.history,
       stop: async () => {
         await proxy.stop();
         await service.stop();
-        await marks.close();
+        await guard.close();
       },
     };
   },
@@ -131,10 +125,10 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
 
   stream: async (guarded, directory) => {
     const device = await startDevice();
-    const marks = FileMarks.open(`${directory}/marks`);
+    const marks = `${directory}/marks`;
     const line = createConnection(device.port, '127.0.0.1');
     await once(line, 'connect');
-    const guard = new StreamGuard(line, marks, { resource: lockOf('stream'), delimiter: 10 });
+    const guard = await guardStream(line, { marks, resource: lockOf('stream'), delimiter: 10 });
     guard.server.listen(0, '127.0.0.1');
     await once(guard.server, 'listening');
     const { port } = guard.server.address() as AddressInfo;
@@ -145,25 +139,18 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
         await guard.close();
         line.destroy();
         await device.stop();
-        await marks.close();
       },
     };
   },
 
   cache: async (guarded, directory) => {
     const service = await startService(40);
-    const marks = FileMarks.open(`${directory}/marks`);
-    const floors = FileMarks.open(`${directory}/floors`);
-    const origin = await listen(
-      // Reads pass the guard too: what is read before the mark has risen, an older holder may still
-      // change rightfully.
-      createGuardProxy(new HttpGuard(marks), {
-        upstream: service.url,
-        routes: [{ resource: lockOf('cache') }],
-      }),
-    );
+    const marks = `${directory}/marks`;
+    const floors = `${directory}/floors`;
+    const guard = await guardProxy(service.url, { marks, resource: lockOf('cache') });
+    const origin = await listen(guard.server);
     const caches: ReturnType<typeof varnishCache>[] = [];
-    const agent = new CacheAgent(floors, { lock: lockOf('cache'), origin: service.url, caches });
+    const agent = await guardCache(service.url, { marks: floors, lock: lockOf('cache'), caches });
     const backend = await listen(
       createServer((request, response) => void agent.serve(request, response)),
     );
@@ -188,8 +175,8 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
         await stop();
         await varnish.stop();
         for (const each of [control, backend, origin, service]) await each.stop();
-        await marks.close();
-        await floors.close();
+        await guard.close();
+        await agent.close();
       },
     };
   },

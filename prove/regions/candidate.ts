@@ -11,13 +11,13 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { setTimeout as pause } from 'node:timers/promises';
 import { CONFIRMED_HEADER } from '../../src/guard/cache/agent.ts';
 import {
-  CacheAgent,
   type CacheRegion,
   type CacheTarget,
-  FileMarks,
+  guardCache,
   type NginxCacheOptions,
   nginxCache,
-  PurgeOutbox,
+  openPurgeOutbox,
+  type PurgeOutbox,
   varnishCache,
 } from '../../src/guard/cache/index.ts';
 import { type Client, connect, HoldfastError, type Leadership } from '../../src/index.ts';
@@ -73,7 +73,7 @@ async function run(options: CandidateOptions): Promise<void> {
   const { region: holder, ttlMs, authority, globalAuthority } = options;
   const own = { holder, wait: '1m', log: () => {} } as const;
   const hf = await connect(authority, { ...own, ttl: ttlMs });
-  const outbox = PurgeOutbox.open(options.purges, options.regions);
+  const outbox = await openPurgeOutbox(options.purges, options.regions);
   let global: Promise<Client> | undefined;
   process.on('message', async (order: Order) => {
     if (order.type === 'change') {
@@ -114,16 +114,20 @@ async function purge(
   { pages, grant, withinMs }: Order & { readonly type: 'purge' },
 ): Promise<Message> {
   const [unconfirmed = []] = await Promise.all(
-    pages.map((page) => outbox.purge(grant, page, { withinMs })),
+    pages.map((page) => outbox.purge(grant, page, { wait: withinMs })),
   );
   return { type: 'purged', unconfirmed: unconfirmed.map(({ cache }) => cache) };
 }
 
 async function runAgent(leadership: Leadership, options: CandidateOptions): Promise<void> {
-  const { origin, backendPort, controlPort } = options;
+  const { origin, marks, backendPort, controlPort } = options;
   const caches = [nginxCache(options.nginx), varnishCache(options.varnish)];
-  const marks = FileMarks.open(options.marks);
-  const agent = new CacheAgent(marks, { lock: 'edit/{name}', origin, caches, purgeMs: 1_000 });
+  const agent = await guardCache(origin, {
+    marks,
+    lock: 'edit/{name}',
+    caches,
+    purgeTimeout: '1s',
+  });
   const isUnchecked = ({ url }: IncomingMessage): boolean => url!.startsWith(UNCHECKED);
   const backend = createServer((request, response) => {
     count();
@@ -142,7 +146,7 @@ async function runAgent(leadership: Leadership, options: CandidateOptions): Prom
     server.close();
     server.closeAllConnections();
   }
-  await marks.close();
+  await agent.close();
 }
 
 /** The former leader may still have the port for a moment. */

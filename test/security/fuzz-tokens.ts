@@ -7,7 +7,9 @@ import { createHmac, createSecretKey } from 'node:crypto';
 import { text, utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
-import { HttpGuard, problemOf, TOKEN_HEADER } from '../../src/guard/http/guard.ts';
+import { HttpGuard } from '../../src/guard/http/guard.ts';
+import { problemOf } from '../../src/guard/http/problems.ts';
+import { TOKEN_HEADER } from '../../src/guard/http/tokens.ts';
 import { MemoryMarks } from '../../src/guard/marks/mark-store.ts';
 import {
   type AuthTokens,
@@ -199,10 +201,10 @@ async function fuzzHeader(random: Random, under: TokensUnderTest): Promise<void>
 
 async function presented(guard: HttpGuard, header: string): Promise<number | 'admitted'> {
   try {
-    return await guard.run(
+    return await guard.enter(
       { headers: { [TOKEN_HEADER]: header } },
-      'r',
       async () => 'admitted' as const,
+      { resource: 'r' },
     );
   } catch (error) {
     const { status, body } = problemOf(error);
@@ -263,11 +265,13 @@ const signedWith = (make: Make): TokensUnderTest => ({ ...REAL, signed: make });
 function guardReading(read: (header: string) => string): TokensUnderTest['guard'] {
   return (marks) => {
     const guard = REAL.guard(marks);
-    const run: HttpGuard['run'] = ({ headers }, resource, work) => {
+    const enter: HttpGuard['enter'] = ({ headers }, work, { resource }) => {
       const { [TOKEN_HEADER]: header } = headers as Record<string, string>;
-      return guard.run({ headers: { [TOKEN_HEADER]: header && read(header) } }, resource, work);
+      return guard.enter({ headers: { [TOKEN_HEADER]: header && read(header) } }, work, {
+        resource,
+      });
     };
-    return Object.assign(Object.create(guard) as HttpGuard, { run });
+    return Object.assign(Object.create(guard) as HttpGuard, { enter });
   };
 }
 

@@ -9,7 +9,8 @@ import { ManualClock } from '../../src/base/clock.ts';
 import { type Client, connect } from '../../src/client.ts';
 import { openMemoryEngine } from '../../src/engine/memory/engine.ts';
 import type { SealRule } from '../../src/guard/grants/guard-options.ts';
-import { HttpGuard, problemOf } from '../../src/guard/http/guard.ts';
+import { HttpGuard } from '../../src/guard/http/guard.ts';
+import { problemOf } from '../../src/guard/http/problems.ts';
 import { MemoryMarks } from '../../src/guard/marks/mark-store.ts';
 import { type FetchedSealKeys, fetchSealKeys } from '../../src/guard/seals/fetched-seal-keys.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../src/guard/seals/seal.ts';
@@ -59,11 +60,15 @@ async function guarded(seal: SealRule | undefined, clock = new ManualClock()): P
   const guard = new HttpGuard(new MemoryMarks(), options);
   const server = createServer(async (request, response) => {
     try {
-      await guard.run(request, RESOURCE, async () => {
-        let body = '';
-        for await (const part of request) body += text(part as Uint8Array);
-        effects.push(body);
-      });
+      await guard.enter(
+        request,
+        async () => {
+          let body = '';
+          for await (const part of request) body += text(part as Uint8Array);
+          effects.push(body);
+        },
+        { resource: RESOURCE },
+      );
       response.end();
     } catch (error) {
       const { status, headers, body } = problemOf(error);

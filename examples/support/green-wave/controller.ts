@@ -5,8 +5,7 @@
 import { Duplex } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
 import { DeviceClient } from '../../../examples/support/device.ts';
-import { FileMarks } from '../../../src/guard/http/index.ts';
-import { StreamGuard } from '../../../src/guard/stream.ts';
+import { guardStream } from '../../../src/guard/stream/index.ts';
 import { connect, HoldfastError, type Leadership } from '../../../src/index.ts';
 
 const LIGHT_PORT = 4_000;
@@ -74,7 +73,8 @@ class TrafficLight extends Duplex {
 }
 
 async function control({ name, url, ttlMs, lights, marks }: ControllerOptions): Promise<void> {
-  const guard = new StreamGuard(new TrafficLight(), FileMarks.open(marks), {
+  const guard = await guardStream(new TrafficLight(), {
+    marks,
     resource: 'light',
     lock: 'coordinator',
     delimiter: LINE_FEED,

@@ -64,7 +64,7 @@ export async function openDevice(
 /** Returns a function that releases the lock. */
 async function lockDevice(place: string, marks: string): Promise<() => Promise<void>> {
   const directory = join(marks, `device-${crc32c(utf8(place)).toString(16)}`);
-  makeDirectory(directory);
+  makeDirectory(directory, 0o700);
   const lock = new ProcessLock(directory);
   const [acquired, released] = [deferred<void>(), deferred<void>()];
   const hold = (): Promise<void> => {

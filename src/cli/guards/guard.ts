@@ -3,17 +3,17 @@
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import type { Server } from 'node:net';
+import { resolve as resolvePath } from 'node:path';
 import { unescape as decode } from 'node:querystring';
 import { InvalidArgumentError } from 'commander';
 import { Registry } from 'prom-client';
 import { toPath } from '../../base/node/directories.ts';
-import { systemClock } from '../../base/node/system.ts';
 import type { SealRule } from '../../guard/grants/guard-options.ts';
-import { createGuardProxy, HttpGuard, type HttpRoute } from '../../guard/http/index.ts';
+import { guardProxy, type HttpRoute } from '../../guard/http/index.ts';
 import { isPlain } from '../../guard/http/target.ts';
-import { FileMarks } from '../../guard/marks/mark-store.ts';
-import { StreamGuard } from '../../guard/stream.ts';
+import { guardStream } from '../../guard/stream/index.ts';
 import { type GuardHooks, holdfastMetrics } from '../../metrics.ts';
+import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
@@ -53,6 +53,7 @@ const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast
     "such as 'PUT,POST /x/* NAME [single-use]'; can be repeated, and the first match decides",
     repeated,
   )
+  .option('--reuse-connections', 'faster, for a service that consumes the body of each request')
   .option('--forward-token', 'forward the token to the service')
   .option('--behind-proxy', 'keep X-Forwarded-For and similar headers of another proxy in front')
   .option(
@@ -91,21 +92,21 @@ command
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 
 type Sealed = { readonly seal?: SealRule };
-type Common = Sealed & GuardHooks;
+type Common = Sealed & GuardHooks & { readonly marks: string };
 type Values = ReturnType<typeof proxyVerb>['values'];
 
 /** Errors: `unavailable` if it cannot listen, and the error with which `Running.lost` resolves. */
 async function guardUntilSignal<V extends Values>(
   values: V,
-  start: (values: V, marks: FileMarks, common: Common) => Running | Promise<Running>,
+  start: (values: V, common: Common) => Promise<Running>,
 ): Promise<number> {
   const registry = new Registry();
   const metrics = holdfastMetrics(registry);
-  const common = { ...(await sealRule(values)), ...metrics.guard };
-  const isNew = !existsSync(toPath(values.marks));
-  const marks = FileMarks.open(values.marks);
-  console.log(`marks in ${marks.directory}${isNew ? ', which is new: it has no marks yet' : ''}`);
-  const { server, lost, close } = await start(values, marks, common);
+  const marks = resolvePath(toPath(values.marks));
+  const common = { marks, ...(await sealRule(values)), ...metrics.guard };
+  const isNew = !existsSync(marks);
+  console.log(`marks in ${marks}${isNew ? ', which is new: it has no marks yet' : ''}`);
+  const { server, lost, close } = await start(values, common);
   const page = values.metrics === undefined ? undefined : metricsServer(registry);
   let failure: unknown;
   try {
@@ -125,7 +126,6 @@ async function guardUntilSignal<V extends Values>(
   });
   page?.close();
   page?.closeAllConnections();
-  await marks.close();
   if (failure) throw failure;
   return 0;
 }
@@ -150,7 +150,11 @@ async function sealRule(values: Values): Promise<Sealed> {
 
 function seconds(text: string): number {
   if (Number(text) >= 0 && text.trim() !== '') return Number(text);
-  throw new InvalidArgumentError('It takes a number of seconds.');
+  try {
+    return parseDuration(text, 'time') / 1_000;
+  } catch {
+    throw new InvalidArgumentError('It takes a number of seconds, or a duration such as 5m.');
+  }
 }
 
 function byte(text: string): number {
@@ -158,32 +162,21 @@ function byte(text: string): number {
   throw new InvalidArgumentError('It takes a byte from 0 to 255.');
 }
 
-function httpGuard(values: typeof http.values, marks: FileMarks, common: Common): Running {
+function httpGuard(values: typeof http.values, common: Common): Promise<Running> {
   const { upstream } = values;
   if (!URL.canParse(upstream)) {
     throw invalidArgument('--upstream takes the URL of the service to guard');
   }
-  const graceMs = values.grace * 1_000;
-  const guard = new HttpGuard(marks, common);
-  const server = createGuardProxy(guard, {
-    upstream,
-    ...(values.resource === undefined ? {} : { resource: values.resource }),
+  return guardProxy(upstream, {
+    ...common,
+    resource: values.resource,
     routes: (values.route ?? []).map(parseRoute),
-    forwardToken: values.forwardToken === true,
-    behindProxy: values.behindProxy === true,
-    workMsMax: values.work * 1_000,
+    forwardToken: values.forwardToken,
+    behindProxy: values.behindProxy,
+    reuseConnections: values.reuseConnections,
+    workTimeout: values.work * 1_000,
+    grace: values.grace * 1_000,
   });
-  const close = async (): Promise<void> => {
-    const closed = new Promise((resolve) => server.close(resolve));
-    // An event stream does not end by itself.
-    const cancel = systemClock.wakeAt(systemClock.now() + graceMs, () =>
-      server.closeAllConnections(),
-    );
-    await closed;
-    cancel();
-    await guard.drain();
-  };
-  return { server, close };
 }
 
 /** `PUT,POST /seats/* seats single-use` */
@@ -194,7 +187,7 @@ function parseRoute(text: string): HttpRoute {
     throw invalidArgument(`--route takes 'METHODS /path/* NAME [single-use]', not ${text}`);
   }
   if (/[*${}]/.test(resource)) {
-    const text = `--route takes one fixed lock, not ${resource}: for a lock per path, use createGuardProxy in a program`;
+    const text = `--route takes one fixed lock, not ${resource}: for a lock per path, use guardProxy in a program`;
     throw invalidArgument(text);
   }
   // Routes are compared with the decoded path.
@@ -213,23 +206,20 @@ function parseRoute(text: string): HttpRoute {
 
 async function deviceGuard(
   values: typeof device.values,
-  marks: FileMarks,
+
   common: Common,
 ): Promise<Running> {
-  const drainMs = values.drain * 1_000;
   const { resource, onNewer, delimiter } = values;
   // Checked before the device is opened, because an open device keeps the process running.
   if (resource === '') throw invalidArgument('--resource takes a name');
   const { stream: device, close } = await openDevice(values.device, {
-    directory: marks.directory,
+    directory: common.marks,
     delimiter,
   });
-  const guard = new StreamGuard(device, marks, {
-    ...common,
-    resource,
-    onNewer,
-    drainMs,
-    ...(delimiter === undefined ? {} : { delimiter }),
+  const options = { ...common, resource, onNewer, delimiter, drain: values.drain * 1_000 };
+  const guard = await guardStream(device, options).catch(async (error) => {
+    await close();
+    throw error;
   });
   const lost = new Promise<[HoldfastError]>((resolve) => {
     device.once('close', () => {

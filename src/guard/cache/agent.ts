@@ -21,7 +21,9 @@ import { unescape as decode } from 'node:querystring';
 import { toHex } from '../../base/bytes.ts';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkOptions } from '../../model/options.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
@@ -30,12 +32,12 @@ import {
   checkGuardOptions,
   type GuardOptions,
   lockOf,
+  refuseForgetting,
   refuseSemaphore,
 } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
-import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { answer, waitForPipeline } from '../http/connection.ts';
-import { presentedIn, refusal, TOKEN_HEADER } from '../http/guard.ts';
 import {
   endToEndHeaders,
   type ForwardedRequest,
@@ -44,10 +46,18 @@ import {
   SAFE_METHODS,
   toHeaderList,
 } from '../http/headers.ts';
+import { refusal } from '../http/problems.ts';
 import { onAnswer } from '../http/proxy.ts';
-import { isPlain, originForm, serviceAddress, withoutLastSlash } from '../http/target.ts';
+import {
+  isPlain,
+  originForm,
+  pathAsSent,
+  serviceAddress,
+  withoutLastSlash,
+} from '../http/target.ts';
+import { presentedIn, TOKEN_HEADER } from '../http/tokens.ts';
 import { forwardBody, OWN_CONNECTION } from '../http/upload.ts';
-import { checkMarkStore, type MarkStore } from '../marks/mark-store.ts';
+import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 import { Refills } from './refills.ts';
 
 /** A cache in front of the agent. */
@@ -63,16 +73,15 @@ export interface CacheTarget {
   readonly purgesVariants?: boolean;
 }
 
-export interface CacheAgentOptions extends GuardOptions {
-  /**
-   * The site that the caches are filled from: `http://127.0.0.1:8080`. It receives this `Host` instead of that of the
-   * client, because the caches keep one content for each path.
-   */
-  readonly origin: string;
+export interface CacheGuardOptions extends Omit<GuardOptions, 'forgetAfter'> {
+  /** The directory of the marks. */
+  readonly marks: string | URL;
   readonly caches: readonly CacheTarget[];
-  /** How long the purge of a cache is retried before it fails. The last attempt may end later. @default 20,000 */
-  readonly purgeMs?: number | undefined;
+  /** How long the purge of a cache is retried before it fails. The last attempt may end later. @default '20s' */
+  readonly purgeTimeout?: Duration | undefined;
 }
+
+export type CacheAgentOptions = Omit<CacheGuardOptions, 'marks'> & { readonly origin: string };
 
 /** The token up to which a purge removes content. Needed only if it is lower than the token of the grant. */
 export const FLOOR_HEADER = 'holdfast-floor';
@@ -85,31 +94,40 @@ const CACHE_KEY_HEADER = 'holdfast-cache-key';
 const STORES_LATE_HEADER = 'holdfast-stores-late';
 /** The `Cache-Control` directives that let caches store an answer to a request with `Authorization`. */
 const SHARED = /(^|,)\s*(public|s-maxage|must-revalidate)\s*(=|,|$)/i;
-const PURGE_MS = 20_000;
 /** A healthy cache has finished with its old answers within this time. */
 const CUT_MS = 200;
 const TIMEOUT_MS = 10_000;
+
+/**
+ * `origin` is the site that the caches are filled from: `http://127.0.0.1:8080`. It receives this `Host` instead of that
+ * of the client, because the caches keep one content for each path.
+ */
+export async function guardCache(origin: string, options: CacheGuardOptions): Promise<CacheAgent> {
+  checkGuardOptions(options, { marks: true, caches: true, purgeTimeout: true });
+  refuseSemaphore(options, 'pages');
+  refuseForgetting(options, 'a page keeps its old token for as long as it is not changed');
+  checkCaches(options.caches);
+  if (serviceAddress(origin).protocol !== 'http:') {
+    throw invalidArgument('origin: expected an address with http://');
+  }
+  return new CacheAgent(FileMarks.open(options.marks), { ...options, origin });
+}
 
 export class CacheAgent {
   readonly #verifier: GrantVerifier;
   readonly #marks: MarkStore;
   readonly #options: CacheAgentOptions;
+  readonly #purgeMs: number;
   readonly #floors = new Map<string, Token>();
   /** The name of the newest purge of each path. */
   readonly #purges = new Map<string, string>();
   readonly #refills = new Refills();
 
   constructor(marks: MarkStore, options: CacheAgentOptions) {
-    checkGuardOptions(options, { origin: 'string', caches: true, purgeMs: 'number' });
-    refuseSemaphore(options, 'pages');
-    checkMarkStore(marks);
-    checkCaches(options.caches);
+    this.#purgeMs = parseDuration(options.purgeTimeout ?? '20s', 'purgeTimeout');
     this.#verifier = new GrantVerifier('cache', options);
     this.#marks = marks;
     this.#options = options;
-    if (serviceAddress(options.origin).protocol !== 'http:') {
-      throw invalidArgument('origin: expected an address with http://');
-    }
   }
 
   /**
@@ -120,7 +138,13 @@ export class CacheAgent {
    * A later holder can repeat the purge of an earlier holder: it passes its own grant, and the earlier token as
    * `floor`. Without `floor`, the current content would count as old until it is written again.
    */
-  async purge(presented: PresentedGrant, target: string, floor?: Token): Promise<void> {
+  async purge(
+    presented: PresentedGrant,
+    target: string,
+    options: { readonly floor?: Token | string | undefined } = {},
+  ): Promise<void> {
+    checkOptions(options, { floor: true });
+    const { floor } = options;
     const path = purgeablePath(target);
     const verified = await this.#verifier.verify(presented, path, this.#lockOf(path));
     const grant = floor === undefined ? verified : withFloor(verified, parseToken(floor));
@@ -161,15 +185,26 @@ export class CacheAgent {
     const { url = '/' } = request;
     if (!(await waitForPipeline(response))) return;
     try {
-      const needed = this.#lockOf(purgeablePath(url));
-      const { [FLOOR_HEADER]: floor } = request.headers;
-      const token = floor === undefined ? undefined : parseToken(floor);
-      await this.purge(presentedIn(request.headers, needed), url, token);
+      const { [FLOOR_HEADER]: text } = request.headers;
+      const { presented, floor } = this.#verifier.reporting(pathAsSent(url), () => ({
+        presented: presentedIn(request.headers, this.#lockOf(purgeablePath(url))),
+        floor: text === undefined ? undefined : parseToken(text),
+      }));
+      await this.purge(presented, url, { floor });
       answer(request, response, { status: 204, headers: { [CONFIRMED_HEADER]: '1' }, body: '' });
     } catch (error) {
       // A purge can be repeated at any time.
       answer(request, response, refusal(error).problem);
     }
+  }
+
+  /** Close the servers of `serve` and `control` first. */
+  close(): Promise<void> {
+    return this.#marks.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   #lockOf(path: string): ReturnType<typeof lockOf> {
@@ -249,7 +284,7 @@ export class CacheAgent {
 
   /** Steps 2 to 4. A cache that is slow to finish with an old answer does not delay the purge of the others. */
   async #removeOld(path: string, token: Token): Promise<void> {
-    const { caches, purgeMs = PURGE_MS } = this.#options;
+    const { caches } = this.#options;
     const cutting = this.#refills.cut(path, token);
     const isCutWithin = async (ms: number): Promise<boolean> => {
       let isCut = false;
@@ -262,7 +297,7 @@ export class CacheAgent {
     };
     if (!(await isCutWithin(CUT_MS))) {
       const purging = this.#purgeCaches(path, token);
-      const [isCut] = await Promise.all([isCutWithin(purgeMs), purging.catch(() => {})]);
+      const [isCut] = await Promise.all([isCutWithin(this.#purgeMs), purging.catch(() => {})]);
       // This error takes precedence over a failed purge, because it names all caches.
       if (!isCut) throw stillStoring(path, caches);
       await purging;
@@ -289,9 +324,8 @@ export class CacheAgent {
 
   /** Returns why the cache has not confirmed the purge, or undefined if it has. */
   async #purgeCache(cache: CacheTarget, path: string, token: Token): Promise<unknown> {
-    const { purgeMs = PURGE_MS } = this.#options;
     let reason: unknown;
-    for await (const _ of attempts(this.#verifier.clock, purgeMs)) {
+    for await (const _ of attempts(this.#verifier.clock, this.#purgeMs)) {
       try {
         // A late or repeated purge must not remove newer content: a lagging origin could refill it with older content.
         // If this check fails, as when the origin hangs, the cache may still have an old variant, and is purged.
@@ -299,7 +333,11 @@ export class CacheAgent {
         if (before?.served !== undefined && before.served > token) return undefined;
         await cache.purge(path);
         // This check waits for the origin, which may be slow.
-        const { served, purge } = await servedVersion(cache, path, Math.max(TIMEOUT_MS, purgeMs));
+        const { served, purge } = await servedVersion(
+          cache,
+          path,
+          Math.max(TIMEOUT_MS, this.#purgeMs),
+        );
         if (served === undefined || served > token) return undefined;
         if (served === token && purge === this.#purges.get(path)) return undefined;
         reason = `it still serves ${served ? `token ${served}` : 'content without Holdfast-Token'}`;
@@ -355,10 +393,15 @@ export function lockNameOfPage(target: string): string {
 function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor === grant.token) return grant;
   // A later holder comes after all operations under the earlier token, also if that grant was resumed.
+  // Several later holders may repeat the purge, so their sessions are not compared.
   if (floor < grant.token)
-    return Object.assign(grant, { token: floor, generation: Number.MAX_SAFE_INTEGER });
+    return Object.assign(grant, {
+      token: floor,
+      generation: Number.MAX_SAFE_INTEGER,
+      session: undefined,
+    });
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
-  throw invalidArgument(text);
+  return refuse(grant, invalidArgument(text));
 }
 
 /**

@@ -15,7 +15,7 @@ import { type HttpServer, startNginx, startVarnish } from '../../../test/servers
 import { installed } from '../../../test/servers/daemon.ts';
 import { listening } from '../../../test/support/listening.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
-import { CacheAgent, type CacheAgentOptions, type CacheTarget } from './agent.ts';
+import { CacheAgent, type CacheAgentOptions, type CacheTarget, guardCache } from './agent.ts';
 import { nginxCache, nginxLocation, varnishCache, varnishVcl } from './targets.ts';
 
 const held = (token: number) => ({ lock: 'pages', token });
@@ -118,7 +118,7 @@ async function setUp(kind: string) {
 
 it('a purge fails until a stalled cache has finished with an old answer that it has received', async () => {
   const origin = await startOrigin();
-  const agent = startAgent({ origin: origin.url, caches: [], purgeMs: 1_500 });
+  const agent = startAgent({ origin: origin.url, caches: [], purgeTimeout: 1_500 });
   // Node.js would close the idle connection after about a second.
   const server = createServer(
     { keepAliveTimeout: 1 },
@@ -156,7 +156,7 @@ it('a purge succeeds although the cache begins an upload on the connection that 
 
 it('an idle connection of another client does not delay a purge', async () => {
   const origin = await startOrigin();
-  const agent = startAgent({ origin: origin.url, caches: [], purgeMs: 1_000 });
+  const agent = startAgent({ origin: origin.url, caches: [], purgeTimeout: 1_000 });
   const { port } = new URL(
     await listen((request, response) => void agent.serve(request, response)),
   );
@@ -390,7 +390,8 @@ it('a purge is repeated while a cache serves stored content without a token', as
 it('a later holder repeats the purge of a grant that was resumed', async () => {
   const agent = startAgent({ origin: 'http://127.0.0.1:1', caches: [] });
   await agent.purge({ ...held(7), generation: 2 }, '/page');
-  for (const token of [8, 9]) await agent.purge(held(token), '/page', 7);
+  for (const token of [8, 9])
+    await agent.purge({ ...held(token), sessionId: `${token}` }, '/page', { floor: 7 });
   expect(await agent.floor('/page')).toBe(7);
 });
 
@@ -456,7 +457,7 @@ it('a cache is purged even if it does not answer the check', async () => {
   const url = await listen((request) => request.socket.destroy());
   let purges = 0;
   const caches = [{ url, purge: async () => void purges++ }];
-  const agent = startAgent({ origin: url, caches, purgeMs: 1 });
+  const agent = startAgent({ origin: url, caches, purgeTimeout: 1 });
   await expect(agent.purge(held(7), '/page')).rejects.toMatchObject({ code: 'unavailable' });
   expect(purges).toBe(1);
 });
@@ -466,7 +467,7 @@ it('a purge fails with the reason when a cache still serves old content after so
     response.writeHead(200, { 'holdfast-token': '6' }).end(),
   );
   const caches = [{ url, purge: async () => {} }];
-  const agent = startAgent({ origin: url, caches, purgeMs: 100 });
+  const agent = startAgent({ origin: url, caches, purgeTimeout: 100 });
   await expect(agent.purge(held(7), '/page')).rejects.toMatchObject({
     code: 'unavailable',
     message: expect.stringContaining('it still serves token 6'),
@@ -566,10 +567,10 @@ it('cannot be opened for a semaphore, whose permits would need a floor each', ()
   const options = {
     lock: 'pages',
     kind: 'semaphore',
-    origin: 'http://127.0.0.1:1',
+    marks: 'unused',
     caches: [],
   } as const;
-  expect(() => new CacheAgent(new MemoryMarks(), options)).toThrow('cannot protect pages');
+  return expect(guardCache('http://127.0.0.1:1', options)).rejects.toThrow('cannot protect pages');
 });
 
 it('answers paths that origins could read as another page, but lets no cache store them', async () => {

@@ -1,11 +1,9 @@
-export { FileMarks } from '../marks/mark-store.ts';
-export { CacheAgent, type CacheAgentOptions, type CacheTarget } from './agent.ts';
-export { PurgeOutbox, type RepeatPurgesOptions } from './outbox.ts';
-export {
-  type CacheRegion,
-  type PurgeRegionsOptions,
-  purgeRegions,
-  type UnconfirmedCache,
+export { type CacheAgent, type CacheGuardOptions, type CacheTarget, guardCache } from './agent.ts';
+export { openPurgeOutbox, type PurgeOutbox, type RepeatPurgesOptions } from './outbox.ts';
+export type {
+  CacheRegion,
+  PurgeRegionsOptions,
+  UnconfirmedCache,
 } from './regions.ts';
 export {
   type NginxCacheOptions,

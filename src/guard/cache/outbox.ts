@@ -37,21 +37,23 @@ interface Purge {
 const PREFIX = 'purge/';
 const REPEAT_CONCURRENCY = 50;
 
+/** The next sender needs the same directory. Errors: `resource-unsuitable`, `storage-failed`. */
+export async function openPurgeOutbox(
+  directory: string | URL,
+  regions: readonly CacheRegion[],
+): Promise<PurgeOutbox> {
+  // Without regions, `repeat` would take all stored purges for confirmed.
+  if (!regions?.length) throw invalidArgument('regions: expected a list with at least one region');
+  return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
+}
+
 export class PurgeOutbox {
   readonly #table: MarkTable;
   readonly #regions: readonly CacheRegion[];
 
-  private constructor(table: MarkTable, regions: readonly CacheRegion[]) {
+  constructor(table: MarkTable, regions: readonly CacheRegion[]) {
     this.#table = table;
     this.#regions = regions;
-  }
-
-  /** The next sender needs the same directory. Errors: `resource-unsuitable`, `storage-failed`. */
-  static open(directory: string | URL, regions: readonly CacheRegion[]): PurgeOutbox {
-    // Without regions, `repeat` would take all stored purges for confirmed.
-    if (!regions?.length)
-      throw invalidArgument('regions: expected a list with at least one region');
-    return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
   }
 
   /**
@@ -90,6 +92,10 @@ export class PurgeOutbox {
 
   async close(): Promise<void> {
     await this.#table.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   async #send(

@@ -7,9 +7,10 @@ import { listening } from '../../../test/support/listening.ts';
 import { inBackground, ManualClock } from '../../base/clock.ts';
 import type { SealRule } from '../grants/guard-options.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
+import { MarkTable } from '../marks/mark-table.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { CacheAgent, type CacheTarget } from './agent.ts';
-import { PurgeOutbox } from './outbox.ts';
+import { openPurgeOutbox, PurgeOutbox } from './outbox.ts';
 import { type CacheRegion, purgeRegions } from './regions.ts';
 
 const GRANT = JSON.stringify({ lock: 'page', token: '7' });
@@ -32,7 +33,7 @@ async function startRegion(name: string, broken: readonly number[], seal?: SealR
     };
     return { url: `${origin}/?${i}`, purge };
   });
-  const agent = new CacheAgent(new MemoryMarks(), { origin, caches, purgeMs: 1, seal });
+  const agent = new CacheAgent(new MemoryMarks(), { origin, caches, purgeTimeout: 1, seal });
   const control = createServer((request, response) => void agent.control(request, response));
   const url = await listening(control, closing);
   const region: CacheRegion = { name, url, caches: caches.map((cache) => cache.url) };
@@ -65,10 +66,10 @@ it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything',
   const floor = given as never;
   const refusal = { code: 'token-invalid' };
   const { agent, region } = await startRegion('east', [0]);
-  await expect(agent.purge(GRANT, '/page', floor)).rejects.toMatchObject(refusal);
+  await expect(agent.purge(GRANT, '/page', { floor })).rejects.toMatchObject(refusal);
   expect(await agent.floor('/page')).toBe(0);
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
-  const outbox = PurgeOutbox.open(directory, [region]);
+  const outbox = await openPurgeOutbox(directory, [region]);
   closing.push(
     () => rmSync(directory, { recursive: true }),
     () => outbox.close(),
@@ -79,7 +80,7 @@ it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything',
 
 it.each([5, '5'])('takes the floor %j for a token, as a database returns it', async (floor) => {
   const { agent } = await startRegion('east', [0]);
-  const admitted = agent.purge(GRANT, '/page', floor as never);
+  const admitted = agent.purge(GRANT, '/page', { floor: floor as never });
   await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5);
 });
 
@@ -89,19 +90,19 @@ it('does not take the 204 of another service for a confirmation', async () => {
     closing,
   );
   const region = { name: 'east', url, caches: ['a'] };
-  expect(await purgeRegions(GRANT, '/page', [region], { withinMs: 100 })).toMatchObject([
+  expect(await purgeRegions(GRANT, '/page', [region], { wait: 100 })).toMatchObject([
     { cache: 'a' },
   ]);
 });
 
 it('an outbox needs a region, or it would drop its purges', () => {
-  expect(() => PurgeOutbox.open('/nowhere/at/all', [])).toThrow('at least one region');
+  return expect(openPurgeOutbox('/nowhere/at/all', [])).rejects.toThrow('at least one region');
 });
 
 it('repeats a purge until all caches have confirmed it', async () => {
   const { region } = await startRegion('east', [2, 1]);
-  const withinMs = Number.POSITIVE_INFINITY;
-  expect(await purgeRegions(GRANT, '/page', [region], { withinMs })).toEqual([]);
+  const wait = Number.POSITIVE_INFINITY;
+  expect(await purgeRegions(GRANT, '/page', [region], { wait })).toEqual([]);
 });
 
 it('reports a region in which a newer purge came first', async () => {
@@ -138,7 +139,7 @@ it('takes only the answer of an agent for a confirmation or a refusal', async ()
     else response.writeHead(403).end('Forbidden');
   });
   const region = { name: 'east', url: await listening(login, closing), caches: ['a'] };
-  const purge = (target: string) => purgeRegions(GRANT, target, [region], { withinMs: 50 });
+  const purge = (target: string) => purgeRegions(GRANT, target, [region], { wait: 50 });
   expect(await purge('/page')).toMatchObject([{ error: { code: 'unavailable' } }]);
   expect(await purge('/other')).toMatchObject([{ error: { code: 'unavailable' } }]);
 });
@@ -146,7 +147,7 @@ it('takes only the answer of an agent for a confirmation or a refusal', async ()
 it('ends while an agent does not answer', async () => {
   const url = await listening(createServer(), closing);
   const region = { name: 'east', url, caches: ['a'] };
-  expect(await purgeRegions(GRANT, '/page', [region], { withinMs: 50 })).toHaveLength(1);
+  expect(await purgeRegions(GRANT, '/page', [region], { wait: 50 })).toHaveLength(1);
 });
 
 /** Returns a function that opens outboxes in one shared directory, as separate processes would. */
@@ -154,7 +155,7 @@ function outboxes(): (regions: readonly CacheRegion[]) => PurgeOutbox {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
   closing.push(() => rmSync(directory, { recursive: true }));
   return (regions) => {
-    const outbox = PurgeOutbox.open(directory, regions);
+    const outbox = new PurgeOutbox(MarkTable.open(directory), regions);
     closing.push(() => outbox.close());
     return outbox;
   };
@@ -164,8 +165,8 @@ it('a stored purge is not replaced by one with a lower floor', async () => {
   const { agent, region } = await startRegion('east', [0]);
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
-  await cutOff.purge(GRANT, '/page', { withinMs: 50 });
-  await cutOff.purge(GRANT, '/page', { withinMs: 50, floor: 5 });
+  await cutOff.purge(GRANT, '/page', { wait: 50 });
+  await cutOff.purge(GRANT, '/page', { wait: 50, floor: 5 });
   await cutOff.close();
   await open([region]).repeat();
   expect(await agent.floor('/page')).toBe(7);
@@ -202,7 +203,7 @@ it('an outbox keeps a purge when an earlier one of the same page and grant is co
   const outbox = outboxes()([{ ...region, url: await listening(slow, closing) }]);
   const first = outbox.purge(GRANT, '/page');
   await expect.poll(() => asked.length).toBe(1);
-  const second = outbox.purge(GRANT, '/page', { withinMs: 1 });
+  const second = outbox.purge(GRANT, '/page', { wait: 1 });
   expect(await second).toHaveLength(1);
   asked[0]!();
   expect(await first).toEqual([]);
@@ -219,7 +220,7 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
   await expect(cutOff.purge(GRANT, '/a/../page')).rejects.toThrow(/needs no purge/);
   expect(await cutOff.repeat()).toEqual([]);
-  const unconfirmed = await cutOff.purge(GRANT, '/page', { withinMs: 1 });
+  const unconfirmed = await cutOff.purge(GRANT, '/page', { wait: 1 });
   expect(unconfirmed).toMatchObject([{ error: { code: 'unavailable' } }]);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
   const connected = open([region]);
@@ -262,8 +263,8 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
   const east = await startRegion('east', [0], { keys: sealKeySet([second]), required: true });
   const west = await startRegion('west', [Infinity], { keys, required: true });
   const open = outboxes();
-  const options = { withinMs: 300, renew: async () => seal(second, 9) };
-  await open([east.region, west.region]).purge(seal(first, 5), '/page', { withinMs: 300 });
+  const options = { wait: 300, renew: async () => seal(second, 9) };
+  await open([east.region, west.region]).purge(seal(first, 5), '/page', { wait: 300 });
   await open([east.region, west.region]).repeat(options);
   for (let i = 0; i < 2; i++) {
     const unconfirmed = await open([west.region]).repeat(options);
@@ -273,7 +274,7 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
 
 it('refuses a purge up to a token above that of its grant', async () => {
   const { agent } = await startRegion('east', []);
-  const purge = agent.purge({ lock: 'page', token: 7 }, '/page', 8);
+  const purge = agent.purge({ lock: 'page', token: 7 }, '/page', { floor: 8 });
   await expect(purge).rejects.toMatchObject({ code: 'invalid-argument' });
   expect(await agent.floor('/page')).toBe(0);
 });

@@ -1,12 +1,14 @@
 /** Sends a purge to the cache agents of several regions, and names the caches that have not confirmed it. */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
-import { refusalOf, TOKEN_HEADER } from '../http/guard.ts';
+import { refusalOf } from '../http/problems.ts';
 import { serviceAddress } from '../http/target.ts';
+import { TOKEN_HEADER } from '../http/tokens.ts';
 import { CONFIRMED_HEADER, FLOOR_HEADER, purgeablePath } from './agent.ts';
 
 /** A region with its own cache agent. */
@@ -29,14 +31,13 @@ export interface UnconfirmedCache {
 }
 
 export interface PurgeRegionsOptions {
-  /** How long the purge is repeated in a region that has not confirmed it. @default 30,000 */
-  readonly withinMs?: number | undefined;
+  /** How long the purge is repeated in a region that has not confirmed it. @default '30s' */
+  readonly wait?: Duration | undefined;
   /** The token of the original purge, when a later holder repeats it. @default the token of the grant */
   readonly floor?: Token | string | undefined;
   readonly clock?: Clock | undefined;
 }
 
-const WITHIN_MS = 30_000;
 /** An agent answers within this time, unless its connection is lost. */
 const ATTEMPT_MS_MAX = 120_000;
 /** What the agent answers when all its caches have confirmed. */
@@ -53,7 +54,9 @@ export async function purgeRegions(
   regions: readonly CacheRegion[],
   options: PurgeRegionsOptions = {},
 ): Promise<readonly UnconfirmedCache[]> {
-  checkOptions(options, { withinMs: 'number', floor: true, clock: true });
+  checkOptions(options, { wait: true, floor: true, clock: true });
+  const { wait = '30s' } = options;
+  const withinMs = wait === Number.POSITIVE_INFINITY ? wait : parseDuration(wait, 'wait');
   if (typeof grant !== 'string' || !/^[\x20-\x7e]+$/.test(grant)) {
     throw invalidArgument('grant: expected the text String(grant)');
   }
@@ -67,7 +70,10 @@ export async function purgeRegions(
   }
   const purges = regions.map(async (region) => {
     const url = new URL(path, region.url);
-    const { error, caches } = await purgeRegion(grant, url, region.caches, options);
+    const { error, caches } = await purgeRegion(grant, url, region.caches, {
+      ...options,
+      withinMs,
+    });
     return caches.map((cache) => ({ region: region.name, cache, error: error! }));
   });
   return (await Promise.all(purges)).flat();
@@ -83,7 +89,7 @@ async function purgeRegion(
   grant: string,
   url: URL,
   caches: readonly string[],
-  { withinMs = WITHIN_MS, floor, clock = systemClock }: PurgeRegionsOptions,
+  { withinMs, floor, clock = systemClock }: PurgeRegionsOptions & { readonly withinMs: number },
 ): Promise<Remainder> {
   const endMs = clock.now() + withinMs;
   const headers = {

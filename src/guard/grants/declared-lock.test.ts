@@ -13,11 +13,11 @@ import { bundled } from '../../../scripts/bundled.ts';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Redis as RedisServer, startRedis } from '../../../test/servers/redis.ts';
 import { FencedDirectory } from '../file/index.ts';
-import { HttpGuard } from '../http/index.ts';
+import { guardHttp, HttpGuard } from '../http/guard.ts';
 import { FileJobs, JobGuard, MemoryJobs } from '../job.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { RedisGuard } from '../redis.ts';
-import { StreamGuard } from '../stream.ts';
+import { StreamGuard } from '../stream/guard.ts';
 import type { GuardOptions } from './guard-options.ts';
 
 let root: string;
@@ -34,11 +34,9 @@ afterEach(async () => {
 type Act = (options: GuardOptions, grant: object) => Promise<unknown>;
 
 const enter = async (guard: HttpGuard, resource: string, grant: object): Promise<void> => {
-  await guard.run(
-    { headers: { 'holdfast-token': JSON.stringify(grant) } },
+  await guard.enter({ headers: { 'holdfast-token': JSON.stringify(grant) } }, async () => {}, {
     resource,
-    async () => {},
-  );
+  });
 };
 
 /** Each opens the store again for each operation, like a different process. */
@@ -172,11 +170,10 @@ it('a placeholder that no guard knows is refused', async () => {
 
 it('a guard of another process is refused, too, if it declares another lock', async () => {
   const program = `
-    const { HttpGuard, FileMarks } = await import(${JSON.stringify(bundled('src/guard/http/index.ts'))});
-    const marks = FileMarks.open(${JSON.stringify(root)});
-    const guard = new HttpGuard(marks, { lock: 'theirs' });
-    await guard.run({ headers: { 'holdfast-token': '5' } }, 'r', async () => {});
-    await marks.close();`;
+    const { guardHttp } = await import(${JSON.stringify(bundled('src/guard/http/index.ts'))});
+    const guard = await guardHttp(${JSON.stringify(root)}, { lock: 'theirs' });
+    await guard.enter({ headers: { 'holdfast-token': '5' } }, async () => {}, { resource: 'r' });
+    await guard.close();`;
   execFileSync(process.execPath, ['--input-type=module', '--eval', program]);
   const marks = FileMarks.open(root);
   closing.push(() => marks.close());
@@ -189,5 +186,5 @@ it('a guard of another process is refused, too, if it declares another lock', as
 
 it.each([undefined, Promise.resolve()])('a guard refuses %s as the keys for seals', (keys) => {
   const options = { seal: { keys, required: true } } as never;
-  expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow('await fetchSealKeys');
+  return expect(guardHttp(root, options)).rejects.toThrow('await fetchSealKeys');
 });

@@ -74,17 +74,16 @@ export class GrantVerifier {
     resource: string,
     stored?: { lock: string },
   ): Promise<VerifiedGrant> {
-    checkResource(resource);
+    this.reporting(resource, () => checkResource(resource));
     const declared = lockOf(this.#options, resource);
     const { lock } = stored ?? declared;
     const { slot, grant } = await this.#check(presented, { resource, lock });
-    const sharedMark = declared.kind === 'lock' ? 'all' : `all/${declared.kind}`;
     return this.#observed({
       ...grant,
       resource: markName(resource, 'lock', slot),
       lock: `${declared.kind} ${lock}`,
       permitOf: stored || slot === undefined ? undefined : resource,
-      lockMark: stored ? undefined : markName(lock, sharedMark, slot),
+      lockMark: stored ? undefined : lockMarkName(lock, declared.kind, slot),
     });
   }
 
@@ -105,15 +104,22 @@ export class GrantVerifier {
     return this.#verifyLocks(presented, { lock, pattern: this.#options.lock, mustBeLive });
   }
 
+  /** Like `verifyAny`, with the marks that `verify` returns as `lockMark`. They fence all resources of the locks. */
+  verifyForAll(presented: PresentedGrant): Promise<readonly LockGrant[]> {
+    const { lock: pattern = '{name}' } = this.#options;
+    return this.#verifyLocks(presented, { lock: undefined, pattern }, lockMarkName);
+  }
+
   async #verifyLocks(
     presented: PresentedGrant,
     expected: Expectation,
+    nameMark = markName,
   ): Promise<readonly LockGrant[]> {
     const { locks, kind, slot, grant } = await this.#check(presented, expected);
     // Sorted, so that two transactions cannot wait for each other.
     return [...new Set(locks)].sort().map((lockName) => {
       checkLength(lockName);
-      return this.#observed({ ...grant, lockName, resource: markName(lockName, kind, slot) });
+      return this.#observed({ ...grant, lockName, resource: nameMark(lockName, kind, slot) });
     });
   }
 
@@ -149,6 +155,25 @@ export class GrantVerifier {
     const error = refusalBy(mark, grant);
     this.#report(grant, error, this.#takeSpan(grant));
     return error;
+  }
+
+  /** Reports a refusal for which there is no verified grant, and returns its error. */
+  reportError(
+    refused: Pick<RefusalEvent, 'resource' | 'token' | 'holder'>,
+    reason: unknown,
+  ): HoldfastError {
+    const error = HoldfastError.from(reason);
+    this.#report(refused, error, this.#startSpan(refused.resource));
+    return error;
+  }
+
+  /** Runs a check that comes before `verify`, and reports its error as a refusal. */
+  reporting<T>(resource: string, check: () => T): T {
+    try {
+      return check();
+    } catch (error) {
+      throw this.reportError({ resource: shorten(`${resource}`)!, holder: undefined }, error);
+    }
   }
 
   #report(
@@ -223,7 +248,7 @@ export class GrantVerifier {
     } catch (error) {
       const resource = expected.resource ?? expected.lock ?? shorten(parsed?.locks?.[0]) ?? 'grant';
       const refused = { resource, token: parsed?.token, holder: shorten(parsed?.holder) };
-      this.#report(refused, HoldfastError.from(error), this.#startSpan(resource));
+      this.reportError(refused, error);
       throw error;
     }
   }
@@ -279,6 +304,10 @@ export class GrantVerifier {
 /** Each permit of a semaphore has its own mark. */
 function markName(lock: string, kind: string, slot: number | undefined): string {
   return kind === 'lock' && slot === undefined ? lock : `${RESERVED}${kind}/${slot ?? ''}/${lock}`;
+}
+
+function lockMarkName(lock: string, kind: string, slot: number | undefined): string {
+  return markName(lock, kind === 'lock' ? 'all' : `all/${kind}`, slot);
 }
 
 function shorten(holder: string | undefined): string | undefined {

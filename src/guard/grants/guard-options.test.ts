@@ -1,23 +1,22 @@
 /** A mistyped option must not silently switch off a protection. */
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
-import { CacheAgent } from '../cache/agent.ts';
+import { freshDirectory } from '../../../test/servers/daemon.ts';
+import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
 import { FencedDirectory } from '../file/guard.ts';
-import { HttpGuard } from '../http/guard.ts';
-import { createGuardProxy } from '../http/proxy.ts';
-import { Turnstile } from '../http/turnstile.ts';
+import { guardHttp } from '../http/guard.ts';
+import { guardProxy } from '../http/proxy.ts';
 import { JobGuard, MemoryJobs } from '../job.ts';
-import { MemoryMarks } from '../marks/mark-store.ts';
 import { awsSigner } from '../object/client.ts';
 import { ObjectGuard } from '../object/guard.ts';
 import { PostgresGuard } from '../postgres/guard.ts';
 import { RedisGuard } from '../redis.ts';
 import { fetchSealKeys } from '../seals/fetched-seal-keys.ts';
 import { sealKeySet } from '../seals/seal.ts';
-import { StreamGuard } from '../stream.ts';
+import { guardStream } from '../stream/guard.ts';
 
-const marks = new MemoryMarks();
+const marks = freshDirectory('marks');
 const device = new Duplex({ read() {}, write() {} });
 const unreachable = (): Promise<never> => Promise.reject(new Error('must not be called'));
 const store = { url: 'http://127.0.0.1:1/bucket', fetch: unreachable };
@@ -28,10 +27,10 @@ const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
   object: (options) => ObjectGuard.open({ lock: 'a', store, ...options }),
   postgres: (options) => PostgresGuard.open({ query: unreachable } as never, options),
   redis: (options) => RedisGuard.open(unreachable, options),
-  http: (options) => new HttpGuard(marks, options),
-  turnstile: (options) => new Turnstile('custom', marks, options),
-  stream: (options) => new StreamGuard(device, marks, { resource: 'a', ...options }),
-  cache: (options) => new CacheAgent(marks, { origin: 'http://a', caches: [], ...options }),
+  http: (options) => guardHttp(marks, options),
+  proxy: (options) => guardProxy('http://a', { marks, ...options }),
+  stream: (options) => guardStream(device, { marks, resource: 'a', ...options }),
+  cache: (options) => guardCache('http://a', { marks, caches: [], ...options }),
   job: (options) => new JobGuard(new MemoryJobs(), options),
 };
 
@@ -49,7 +48,6 @@ test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_na
 test.each<[string, string, () => unknown]>([
   ['a route', 'method', () => proxy({ resource: 'a', method: ['PUT'] })],
   ['an object store', 'timeout', () => GUARDS.object!({ store: { ...store, timeout: 1 } })],
-  ['a proxy', 'up', () => createGuardProxy(new HttpGuard(marks), { up: 'http://a' } as never)],
   ['nginx', 'level', () => nginxCache({ url: 'http://a', directory: 'a', level: '1' } as never)],
   ['keys', 'secure', () => fetchSealKeys('http://127.0.0.1:1', { secure: true } as never)],
 ])('%s: an unknown option is refused', async (_name, option, open) => {
@@ -63,21 +61,23 @@ test.each(Object.entries(GUARDS))('%s: an unknown kind of lock is refused', asyn
 });
 
 test.each([
-  ['a path instead of marks', 'marks: expected a store', () => new HttpGuard('./marks' as never)],
   ['a route without a resource', 'expected the name of a resource', () => proxy({})],
   ['a method as text', 'methods: expected a list', () => proxy({ resource: 'a', methods: 'PUT' })],
   ['a path as text', 'path: expected a regular', () => proxy({ resource: 'a', path: '/a' })],
   ['a mistyped rule of a route', 'rule: expected', () => proxy({ resource: 'a', rule: 'once' })],
-])('an HTTP guard refuses %s', (_what, problem, open) => {
-  expect(open).toThrow(problem);
+])('an HTTP guard refuses %s', async (_what, problem, open) => {
+  await expect(open()).rejects.toThrow(problem);
 });
 
-const path = './marks' as never;
 test.each<[string, () => unknown]>([
-  ['marks:', () => new StreamGuard(device, path, { resource: 'a' })],
-  ['marks:', () => new CacheAgent(path, { origin: 'http://a', caches: [] })],
+  ['marks:', () => guardHttp({} as never)],
+  ['marks:', () => GUARDS.proxy!({ marks: undefined })],
+  ['marks:', () => GUARDS.stream!({ marks: undefined })],
+  ['marks:', () => GUARDS.cache!({ marks: undefined })],
+  ['forgetAfter is not', () => GUARDS.stream!({ forgetAfter: '30d' })],
+  ['forgetAfter is not', () => GUARDS.cache!({ forgetAfter: '30d' })],
   ['resource:', () => GUARDS.stream!({ resource: undefined })],
-  ['device:', () => new StreamGuard(new Writable() as never, marks, { resource: 'a' })],
+  ['device:', () => guardStream(new Writable() as never, { marks, resource: 'a' })],
   ['caches:', () => GUARDS.cache!({ caches: ['http://a'] })],
   ['store.url:', () => GUARDS.object!({ store: { url: 's3://bucket' } })],
   ['secretAccessKey', () => awsSigner({ accessKeyId: 'a', region: 'b' } as never)],
@@ -87,6 +87,5 @@ test.each<[string, () => unknown]>([
 });
 
 function proxy(route: object): unknown {
-  const options = { upstream: 'http://127.0.0.1:1', routes: [route as never] };
-  return createGuardProxy(new HttpGuard(marks), options);
+  return guardProxy('http://127.0.0.1:1', { marks, routes: [route as never] });
 }

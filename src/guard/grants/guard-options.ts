@@ -130,6 +130,11 @@ export function refuseSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources:
   throw invalidArgument(text);
 }
 
+/** Errors: `invalid-argument`. */
+export function refuseForgetting({ forgetAfter }: GuardOptions, reason: string): void {
+  if (forgetAfter !== undefined) throw invalidArgument(`forgetAfter is not supported: ${reason}`);
+}
+
 const NAME = '{name}';
 
 /** The lock that protects a resource. */

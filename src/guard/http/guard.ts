@@ -1,76 +1,92 @@
-/**
- * Guards the work that a request causes, independently of the framework and of paths.
- *
- * A guarded request has the header `Holdfast-Token`: the text of a grant, a sealed token, or a number. A refusal is a
- * problem document (RFC 9457) with one of these statuses: 409 for a stale token, 428 for a missing grant, 400 for an
- * invalid one, 403 for another lock or an invalid seal, and 503 while an older request has not ended.
- */
+/** Guards the work that a request causes, independently of the framework and of paths. */
 import type { IncomingHttpHeaders } from 'node:http';
-import type { Clock } from '../../base/clock.ts';
-import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
-import { parseToken } from '../../model/token.ts';
-import { checkRule, type TokenRule } from '../fence.ts';
-import { lockOf } from '../grants/guard-options.ts';
-import { type PresentedGrant, presentedFromText } from '../grants/presented-grant.ts';
-import type { MarkStore } from '../marks/mark-store.ts';
-import { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
-
-export const TOKEN_HEADER = 'holdfast-token';
-export const HOLDER_HEADER = 'holdfast-holder';
-
-/**
- * Matches the gap that a missing or empty route parameter leaves in a name such as `releases/${name}`. Two slashes
- * after a colon are allowed, because they belong to a URL.
- */
-const GAP = /^$|.\/$|[^:]\/\/|(^|\/)undefined(\/|$)/;
-
-export interface Problem {
-  readonly status: number;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body: string;
-}
+import { checkRule, NO_MARK, type TokenRule } from '../fence.ts';
+import { checkGuardOptions } from '../grants/guard-options.ts';
+import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
+import { SAFE_METHODS } from './headers.ts';
+import { refusal, withUnknownOutcome } from './problems.ts';
+import { checkResource, type Target } from './routes.ts';
+import { FENCED_HEADER, presentedIn, TOKEN_HEADER } from './tokens.ts';
+import {
+  type Admission,
+  TURNSTILE_OPTIONS,
+  Turnstile,
+  type TurnstileOptions,
+} from './turnstile.ts';
 
 /** A request of node:http, Express, Fastify or Fetch. */
-export interface RequestWithHeaders {
-  readonly headers: IncomingHttpHeaders | Headers;
+interface AnyRequest<H = IncomingHttpHeaders | Headers> {
+  readonly method?: string | undefined;
+  readonly headers: H;
 }
 
-/** What the work of an admitted request can use. */
-export type GuardedWork = Omit<Admission, 'cancel' | 'leave'>;
+type SetHeader = (name: string, value: string) => unknown;
+type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
 
-export interface RunOptions {
+/** What the work of an admitted request can use. */
+export type RequestHandle = Omit<Admission, 'cancel' | 'leave'>;
+
+export interface HttpEnterOptions {
+  /** What the request reads or changes. By default its lock has the same name. */
+  readonly resource: string;
+  /**
+   * Gets the acknowledgement that `guardedService` requires: the response of node:http or Express, the reply of Fastify,
+   * the context of Hono, or the `Headers` of a later `Response`.
+   */
+  readonly response?: AnyResponse | undefined;
+  /** Lets reads without a grant pass, with the token 0. Other methods always need one. @default false */
+  readonly publicReads?: boolean | undefined;
   /** @default 'reusable' */
   readonly rule?: TokenRule | undefined;
 }
 
+/** Opens a guard for request handlers. `marks` is a directory, which processes of one machine may share. */
+export async function guardHttp(
+  marks: string | URL,
+  options: TurnstileOptions = {},
+): Promise<HttpGuard> {
+  checkGuardOptions(options, TURNSTILE_OPTIONS);
+  return new HttpGuard(FileMarks.open(marks, options), options);
+}
+
 export class HttpGuard {
   readonly #turnstile: Turnstile;
-  readonly #options: TurnstileOptions;
 
   constructor(marks: MarkStore, options: TurnstileOptions = {}) {
-    this.#turnstile = new Turnstile('http', marks, options);
-    this.#options = options;
+    this.#turnstile = new Turnstile(marks, options);
   }
 
   /**
-   * Runs `work` under the grant that the request carries, and returns its result. Requests with newer tokens wait until
+   * Raises the mark with the grant that the request carries, and runs the work. Requests with newer tokens wait until
    * the promise of `work` has settled, even if the client has disconnected. Changes that `work` has not awaited are not
    * protected. A refusal is an error that frameworks answer with the right status; see `problemOf`.
    */
-  async run<T>(
-    request: RequestWithHeaders,
-    resource: string,
-    work: (admitted: GuardedWork) => Promise<T>,
-    options: RunOptions = {},
+  async enter<T>(
+    request: AnyRequest,
+    work: (handle: RequestHandle) => PromiseLike<T>,
+    options: HttpEnterOptions,
   ): Promise<T> {
-    checkOptions(options, { rule: true });
-    const rule = checkRule(options.rule);
     if (typeof work !== 'function')
       throw invalidWorkError(`expected a function, got ${typeof work}`);
-    const { cancel, leave, ...admitted } = await this.#enter(headersOf(request), resource, rule);
+    checkOptions(options, {
+      resource: 'string',
+      response: true,
+      publicReads: 'boolean',
+      rule: true,
+    });
+    const { resource, response, publicReads } = options;
+    const target = { resource, rule: checkRule(options.rule) };
+    const setHeader = response && headerSetter(response);
+    const parts = { headers: headersOf(request), method: request.method };
+    if (publicReads && isRead(parts) && !parts.headers[TOKEN_HEADER]) {
+      const { signal } = new AbortController();
+      return await work({ resource, token: NO_MARK, holder: undefined, signal, ensure: () => {} });
+    }
+    const { cancel, leave, ...admitted } = await admitRequest(this.#turnstile, parts, target);
     try {
+      setHeader?.(FENCED_HEADER, `${admitted.token}`);
       const working = work(admitted);
       if (typeof working?.then !== 'function')
         throw invalidWorkError('the function returned no promise', 'unknown');
@@ -88,40 +104,51 @@ export class HttpGuard {
   }
 
   /**
-   * Resolves when all calls of `run` have ended, including calls that wait for older ones or whose clients have
-   * disconnected. Await it after the server has closed and before the process ends: another process would not know
-   * about the unfinished work.
+   * Refuses new calls, and waits for those that have begun, even if their clients have disconnected. Await it before
+   * the process ends: another process would not know about the unfinished work.
    */
-  async drain(): Promise<void> {
-    await this.#turnstile.drain();
+  close(): Promise<void> {
+    return this.#turnstile.close();
   }
 
-  /** For the proxy. */
-  get clock(): Clock {
-    return this.#options.clock ?? systemClock;
-  }
-
-  /** For the proxy, after a request was aborted: calls `cutOff` shortly before the newer requests give up waiting. */
-  scheduleCutOff(cutOff: () => void): () => void {
-    return this.#turnstile.scheduleCutOff(cutOff);
-  }
-
-  async #enter(
-    headers: IncomingHttpHeaders,
-    resource: string,
-    rule: TokenRule,
-  ): Promise<Admission> {
-    try {
-      checkResource(resource);
-      const presented = presentedIn(headers, lockOf(this.#options, resource));
-      return await this.#turnstile.enter(presented, resource, rule);
-    } catch (error) {
-      throw refusal(error);
-    }
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 }
 
-function headersOf(request: RequestWithHeaders): IncomingHttpHeaders {
+/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.enter`, as a `refusal`. */
+export async function admitRequest(
+  turnstile: Turnstile,
+  request: AnyRequest<IncomingHttpHeaders>,
+  { resource, rule }: Pick<Target, 'resource'> & Partial<Target>,
+): Promise<Admission> {
+  try {
+    const presented = turnstile.verifier.reporting(resource, () => {
+      checkResource(resource);
+      return presentedIn(request.headers, turnstile.lockOf(resource));
+    });
+    // A read must not use up the token for a single-use write after it.
+    const isFence = !rule || (rule === 'reusable' && isRead(request));
+    return await turnstile.enter(presented, resource, isFence ? 'fence' : rule);
+  } catch (error) {
+    throw refusal(error);
+  }
+}
+
+function isRead({ method = '' }: AnyRequest): boolean {
+  return SAFE_METHODS.includes(method);
+}
+
+function headerSetter(response: AnyResponse): SetHeader {
+  if ('setHeader' in response) return (name, value) => response.setHeader(name, value);
+  if ('header' in response) return (name, value) => response.header(name, value);
+  if ('set' in response) return (name, value) => response.set(name, value);
+  throw invalidArgument(
+    'response: expected the response, reply or context of the request, or Headers',
+  );
+}
+
+function headersOf(request: AnyRequest): IncomingHttpHeaders {
   const headers = request?.headers;
   if (typeof headers !== 'object') {
     const text = 'expected a request with `headers` (with Hono, write `c.req.raw`)';
@@ -136,140 +163,11 @@ function isFetchHeaders(headers: IncomingHttpHeaders | Headers): headers is Head
 }
 
 function invalidWorkError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
-  const text = `${problem}: write guard.run(request, resource, async () => { … }), and await each change in it`;
+  const text = `${problem}: write guard.enter(request, async () => { … }, { resource, response }), and await each change in it`;
   return new HoldfastError('invalid-argument', text, { outcome });
 }
 
 /** Whether the work failed because its signal aborted: in `ensure()`, or in a call that received the signal. */
 function isAbort(error: unknown, { aborted, reason }: AbortSignal): boolean {
   return aborted && (error === reason || (error as Error | undefined)?.cause === reason);
-}
-
-interface Refusal extends HoldfastError {
-  readonly problem: Problem;
-}
-
-/**
- * Adds to an error the answer for `problemOf`, and the fields that frameworks read: `status` and `headers` for Express
- * and Fastify, `getResponse` for Hono. Do not use it for a 503 after work has begun, because that answer asks the
- * client to repeat the request.
- */
-export function refusal(reason: unknown): Refusal {
-  const error = HoldfastError.from(reason);
-  const problem = describeRefusal(error);
-  const { status, headers, body } = problem;
-  const getResponse = (): Response => new Response(body, { status, headers });
-  return Object.assign(error, { problem, status, statusCode: status, headers, getResponse });
-}
-
-/**
- * A step that was refused has changed nothing, but the steps before it may have. So the outcome is unknown, and no client is asked
- * to repeat the request.
- */
-function withUnknownOutcome(error: unknown): unknown {
-  if (!HoldfastError.is(error)) return error;
-  const { code, message, problem } = error as HoldfastError & Partial<Refusal>;
-  const more = { ...error.details, outcome: 'unknown', cause: error } as const;
-  const failure = new HoldfastError(code, message, more);
-  return problem && problem.status !== 503 ? refusal(failure) : failure;
-}
-
-/** Refuses names of which a part is missing. Errors: `invalid-argument`. */
-export function checkResource(name: unknown): void {
-  if (typeof name === 'string' && !GAP.test(name)) return;
-  const text = `expected the name of a resource, got ${JSON.stringify(name)}: a route parameter is missing or empty`;
-  throw invalidArgument(text);
-}
-
-/** Returns the grant that a request carries. */
-export function presentedIn(
-  headers: IncomingHttpHeaders,
-  needed: ReturnType<typeof lockOf>,
-): PresentedGrant {
-  const { [TOKEN_HEADER]: text = '', [HOLDER_HEADER]: holder } = headers;
-  if (text === '') throw new TokenMissing(needed.lock);
-  return presentedFromText(String(text), needed, holder?.toString());
-}
-
-class TokenMissing extends HoldfastError {
-  constructor(lock: string) {
-    const text = `this request needs a grant of the lock ${JSON.stringify(lock)}: acquire it and send String(grant) as Holdfast-Token`;
-    super('token-invalid', text);
-  }
-}
-
-/** Status and title by the code of the error. */
-const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]>> = {
-  'invalid-argument': [400, 'The request cannot be guarded'],
-  'token-invalid': [400, 'This is not a fencing token'],
-  'token-unsealed': [403, 'The token has no valid seal for this resource'],
-  'wrong-lock': [403, 'The grant is of another lock'],
-  stale: [409, 'A newer holder has acted'],
-  'grant-lost': [409, 'The grant has ended'],
-  'token-missing': [428, 'A grant is required'],
-  conflict: [503, 'An older operation has not ended'],
-};
-
-/** The outcome is `unknown`: failed work may have changed something, whatever the outcome of its last step. */
-const INTERNAL: Problem = {
-  status: 500,
-  headers: { 'content-type': 'application/problem+json' },
-  body: JSON.stringify({
-    type: 'about:blank',
-    title: 'Internal Server Error',
-    status: 500,
-    outcome: 'unknown' satisfies Outcome,
-  }),
-};
-
-/**
- * Converts a refusal of `run`, or `stale` from any guard, to an answer. Other errors become a bare `500`, because their
- * details may be secret.
- */
-export function problemOf(error: unknown): Problem {
-  if (!HoldfastError.is(error)) return INTERNAL;
-  const { problem } = error as Partial<Refusal>;
-  return problem ?? (error.code === 'stale' ? describeRefusal(error) : INTERNAL);
-}
-
-function describeRefusal(error: HoldfastError): Problem {
-  const code = error instanceof TokenMissing ? 'token-missing' : error.code;
-  const [status, title] = PROBLEMS[code] ?? [503, 'The guard cannot decide now'];
-  const { message, details, outcome } = error;
-  // Omits the message of an internal failure, because it may contain paths of this machine.
-  const detail = PROBLEMS[code] ? message : undefined;
-  return {
-    status,
-    headers: {
-      'content-type': 'application/problem+json',
-      'cache-control': 'no-store',
-      ...(status === 503 && { 'retry-after': '1' }),
-    },
-    body: JSON.stringify({
-      type: `urn:holdfast:${code}`,
-      title,
-      status,
-      detail,
-      outcome,
-      token: details.token,
-      mark: details.mark,
-      caches: details.caches,
-    }),
-  };
-}
-
-/** For clients: converts an answer of status 409 back to the error of the guard. Returns undefined for other answers. */
-export function refusalOf(status: number, body: string): HoldfastError | undefined {
-  if (status !== 409) return undefined;
-  try {
-    const { type, detail, token, mark, ...problem } = JSON.parse(body) as Record<string, unknown>;
-    const outcome = problem.outcome === 'rejected' ? 'rejected' : 'unknown';
-    if (type === 'urn:holdfast:grant-lost')
-      return new HoldfastError('grant-lost', String(detail), { outcome });
-    if (type !== 'urn:holdfast:stale') return undefined;
-    const numbers = { token: parseToken(token), mark: parseToken(mark) };
-    return new HoldfastError('stale', String(detail), { ...numbers, outcome });
-  } catch {
-    return undefined;
-  }
 }

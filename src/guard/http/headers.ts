@@ -11,7 +11,7 @@ import { invalidArgument } from '../../model/errors.ts';
 export type Headers = Record<string, string | string[]>;
 
 /** Headers for one connection only, which are not forwarded (RFC 9110, 7.6.1). */
-const HOP_BY_HOP = [
+const HOP_BY_HOP = new Set([
   'connection',
   // The proxy answers it itself.
   'expect',
@@ -24,7 +24,7 @@ const HOP_BY_HOP = [
   'trailer',
   'transfer-encoding',
   'upgrade',
-];
+]);
 
 /**
  * Some servers, frameworks and their usual middleware let these headers replace the method or a part of the path, on which
@@ -81,12 +81,13 @@ export interface ForwardedRequest {
 
 export function endToEndHeaders({ headers }: IncomingMessage): Headers {
   const named = (headers.connection ?? '').split(',').map((name) => name.trim().toLowerCase());
-  const dropped = new Set([...named.filter((name) => !ESSENTIAL.has(name)), ...HOP_BY_HOP]);
-  const kept = Object.entries(headers).filter(
-    (entry): entry is [string, string | string[]] =>
-      entry[1] !== undefined && !dropped.has(entry[0]),
-  );
-  return Object.fromEntries(kept);
+  const kept: Headers = {};
+  for (const name of Object.keys(headers)) {
+    const isDropped = HOP_BY_HOP.has(name) || (named.includes(name) && !ESSENTIAL.has(name));
+    const value = headers[name];
+    if (value !== undefined && !isDropped) kept[name] = value;
+  }
+  return kept;
 }
 
 /** The headers that replace the method, which `forwardedRequest` drops. */
@@ -145,9 +146,16 @@ function checkOrigin(headers: Headers): void {
  * `Content-Disposition` as UTF-8 and writes it as Latin-1. That turns some letters into line breaks, with which a
  * client could add a request. A list is encoded immediately and in order, so `Content-Length` comes last.
  */
-export function toHeaderList({ 'content-length': length, ...others }: Headers): string[] {
-  const entries = Object.entries({ ...others, ...(length && { 'content-length': length }) });
-  return entries.flatMap(([name, values]) => [values].flat().flatMap((value) => [name, value]));
+export function toHeaderList(headers: Headers): string[] {
+  const list: string[] = [];
+  for (const name of Object.keys(headers)) {
+    if (name === 'content-length') continue;
+    const values = headers[name]!;
+    if (typeof values === 'string') list.push(name, values);
+    else for (const value of values) list.push(name, value);
+  }
+  if (headers['content-length']) list.push('content-length', `${headers['content-length']}`);
+  return list;
 }
 
 /** Headers that proxies add about the client. Services that trust their proxy take the address of the client from them. */
@@ -168,6 +176,6 @@ export function addClientAddress(
   }
   // A client on a local socket has no address.
   const address = remoteAddress?.replace(/^::ffff:/, '');
-  const addresses = [headers['x-forwarded-for'], address].flat().filter(Boolean);
+  const addresses = [headers['x-forwarded-for'], address].filter(Boolean);
   if (addresses.length > 0) headers['x-forwarded-for'] = addresses.join(', ');
 }

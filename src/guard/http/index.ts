@@ -1,16 +1,6 @@
-export type { MarkVerdict } from '../marks/mark.ts';
-export { FileMarks, type MarkStore, MemoryMarks } from '../marks/mark-store.ts';
-export {
-  type GuardedWork,
-  HOLDER_HEADER,
-  HttpGuard,
-  type Problem,
-  problemOf,
-  type RequestWithHeaders,
-  type RunOptions,
-  refusalOf,
-  TOKEN_HEADER,
-} from './guard.ts';
-export { createGuardProxy, type GuardProxyOptions } from './proxy.ts';
+export { guardHttp, type HttpEnterOptions, type HttpGuard, type RequestHandle } from './guard.ts';
+export { type Problem, problemOf } from './problems.ts';
+export { type GuardProxy, type GuardProxyOptions, guardProxy } from './proxy.ts';
 export type { HttpRoute } from './routes.ts';
-export { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
+export { type GuardedServiceOptions, guardedService } from './service.ts';
+export type { TurnstileOptions as HttpGuardOptions } from './turnstile.ts';

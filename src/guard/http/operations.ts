@@ -61,9 +61,11 @@ export class Operation implements Unfinished {
   #sinceMs = 0;
   /** Called when it has ended. */
   onEnd: (() => void) | undefined;
-  readonly #abort = new AbortController();
+  readonly #abort: AbortController;
 
-  constructor(place: Place) {
+  /** A request under several locks has an operation for each, with one controller. */
+  constructor(place: Place, abort: AbortController) {
+    this.#abort = abort;
     this.place = place;
     operations.add(this);
   }
@@ -94,11 +96,10 @@ export class Operation implements Unfinished {
   }
 
   abort(newer: Position): void {
-    this.cancel(staleError(this.#grant!, newer));
-  }
-
-  cancel(reason: HoldfastError): void {
-    this.#abort.abort(reason);
+    if (this.signal.aborted) return;
+    const error = staleError(this.#grant!, newer);
+    this.#abort.abort(error);
+    this.#grant!.onRefuse?.(error);
   }
 
   /** Idempotent. */
@@ -117,8 +118,15 @@ export function operationsAt(place: Place): Operation[] {
 export function olderOperations(place: Place, newer: VerifiedGrant): Operation[] {
   const key = lockKey(newer);
   return operationsAt(place).filter(
-    ({ grant }) => grant && lockKey(grant) === key && isOlder(grant, newer),
+    ({ grant }) => grant && lockKey(grant) === key && mustWaitFor(grant, newer),
   );
+}
+
+export type Holding = Position & Pick<VerifiedGrant, 'isReader'>;
+
+/** Readers share their lock, so they do not wait for each other. */
+export function mustWaitFor(running: Holding, entering: Holding): boolean {
+  return isOlder(running, entering) && !(running.isReader && entering.isReader);
 }
 
 /** A lock may protect many resources. A newer holder waits for the older operations on all of them. */

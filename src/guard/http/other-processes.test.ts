@@ -34,9 +34,10 @@ afterEach(async () => {
 /** Starts a process that shares the marks. `turnstile` is its guard. `filesMax` limits its file descriptors. */
 async function start(program: string, filesMax?: number): Promise<ChildProcess> {
   const setUp = `
-    const { Turnstile, FileMarks } = await import('${bundled('src/guard/http/index.ts')}');
+    const { Turnstile } = await import('${bundled('src/guard/http/turnstile.ts')}');
+    const { FileMarks } = await import('${bundled('src/guard/marks/mark-store.ts')}');
     const marks = FileMarks.open('${root}');
-    const turnstile = new Turnstile('t', marks);
+    const turnstile = new Turnstile(marks);
     const held = (token) => ({ lock: 'r', token: Number(token) });
   `;
   const flags = ['--input-type=module', '--eval', setUp + program];
@@ -89,7 +90,7 @@ const FULL = `
 describe('operations in several processes', () => {
   it('end before a newer token enters, and none begins while it waits', async () => {
     const clock = new ManualClock();
-    const turnstile = new Turnstile('t', marks, { clock });
+    const turnstile = new Turnstile(marks, { clock });
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const newer = turnstile.enter(held(34), 'r');
@@ -109,7 +110,7 @@ describe('operations in several processes', () => {
     expect(await answerOf(other)).toBe('in');
     const grant = await new GrantVerifier('stream', {}).verify(held(34), 'r');
     expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ admitted: true });
-    const newer = new Turnstile('t', marks, { clock }).enter(held(34), 'r');
+    const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
     // It waits.
     await expect.poll(() => clock.pending, SOON).toBe(1);
     other.send(0);
@@ -118,7 +119,7 @@ describe('operations in several processes', () => {
 
   it('are aborted together with those of this process, also if another guard has raised the mark', async () => {
     const clock = new ManualClock();
-    const turnstile = new Turnstile('t', marks, { clock, drainMs: 100 });
+    const turnstile = new Turnstile(marks, { clock, drain: 100 });
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const own = await turnstile.enter(held(33), 'r');
@@ -136,7 +137,7 @@ describe('operations in several processes', () => {
 
   it('are aborted when they are late, and end with their process', async () => {
     const clock = new ManualClock();
-    const turnstile = new Turnstile('t', marks, { clock, drainMs: 100, abortMs: 50 });
+    const turnstile = new Turnstile(marks, { clock, drain: 100, abortTimeout: 50 });
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const newer = turnstile.enter(held(34), 'r');
@@ -159,7 +160,7 @@ describe('operations in several processes', () => {
       const other = await start(FULL, 200);
       expect(await answerOf(other)).toBe('full');
       const [socket] = socketsOf(other);
-      const turnstile = new Turnstile('t', marks, { clock, drainMs: 100 });
+      const turnstile = new Turnstile(marks, { clock, drain: 100 });
       const newer = turnstile.enter(held(34), 'r');
       await expect.poll(() => clock.pending, SOON).toBe(1);
       // Connections are accepted in order, so the newer token's connection is closed before this one.
@@ -186,7 +187,7 @@ describe('operations in several processes', () => {
       process.send('in');
     `);
     expect(await answerOf(other)).toBe('in');
-    const turnstile = new Turnstile('t', marks, { drainMs: 10, abortMs: 10 });
+    const turnstile = new Turnstile(marks, { drain: 10, abortTimeout: 10 });
     const tryNewer = (): Promise<string> =>
       turnstile.enter({ lock: name, token: 34 }, name).then(
         () => 'in',
@@ -201,7 +202,7 @@ describe('operations in several processes', () => {
     expect(await answerOf(other)).toBe('in');
     other.kill('SIGSTOP');
     const clock = new ManualClock();
-    const turnstile = new Turnstile('t', marks, { clock });
+    const turnstile = new Turnstile(marks, { clock });
     (await turnstile.enter({ lock: 's', token: 1 }, 's')).leave();
     const newer = turnstile.enter(held(34), 'r');
     // It waits.
@@ -225,8 +226,26 @@ describe('operations in several processes', () => {
     await expect.poll(() => readdirSync(folder)).not.toContain(file);
     // As if the disk could not be written at the end.
     writeFileSync(join(folder, file!), '');
-    (await new Turnstile('t', marks).enter(held(34), 'r')).leave();
+    (await new Turnstile(marks).enter(held(34), 'r')).leave();
     expect(readdirSync(folder)).not.toContain(file);
+  });
+
+  it('of readers overlap, and a writer waits for them', async () => {
+    const grant = { lock: 'r', kind: 'read-write-lock', mode: 'read', token: 33 } as const;
+    const other = await start(`
+      await new Turnstile(marks, { kind: 'read-write-lock' }).enter(${JSON.stringify(grant)}, 'r', 'fence');
+      process.on('message', () => {});
+      process.send('in');
+    `);
+    expect(await answerOf(other)).toBe('in');
+    const turnstile = new Turnstile(marks, { kind: grant.kind, drain: 0, abortTimeout: 0 });
+    const second = await turnstile.enter({ ...grant, token: 34 }, 'r', 'fence');
+    (await turnstile.enterLocks({ ...grant, token: 35 })).leave();
+    second.ensure();
+    second.leave();
+    await expect(turnstile.enter(grant, 'r')).rejects.toThrow('for reading');
+    const writer = turnstile.enter({ ...grant, mode: 'write', token: 36 }, 'r');
+    await expect(writer).rejects.toMatchObject({ code: 'conflict' });
   });
 
   it('are awaited while this process cannot connect', () => {
@@ -239,7 +258,7 @@ describe('operations in several processes', () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     other.send(0);
-    const turnstile = new Turnstile('t', marks, { clock: new ManualClock() });
+    const turnstile = new Turnstile(marks, { clock: new ManualClock() });
     (await turnstile.enter(held(34), 'r')).leave();
     for (const [token, answer] of [
       [33, 'stale'],

@@ -26,11 +26,13 @@ import {
   socketAddress,
 } from '../../base/node/local-socket.ts';
 import { backgroundClock, systemRandom } from '../../base/node/system.ts';
-import { isOlder, type Position } from '../fence.ts';
+import type { Position } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 import {
+  type Holding,
   lockKey,
+  mustWaitFor,
   type Operation,
   operationsAt,
   type Place,
@@ -133,7 +135,14 @@ async function removeDead(folder: string): Promise<void> {
 /** The name holds all that other processes need to know, because a name appears atomically and content does not. */
 function fileName(grant: VerifiedGrant, socket: string): string {
   const { token, generation = 0 } = grant;
-  return [hash(lockKey(grant)), token, generation, socket, count++].join('_');
+  return [
+    hash(lockKey(grant)),
+    token,
+    generation,
+    socket,
+    count++,
+    grant.isReader ? 'r' : 'w',
+  ].join('_');
 }
 
 function isOperation(name: string): boolean {
@@ -141,9 +150,9 @@ function isOperation(name: string): boolean {
 }
 
 /** The name of the lock is returned as its hash. */
-function parseName(name: string): Position & { readonly lock: string; readonly socket: string } {
-  const [lock, token, generation, socket] = name.split('_') as [string, ...string[]];
-  return { lock, ...parsePosition(token, generation), socket: socket! };
+function parseName(name: string): Holding & { readonly lock: string; readonly socket: string } {
+  const [lock, token, generation, socket, , mode] = name.split('_') as [string, ...string[]];
+  return { lock, ...parsePosition(token, generation), socket: socket!, isReader: mode === 'r' };
 }
 
 function parsePosition(token = '', generation = ''): Position {
@@ -184,7 +193,7 @@ export function olderRemoteOperations(directory: string, grant: VerifiedGrant): 
   if (names.length === 0) return [];
   const lock = hash(lockKey(grant));
   return names
-    .filter((name) => name.startsWith(lock) && isOlder(parseName(name), grant))
+    .filter((name) => name.startsWith(lock) && mustWaitFor(parseName(name), grant))
     .map((name) => new RemoteOperation(folder, name));
 }
 

@@ -7,10 +7,10 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { listening } from '../../../test/support/listening.ts';
 import { deferred } from '../../base/deferred.ts';
-import { CacheAgent } from '../cache/index.ts';
+import { CacheAgent } from '../cache/agent.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
-import { HttpGuard } from './guard.ts';
-import { createGuardProxy } from './proxy.ts';
+import { proxyServer } from './proxy.ts';
+import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
@@ -30,7 +30,7 @@ function send(url: string, ...lines: string[]): Socket {
 const post = async (url: string, token: string): Promise<number> =>
   (await fetch(url, { method: 'POST', headers: { 'holdfast-token': token } })).status;
 
-const guard = (): HttpGuard => new HttpGuard(new MemoryMarks(), { drainMs: 50, abortMs: 1_000 });
+const guard = (): Turnstile => new Turnstile(new MemoryMarks(), { drain: 50, abortTimeout: 1_000 });
 
 it('a client that leaves with a request in the queue keeps no newer token out', async () => {
   const begun = deferred<void>();
@@ -40,7 +40,7 @@ it('a client that leaves with a request in the queue keeps no newer token out', 
     if (request.headers['holdfast-token'] === '34') response.end('done');
   });
   const upstream = await listen(service);
-  const url = await listen(createGuardProxy(guard(), { upstream, forwardToken: true }));
+  const url = await listen(proxyServer(guard(), { upstream, forwardToken: true }));
   const head = ['Host: a', 'Holdfast-Token: 33', 'Content-Length: 0', '', ''];
   const client = send(url, 'GET / HTTP/1.1', 'Host: a', '', 'POST / HTTP/1.1', ...head);
   await begun.promise;
@@ -55,7 +55,7 @@ it('the proxy refuses an upgrade only after the answers before it', async () => 
     begun.resolve(() => response.end('done'));
   });
   const upstream = await listen(service);
-  const url = await listen(createGuardProxy(guard(), { upstream }));
+  const url = await listen(proxyServer(guard(), { upstream }));
   const upgrade = ['Host: a', 'Connection: Upgrade', 'Upgrade: websocket', '', ''];
   const client = send(url, 'GET / HTTP/1.1', 'Host: a', '', 'GET / HTTP/1.1', ...upgrade);
   const answers = text(client);
@@ -70,7 +70,7 @@ it.each(['Host: a', 'Host: a\r\nExpect: x', 'A: b'])(
   'a client that sends requests with %j without end loses its connection',
   async (headers) => {
     const upstream = await listen(createServer(() => {}));
-    const url = await listen(createGuardProxy(guard(), { upstream }));
+    const url = await listen(proxyServer(guard(), { upstream }));
     const first = 'GET / HTTP/1.1\r\nHost: a\r\n\r\n';
     const client = send(url, first, `GET / HTTP/1.1\r\n${headers}\r\n\r\n`.repeat(101));
     await once(client, 'close');

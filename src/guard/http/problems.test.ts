@@ -1,7 +1,7 @@
 /** The conversion between errors and HTTP answers, for errors and answers that are not the guard's. */
 import { expect, it } from 'vitest';
 import { HoldfastError } from '../../model/errors.ts';
-import { problemOf, refusalOf } from './guard.ts';
+import { problemOf, refusalOf } from './problems.ts';
 
 it('an error of the work becomes a bare 500 with an unknown outcome', () => {
   const secret = 'password=secret';

@@ -16,9 +16,10 @@ import { deferred } from '../../base/deferred.ts';
 import { within } from '../../testing/waiting.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { HttpGuard, refusalOf } from './guard.ts';
-import { createGuardProxy } from './proxy.ts';
+import { refusalOf } from './problems.ts';
+import { proxyServer } from './proxy.ts';
 import type { TurnstileOptions } from './turnstile.ts';
+import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
@@ -27,8 +28,8 @@ afterEach(async () => {
 
 const listen = (server: Server): Promise<string> => listening(server, closing);
 
-const guardWith = (options: TurnstileOptions = {}): HttpGuard =>
-  new HttpGuard(new MemoryMarks(), options);
+const guardWith = (options: TurnstileOptions = {}): Turnstile =>
+  new Turnstile(new MemoryMarks(), options);
 
 function service(effects: string[]): RequestListener {
   return async (request, response) => {
@@ -48,9 +49,9 @@ const post = (url: string, token: string | undefined, body: string): Promise<Res
   fetch(url, { method: 'POST', body, ...(token ? { headers: { 'holdfast-token': token } } : {}) });
 
 describe('the reverse proxy', () => {
-  const start = async (guard: HttpGuard, effects: string[]): Promise<string> => {
+  const start = async (guard: Turnstile, effects: string[]): Promise<string> => {
     const upstream = await listen(createServer(service(effects)));
-    return await listen(createGuardProxy(guard, { upstream, resource: 'r' }));
+    return await listen(proxyServer(guard, { upstream, resource: 'r' }));
   };
 
   it('reads on after it has refused an upload, so that the client gets the answer', async () => {
@@ -78,7 +79,7 @@ describe('the reverse proxy', () => {
     const silent: RequestListener = (_, response) =>
       response.once('close', ended.resolve).write('.');
     const upstream = await listen(createServer(silent));
-    const url = await listen(createGuardProxy(guardWith(), { upstream }));
+    const url = await listen(proxyServer(guardWith(), { upstream }));
     const socket = connect(Number(new URL(url).port), '127.0.0.1');
     const upload = `PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 200000\r\n\r\n${'x'.repeat(100_000)}`;
     socket.write(`GET /events HTTP/1.1\r\nhost: a\r\n\r\n${upload}`);
@@ -124,7 +125,7 @@ describe('the reverse proxy', () => {
   });
 
   it('limits the time for the headers of a request, but not for an upload', () => {
-    const server = createGuardProxy(guardWith(), { upstream: 'http://127.0.0.1:1' });
+    const server = proxyServer(guardWith(), { upstream: 'http://127.0.0.1:1' });
     expect(server).toMatchObject({ headersTimeout: 60_000, requestTimeout: 0 });
   });
 
@@ -143,7 +144,7 @@ it('a lock that protects all resources also protects the one with its own name',
   const guard = guardWith({ lock: 'releases' });
   const enter = async (resource: string, token: number): Promise<void> => {
     const grant = JSON.stringify({ lock: 'releases', token });
-    await guard.run({ headers: { 'holdfast-token': grant } }, resource, async () => {});
+    (await guard.enter(grant, resource)).leave();
   };
   await enter('releases', 9);
   await expect(enter('tags/latest', 5)).rejects.toMatchObject({ code: 'stale' });
@@ -153,8 +154,8 @@ describe('requests under way when a newer token comes', () => {
   it('are cut off until the service has received all of them', async () => {
     const effects: string[] = [];
     const upstream = await listen(createServer(service(effects)));
-    const guard = guardWith({ drainMs: 50, abortMs: 2_000 });
-    const url = await listen(createGuardProxy(guard, { upstream, resource: 'r' }));
+    const guard = guardWith({ drain: 50, abortTimeout: 2_000 });
+    const url = await listen(proxyServer(guard, { upstream, resource: 'r' }));
     const slow = httpRequest(url, { method: 'POST', headers: { 'holdfast-token': '33' } });
     const refused = once(slow, 'response').catch(() => []);
     slow.on('error', () => {});
@@ -179,8 +180,8 @@ describe('requests under way when a newer token comes', () => {
         response.end();
       }),
     );
-    const guard = guardWith({ drainMs: 50, abortMs: 2_000 });
-    const url = await listen(createGuardProxy(guard, { upstream, resource: 'r' }));
+    const guard = guardWith({ drain: 50, abortTimeout: 2_000 });
+    const url = await listen(proxyServer(guard, { upstream, resource: 'r' }));
     const older = post(url, '33', 'older');
     await new Promise((resolve) => setTimeout(resolve, 50));
     const newer = post(url, '34', 'newer');
@@ -199,7 +200,7 @@ describe('requests under way when a newer token comes', () => {
       }),
     );
     const guard = guardWith({ clock });
-    const url = await listen(createGuardProxy(guard, { upstream, resource: 'r' }));
+    const url = await listen(proxyServer(guard, { upstream, resource: 'r' }));
     const older = post(url, '33', 'older');
     const connection = await received.promise;
     const newer = post(`${url}/newer`, '34', 'newer');
@@ -219,8 +220,8 @@ describe('requests under way when a newer token comes', () => {
     const upstream = await listen(
       createServer((request, response) => response.end(request.url === '/' ? large : 'done')),
     );
-    const guard = guardWith({ drainMs: 50, abortMs: 10_000 });
-    const url = await listen(createGuardProxy(guard, { upstream }));
+    const guard = guardWith({ drain: 50, abortTimeout: 10_000 });
+    const url = await listen(proxyServer(guard, { upstream }));
     const paused = httpRequest(url, { method: 'POST', headers: { 'holdfast-token': '33' } }).end();
     const [answer] = await once(paused, 'response');
     answer.on('error', () => {});
@@ -240,7 +241,7 @@ describe('a request through the proxy', () => {
       }),
     );
     const routes = [{ path: /^\/admin$/, resource: 'admin' }];
-    const url = await listen(createGuardProxy(guardWith(), { upstream, resource: 'r', routes }));
+    const url = await listen(proxyServer(guardWith(), { upstream, resource: 'r', routes }));
     const socket = connect(Number(new URL(url).port), '127.0.0.1');
     socket.on('error', () => {});
     socket.write(`${[...lines, 'Host: a'].join('\r\n')}\r\n\r\n${body}`);
@@ -280,7 +281,7 @@ describe('a request through the proxy', () => {
 
   it('ignores an offer of HTTP/2, as from the HTTP client of Java', async () => {
     const upstream = await listen(createServer((request, response) => request.pipe(response)));
-    const url = await listen(createGuardProxy(guardWith(), { upstream }));
+    const url = await listen(proxyServer(guardWith(), { upstream }));
     const connections = new Agent({ keepAlive: true, maxSockets: 1 });
     closing.push(() => connections.destroy());
     const headers = {
@@ -316,7 +317,7 @@ describe('a request through the proxy', () => {
         request.pipe(response);
       }),
     );
-    const url = await listen(createGuardProxy(guardWith(), { upstream, resource: 'r' }));
+    const url = await listen(proxyServer(guardWith(), { upstream, resource: 'r' }));
     const out = httpRequest(url, { method: 'PUT', headers: { 'holdfast-token': '1' } });
     const answered = once(out, 'response');
     out.write(chunk);
@@ -341,7 +342,7 @@ describe('a request through the proxy', () => {
         socket.write(`HTTP/1.1 ${status}\r\nContent-Length: 0\r\n\r\n`),
       );
       const upstream = await listen(service);
-      const url = await listen(createGuardProxy(guardWith(), { upstream, resource: 'r' }));
+      const url = await listen(proxyServer(guardWith(), { upstream, resource: 'r' }));
       expect((await post(url, '1', 'x')).status).toBe(502);
       expect((await post(url, '2', 'x')).status).toBe(502);
     },
@@ -350,7 +351,7 @@ describe('a request through the proxy', () => {
   it('forwards a complete answer that stray bytes follow', async () => {
     const service = createServer(({ socket }) => socket.write('HTTP/1.1 204 No Content\r\n\r\nok'));
     const upstream = await listen(service);
-    const url = await listen(createGuardProxy(guardWith(), { upstream, resource: 'r' }));
+    const url = await listen(proxyServer(guardWith(), { upstream, resource: 'r' }));
     expect((await post(url, '1', 'x')).status).toBe(204);
   });
 
@@ -364,7 +365,7 @@ describe('a request through the proxy', () => {
       [false, ['127.0.0.1', null]],
       [true, ['10.0.0.1, 127.0.0.1', '10.0.0.1']],
     ] as const) {
-      const url = await listen(createGuardProxy(guardWith(), { upstream, behindProxy }));
+      const url = await listen(proxyServer(guardWith(), { upstream, behindProxy }));
       expect(await (await fetch(url, { headers })).json()).toEqual(seen);
     }
   });
@@ -373,7 +374,7 @@ describe('a request through the proxy', () => {
     const gone = createServer();
     const upstream = await listen(gone);
     await new Promise((resolve) => gone.close(resolve));
-    const url = await listen(createGuardProxy(guardWith(), { upstream, resource: 'r' }));
+    const url = await listen(proxyServer(guardWith(), { upstream, resource: 'r' }));
     expect((await post(url, '1', 'x')).status).toBe(502);
     expect((await post(url, '2', 'x')).status).toBe(502);
     const upgrade = httpRequest(url, {

@@ -4,10 +4,11 @@
  * A guarded request can be cut off until the service has received all of it. After that the service may act on it at
  * any time, so a newer token waits until it has answered or closed the connection, even if the client disconnects or
  * does not read the answer. If the network fails, the proxy sees neither an answer nor a close, and newer tokens are
- * kept out for `workMsMax`. An answer may be endless, so it is cut off within `abortMs` after an abort or after its
+ * kept out for `workTimeout`. An answer may be endless, so it is cut off within `abortTimeout` after an abort or after its
  * client has disconnected.
  */
 import {
+  Agent,
   type ClientRequest,
   createServer,
   request as httpRequest,
@@ -15,13 +16,16 @@ import {
   type Server,
   type ServerResponse,
 } from 'node:http';
-import { request as httpsRequest } from 'node:https';
+import { Agent as HttpsAgent, request as httpsRequest } from 'node:https';
 import { isIP } from 'node:net';
 import { EMPTY } from '../../base/bytes.ts';
-import { sleep } from '../../base/clock.ts';
-import { checkOptions } from '../../model/options.ts';
+import { sleep, waitAtMost } from '../../base/clock.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
+import type { Token } from '../../model/token.ts';
+import { checkGuardOptions } from '../grants/guard-options.ts';
+import { FileMarks } from '../marks/mark-store.ts';
 import { answer, cutOffWhenStalled, waitForPipeline } from './connection.ts';
-import { HOLDER_HEADER, type HttpGuard, problemOf, refusal, TOKEN_HEADER } from './guard.ts';
+import { admitRequest } from './guard.ts';
 import {
   addClientAddress,
   endToEndHeaders,
@@ -29,19 +33,37 @@ import {
   forwardedRequest,
   toHeaderList,
 } from './headers.ts';
+import { problemOf, refusal } from './problems.ts';
 import { type HttpRoute, RouteTable } from './routes.ts';
-import { originForm, serviceAddress } from './target.ts';
+import { originForm, pathAsSent, serviceAddress } from './target.ts';
+import { FENCED_HEADER, HOLDER_HEADER, TOKEN_HEADER } from './tokens.ts';
+import {
+  type Admission,
+  TURNSTILE_OPTIONS,
+  Turnstile,
+  type TurnstileOptions,
+} from './turnstile.ts';
 import { connected, forwardUntilLast, OWN_CONNECTION } from './upload.ts';
 
 const HEADERS_MS = 60_000;
-const WORK_MS_MAX = 300_000;
+/** Shorter than the time after which common servers close an idle connection. */
+const REUSED = { keepAlive: true, timeout: 1_000 };
 
-export interface GuardProxyOptions {
-  /**
-   * The service itself, without a path: `http://127.0.0.1:4873`. A gateway between the proxy and the service may answer
-   * while the service still works, and the next holder would be let in too early.
-   */
-  readonly upstream: string;
+export interface GuardProxyOptions extends TurnstileOptions, ForwardOptions {
+  /** The directory of the marks. */
+  readonly marks: string | URL;
+  /** How long `close` waits for clients before it disconnects them. @default '10s' */
+  readonly grace?: Duration | undefined;
+}
+
+export interface GuardProxy extends AsyncDisposable {
+  /** Call its `listen`. */
+  readonly server: Server;
+  /** Resolves when the service has ended all guarded requests. Await it before the process ends. */
+  close(): Promise<void>;
+}
+
+interface ForwardOptions {
   /** The first route that matches decides. */
   readonly routes?: readonly HttpRoute[] | undefined;
   /**
@@ -58,36 +80,70 @@ export interface GuardProxyOptions {
   readonly behindProxy?: boolean | undefined;
   /**
    * If the network fails during a request, newer tokens are kept out for this long, because the service may still work
-   * on it. While the connection is alive, the proxy waits for the answer without a limit. @default 300,000
+   * on it. While the connection is alive, the proxy waits for the answer without a limit. @default '5m'
    */
-  readonly workMsMax?: number | undefined;
+  readonly workTimeout?: Duration | undefined;
+  /**
+   * Keeps connections to the service open, which is faster. The service must consume each request's body, or it takes
+   * a body for an unguarded request. It must not authenticate connections (NTLM). @default false
+   */
+  readonly reuseConnections?: boolean | undefined;
 }
 
 /** Without TCP keep-alive, the connection of a vanished client would stay open as long as its answer sends nothing. */
 const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 60_000 };
 
 /**
- * Returns a server that does not listen yet. Its `close` waits for all answers, and an answer may be endless: call
- * `closeAllConnections()` after a grace period. When it has closed, the service may still work for clients that have
- * disconnected: await `guard.drain()` before the process ends.
+ * `upstream` is the service itself, without a path: `http://127.0.0.1:4873`. A gateway between the proxy and the service
+ * may answer while the service still works, and the next holder would be let in too early.
  */
-export function createGuardProxy(guard: HttpGuard, options: GuardProxyOptions): Server {
-  checkOptions(options, {
-    upstream: 'string',
+export async function guardProxy(
+  upstream: string,
+  options: GuardProxyOptions,
+): Promise<GuardProxy> {
+  checkGuardOptions(options, {
+    ...TURNSTILE_OPTIONS,
+    marks: true,
+    grace: true,
     routes: true,
     resource: 'string',
     forwardToken: 'boolean',
     behindProxy: 'boolean',
-    workMsMax: 'number',
+    workTimeout: true,
+    reuseConnections: 'boolean',
   });
-  const routes = new RouteTable(options.routes ?? [], options.resource);
+  const graceMs = parseDuration(options.grace ?? '10s', 'grace');
+  const turnstile = new Turnstile(FileMarks.open(options.marks, options), options);
+  const server = proxyServer(turnstile, { ...options, upstream });
+  const close = async (): Promise<void> => {
+    const closed = new Promise((resolve) => server.close(resolve));
+    // An event stream does not end by itself.
+    await waitAtMost(turnstile.verifier.clock, graceMs, closed);
+    server.closeAllConnections();
+    await turnstile.close();
+  };
+  return { server, close, [Symbol.asyncDispose]: close };
+}
+
+export function proxyServer(
+  turnstile: Turnstile,
+  options: ForwardOptions & { readonly upstream: string },
+): Server {
   const upstream = serviceAddress(options.upstream);
-  const { forwardToken = false, behindProxy = false, workMsMax = WORK_MS_MAX } = options;
-  const service: Service = { upstream, routes, forwardToken, behindProxy, workMsMax };
+  const Pool = upstream.protocol === 'https:' ? HttpsAgent : Agent;
+  const service: Service = {
+    turnstile,
+    upstream,
+    routes: new RouteTable(options.routes ?? [], options.resource),
+    forwardToken: options.forwardToken ?? false,
+    behindProxy: options.behindProxy ?? false,
+    workMsMax: parseDuration(options.workTimeout ?? '5m', 'workTimeout'),
+    agent: options.reuseConnections ? new Pool(REUSED) : OWN_CONNECTION,
+  };
   // An upload may take as long as it needs. It is aborted if it keeps a newer token waiting.
   const times = { headersTimeout: HEADERS_MS, requestTimeout: 0 };
   const onRequest = (request: IncomingMessage, response: ServerResponse): void => {
-    void serve(guard, service, request, response);
+    void serve(service, request, response);
   };
   // By default Node.js itself refuses requests without `Host` or with an unknown `Expect`. Any number of these refusals
   // could queue behind an earlier answer, so the proxy handles such requests.
@@ -96,6 +152,8 @@ export function createGuardProxy(guard: HttpGuard, options: GuardProxyOptions): 
 }
 
 interface Service {
+  readonly turnstile: Turnstile;
+  readonly agent: Agent | false;
   readonly upstream: URL;
   readonly routes: RouteTable;
   readonly forwardToken: boolean;
@@ -104,7 +162,6 @@ interface Service {
 }
 
 async function serve(
-  guard: HttpGuard,
   service: Service,
   request: IncomingMessage,
   response: ServerResponse,
@@ -112,35 +169,51 @@ async function serve(
   request.on('error', () => {});
   response.on('error', () => {});
   if (!(await waitForPipeline(response))) return;
+  const { turnstile, workMsMax } = service;
+  let admission: Admission | undefined;
   try {
     if (isUpgrade(request)) return answer(request, response, NOT_IMPLEMENTED);
-    const parts = forwardedRequest(request);
-    const target = service.routes.find(request);
-    const forward = async (limit?: Limit): Promise<void> => {
-      // The client may have disconnected while it waited. Then nothing is forwarded.
-      if (request.destroyed) return;
-      const out = openRequest(service, request, parts);
-      if (limit) keepAlive(out, service.workMsMax);
-      const isLost = await exchange(out, request, response, parts.hasBody, limit);
-      if (limit && isLost) await sleep(guard.clock, service.workMsMax);
-    };
-    if (!target) return await forward();
-    const { resource, rule } = target;
-    const scheduleCutOff = (cutOff: () => void) => guard.scheduleCutOff(cutOff);
-    await guard.run(request, resource, ({ signal }) => forward({ signal, scheduleCutOff }), {
-      rule,
-    });
+    const parts = reporting(service, request, () => forwardedRequest(request));
+    admission = await admit(service, request);
+    // The client may have disconnected while it waited. Then nothing is forwarded.
+    if (request.destroyed) return;
+    const out = openRequest(service, request, parts);
+    if (admission) keepAlive(out, workMsMax);
+    const limit = admission && { token: admission.token, signal: admission.signal, turnstile };
+    const isLost = await exchange(out, request, response, parts.hasBody, limit);
+    if (admission && isLost) await sleep(turnstile.verifier.clock, workMsMax);
   } catch (error) {
     // The service has received nothing.
     answer(request, response, refusal(error).problem);
+  } finally {
+    admission?.leave();
   }
+}
+
+/** A request that needs no grant is fenced all the same if it has one: a write may depend on its answer. */
+function admit(service: Service, request: IncomingMessage): Promise<Admission> | undefined {
+  const { turnstile, routes } = service;
+  const target = reporting(service, request, () => routes.find(request));
+  if (target) return admitRequest(turnstile, request, target);
+  const grant = request.headers[TOKEN_HEADER];
+  if (!grant) return undefined;
+  if (!/^\d+$/.test(`${grant}`)) return turnstile.enterLocks(grant);
+  // A bare number does not name its lock.
+  const resource = reporting(service, request, () => routes.resourceAt(request.url ?? '/'));
+  return admitRequest(turnstile, request, { resource });
+}
+
+/** Reports a refusal under the path, because the resource is not known yet. */
+function reporting<T>({ turnstile }: Service, { url = '/' }: IncomingMessage, check: () => T): T {
+  return turnstile.verifier.reporting(pathAsSent(url), check);
 }
 
 /** Ends a guarded request that keeps newer ones out. */
 interface Limit {
+  readonly token: Token;
   readonly signal: AbortSignal;
   /** Limits how long an answer may continue after the abort, or without its client. */
-  readonly scheduleCutOff: HttpGuard['scheduleCutOff'];
+  readonly turnstile: Turnstile;
 }
 
 const NOT_IMPLEMENTED = { status: 501, headers: { connection: 'close' }, body: '' };
@@ -192,7 +265,8 @@ function exchange(
   let cancelTimer: (() => void) | undefined;
   const cut = (): void => {
     if (!limit || !isSent) out.destroy();
-    else if (isAnswered && !out.closed) cancelTimer ??= limit.scheduleCutOff(() => out.destroy());
+    else if (isAnswered && !out.closed)
+      cancelTimer ??= limit.turnstile.scheduleCutOff(() => out.destroy());
   };
   if (limit) {
     limit.signal.addEventListener('abort', cut, { once: true });
@@ -209,7 +283,7 @@ function exchange(
     (incoming) => {
       isAnswered = true;
       if (response.destroyed || limit?.signal.aborted) cut();
-      relay(incoming, response);
+      relay(incoming, response, limit?.token);
     },
     (error) => {
       isLost = !isAnswered && isSent && hasNetworkFailed(error);
@@ -235,7 +309,7 @@ function exchange(
 }
 
 function openRequest(
-  { upstream, forwardToken, behindProxy }: Service,
+  { upstream, forwardToken, behindProxy, agent }: Service,
   request: IncomingMessage,
   { headers }: ForwardedRequest,
 ): ClientRequest {
@@ -249,7 +323,7 @@ function openRequest(
     port: upstream.port,
     // Otherwise Node.js expects the certificate of the name in `Host`, which is the client's name for the proxy.
     servername: isIP(host) ? '' : host,
-    agent: OWN_CONNECTION,
+    agent,
     method: request.method,
     path: originForm(request.url ?? '/'),
     headers: toHeaderList({ host: upstream.host, ...headers }),
@@ -284,14 +358,16 @@ export function onAnswer(
   out.on('error', (error) => answered?.complete || fail(error));
 }
 
-function relay(incoming: IncomingMessage, response: ServerResponse): void {
+function relay(incoming: IncomingMessage, response: ServerResponse, token?: Token): void {
   incoming.on('error', () => response.destroy());
   if (response.destroyed) {
     // The client has disconnected, but the proxy still waits for the end of the answer.
     incoming.resume();
     return;
   }
-  response.writeHead(incoming.statusCode ?? 502, toHeaderList(endToEndHeaders(incoming)));
+  const headers = endToEndHeaders(incoming);
+  if (token) headers[FENCED_HEADER] = `${token}`;
+  response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
   response.once('close', () => {
     incoming.unpipe(response);
     incoming.resume();

@@ -8,7 +8,6 @@ import { type IncomingMessage, METHODS } from 'node:http';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
-import { checkResource } from './guard.ts';
 import { SAFE_METHODS } from './headers.ts';
 import { pathAsSent, pathReadings } from './target.ts';
 
@@ -22,7 +21,7 @@ export interface HttpRoute {
    */
   readonly path?: RegExp | undefined;
   /**
-   * The resource, or a function that derives it from the match. `false`: the request is not guarded, provided that the
+   * The resource, or a function that derives it from the match. `false`: the request needs no grant, provided that the
    * pattern also matches the raw, undecoded path.
    */
   readonly resource: string | ((match: RegExpExecArray) => string) | false;
@@ -32,7 +31,7 @@ export interface HttpRoute {
 const ROUTE: OptionNames<HttpRoute> = { methods: true, path: true, resource: true, rule: true };
 
 /** The resource that a request is guarded as. */
-interface Target {
+export interface Target {
   readonly resource: string;
   readonly rule: TokenRule;
 }
@@ -57,24 +56,29 @@ export class RouteTable {
   }
 
   /**
-   * Returns undefined for a request that is not guarded. The path must lead to the same resource with and without letter
+   * Returns undefined for a request that needs no grant. The path must lead to the same resource with and without letter
    * case, and whether an encoded slash separates segments or not. So must the header `Destination`, with which `MOVE` and
    * `COPY` of WebDAV and CouchDB name what they overwrite.
    * Errors: `invalid-argument`.
    */
   find({ method = 'GET', url = '/', headers }: IncomingMessage): Target | undefined {
-    const target = this.#find(method, url);
+    const target = this.#find(url, (route) => isFor(route, method));
     const { destination } = headers;
     if (destination === undefined) return target;
-    const overwritten = this.#find('PUT', String(destination));
+    const overwritten = this.#find(String(destination), (route) => isFor(route, 'PUT'));
     if (overwritten?.resource === target?.resource) return target;
     throw invalidArgument(
       `the path of the request belongs to ${nameOf(target)}, and its header Destination to ${nameOf(overwritten)}: write to the destination with PUT, under its own grant`,
     );
   }
 
-  #find(method: string, url: string): Target | undefined {
-    const tables = this.#tables.map((routes) => routes.filter((one) => isFor(one, method)));
+  /** The resource of a path by the first route that guards it, for any method. Errors: `invalid-argument`. */
+  resourceAt(url: string): string {
+    return this.#find(url, ({ resource }) => resource !== false)!.resource;
+  }
+
+  #find(url: string, applies: (route: HttpRoute) => boolean): Target | undefined {
+    const tables = this.#tables.map((routes) => routes.filter(applies));
     // If the first route is for all paths, the spelling of the path does not matter.
     const paths = tables.some(([first]) => first?.path) ? pathReadings(url) : [''];
     const sent = pathAsSent(url);
@@ -187,4 +191,17 @@ function withFlag({ path, ...route }: HttpRoute, added: 'i' | ''): HttpRoute {
   if (!path) return route;
   const flags = path.flags.replace(/[gy]/g, '').replace(added, '') + added;
   return { ...route, path: new RegExp(path, flags) };
+}
+
+/**
+ * Matches the gap that a missing or empty route parameter leaves in a name such as `releases/${name}`. Two slashes
+ * after a colon are allowed, because they belong to a URL.
+ */
+const GAP = /^$|.\/$|[^:]\/\/|(^|\/)undefined(\/|$)/;
+
+/** Refuses names of which a part is missing. Errors: `invalid-argument`. */
+export function checkResource(name: unknown): void {
+  if (typeof name === 'string' && !GAP.test(name)) return;
+  const text = `expected the name of a resource, got ${JSON.stringify(name)}: a route parameter is missing or empty`;
+  throw invalidArgument(text);
 }

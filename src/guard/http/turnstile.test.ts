@@ -16,8 +16,8 @@ const [DRAIN_MS, ABORT_MS] = [100, 50];
 
 function setUp(options?: TurnstileOptions): { clock: ManualClock; turnstile: Turnstile } {
   const clock = new ManualClock();
-  const all = { clock, drainMs: DRAIN_MS, abortMs: ABORT_MS, ...options };
-  return { clock, turnstile: new Turnstile('t', new MemoryMarks(), all) };
+  const all = { clock, drain: DRAIN_MS, abortTimeout: ABORT_MS, ...options };
+  return { clock, turnstile: new Turnstile(new MemoryMarks(), all) };
 }
 
 /** Lets a newer operation give up, because an older one does not end. */
@@ -70,7 +70,7 @@ describe('the turnstile', () => {
       [FileMarks.open(root), FileMarks.open(root)] as const,
     ]) {
       const clock = new ManualClock();
-      const [one, two] = stores.map((marks) => new Turnstile('t', marks, { clock }));
+      const [one, two] = stores.map((marks) => new Turnstile(marks, { clock }));
       const older = await one!.enter(held(33), 'r');
       const newer = two!.enter(held(34), 'r');
       await expect.poll(() => clock.pending).toBe(1);
@@ -90,8 +90,8 @@ describe('the turnstile', () => {
     symlinkSync(moved, old);
     const second = FileMarks.open(moved);
     expect(first.directory).not.toBe(second.directory);
-    const older = await new Turnstile('t', first, { clock }).enter(held(33), 'r');
-    const newer = new Turnstile('t', second, { clock }).enter(held(34), 'r');
+    const older = await new Turnstile(first, { clock }).enter(held(33), 'r');
+    const newer = new Turnstile(second, { clock }).enter(held(34), 'r');
     await expect.poll(() => clock.pending, { timeout: 10_000 }).toBe(1);
     older.leave();
     (await newer).leave();
@@ -104,8 +104,8 @@ describe('the turnstile', () => {
     const copy = (await import(href)) as typeof import('./turnstile.ts');
     expect(copy.Turnstile).not.toBe(Turnstile);
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
-    const older = await new Turnstile('t', marks, { clock }).enter(held(33), 'r');
-    const newer = new copy.Turnstile('t', marks, { clock }).enter(held(34), 'r');
+    const older = await new Turnstile(marks, { clock }).enter(held(33), 'r');
+    const newer = new copy.Turnstile(marks, { clock }).enter(held(34), 'r');
     await expect.poll(() => clock.pending).toBe(1);
     older.leave();
     (await newer).leave();
@@ -113,8 +113,8 @@ describe('the turnstile', () => {
 
   it('waits for the operations of guards under the same lock if only one of them names the lock', async () => {
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
-    const byName = new Turnstile('t', marks, { clock });
-    const named = new Turnstile('t', marks, { clock, lock: 'r' });
+    const byName = new Turnstile(marks, { clock });
+    const named = new Turnstile(marks, { clock, lock: 'r' });
     for (const [one, two, token] of [
       [byName, named, 33],
       [named, byName, 43],
@@ -133,13 +133,13 @@ describe('the turnstile', () => {
 
   it('drains the operations that wait for their admission, too', async () => {
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
-    const turnstile = new Turnstile('t', marks, { clock });
+    const turnstile = new Turnstile(marks, { clock });
     const older = await turnstile.enter(held(33), 'r');
-    const newer = new Turnstile('t', marks, { clock }).enter(held(34), 'r');
+    const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
     const refused = turnstile.enter(held(32), 'r');
     refused.catch(() => {});
     let isDrained = false;
-    const drained = turnstile.drain().then(() => {
+    const drained = turnstile.close().then(() => {
       isDrained = true;
     });
     older.leave();

@@ -4,15 +4,16 @@
  * after the first effect of a newer one.
  */
 import { deferred } from '../../base/deferred.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
+import { type GuardOptions, lockOf } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
-import type { VerifiedGrant } from '../grants/verified-grant.ts';
-import type { Access } from '../marks/mark.ts';
-import { checkMarkStore, type MarkStore } from '../marks/mark-store.ts';
+import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { type Access, fenceAccess } from '../marks/mark.ts';
+import type { MarkStore } from '../marks/mark-store.ts';
 import {
   Operation,
   olderOperations,
@@ -25,18 +26,20 @@ import {
 import { olderRemoteOperations, publishOperation } from './other-processes.ts';
 
 export interface TurnstileOptions extends GuardOptions {
-  /** How long older operations may continue after a newer token has come. Then their signals abort. */
-  readonly drainMs?: number | undefined;
-  /** How long the newer token waits after the abort. Then it is refused, and can try again. */
-  readonly abortMs?: number | undefined;
+  /** How long older operations may continue after a newer token has come. Then their signals abort. @default '5s' */
+  readonly drain?: Duration | undefined;
+  /** How long the newer token waits after the abort. Then it is refused, and can try again. @default '5s' */
+  readonly abortTimeout?: Duration | undefined;
 }
+
+export const TURNSTILE_OPTIONS = { drain: true, abortTimeout: true } as const;
 
 /** An operation that was admitted and has not ended. */
 export interface Admission {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** Aborts when a newer token has come and `drainMs` is over, and when the work has failed. */
+  /** Aborts when a newer token has come and `drain` is over, and when the work has failed. */
   readonly signal: AbortSignal;
   /** Throws after the signal has aborted, and after the operation has ended. Call it right before each effect. */
   ensure(): void;
@@ -46,54 +49,50 @@ export interface Admission {
   leave(): void;
 }
 
-const DRAIN_MS = 5_000;
-const ABORT_MS = 5_000;
-/** An aborted operation is cut off after this fraction of `abortMs`, so it ends before the newer token gives up. */
+/** A write under one of the rules, or only the fence before a read. */
+type Use = TokenRule | 'fence';
+
+/** An aborted operation is cut off after this fraction of `abortTimeout`, so it ends before the newer token gives up. */
 const CUT_OFF_FRACTION = 0.9;
 
 export class Turnstile {
-  readonly #verifier: GrantVerifier;
+  readonly verifier: GrantVerifier;
   readonly #marks: MarkStore;
   readonly #drainMs: number;
   readonly #abortMs: number;
+  readonly #options: GuardOptions;
+  #isClosed = false;
 
-  constructor(kind: string, marks: MarkStore, options: TurnstileOptions = {}) {
-    checkGuardOptions(options, { drainMs: 'number', abortMs: 'number' });
-    checkMarkStore(marks);
-    this.#verifier = new GrantVerifier(kind, options);
+  constructor(marks: MarkStore, options: TurnstileOptions = {}) {
+    this.verifier = new GrantVerifier('http', options);
     this.#marks = marks;
-    this.#drainMs = options.drainMs ?? DRAIN_MS;
-    this.#abortMs = options.abortMs ?? ABORT_MS;
+    this.#options = options;
+    this.#drainMs = parseDuration(options.drain ?? '5s', 'drain');
+    this.#abortMs = parseDuration(options.abortTimeout ?? '5s', 'abortTimeout');
+  }
+
+  lockOf(resource: string): ReturnType<typeof lockOf> {
+    return lockOf(this.#options, resource);
   }
 
   /**
    * Errors: `stale`, `token-invalid`, `token-unsealed`; `conflict` when an older operation does not end even after its
    * abort. Then nothing was done, and the caller can try again.
    */
-  async enter(
-    presented: PresentedGrant,
-    name: string,
-    rule: TokenRule = 'reusable',
-  ): Promise<Admission> {
-    const operation = new Operation(this.#place);
-    try {
-      const grant = await this.#verifier.verify(presented, name);
-      await this.#admit(operation, grant, rule);
-      this.#verifier.reportAdmitted(grant);
-      return admission(operation, grant);
-    } catch (error) {
-      operation.end();
-      throw error;
-    }
+  enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Admission> {
+    return this.#enter(async () => [await this.verifier.verify(presented, name)], use);
   }
 
-  /**
-   * Resolves when all operations have ended, including those that wait for admission and those of other guards with the
-   * same marks.
-   */
-  async drain(): Promise<void> {
-    for (let left = operationsAt(this.#place); left.length > 0; left = operationsAt(this.#place))
-      await left[0]!.ended.promise;
+  /** For an operation whose resource is unknown: fences all resources under the locks of the grant. */
+  enterLocks(presented: PresentedGrant): Promise<Admission> {
+    return this.#enter(() => this.verifier.verifyForAll(presented), 'fence');
+  }
+
+  /** Waits for the present operations, including those that wait for admission and those of other guards with the same marks. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all(operationsAt(this.#place).map(({ ended }) => ended.promise));
+    await this.#marks.close();
   }
 
   /**
@@ -101,7 +100,7 @@ export class Turnstile {
    * function that cancels it.
    */
   scheduleCutOff(cutOff: () => void): () => void {
-    const { clock } = this.#verifier;
+    const { clock } = this.verifier;
     return clock.wakeAt(clock.now() + CUT_OFF_FRACTION * this.#abortMs, cutOff);
   }
 
@@ -109,22 +108,41 @@ export class Turnstile {
     return placeOf(this.#marks);
   }
 
-  async #admit(operation: Operation, grant: VerifiedGrant, rule: TokenRule): Promise<void> {
+  async #enter(verify: () => Promise<readonly VerifiedGrant[]>, use: Use): Promise<Admission> {
+    if (this.#isClosed) throw new HoldfastError('closed', 'the guard has been closed');
+    const abort = new AbortController();
+    // `close` must find the first one while the grant is verified.
+    const operations = [new Operation(this.#place, abort)];
+    try {
+      const grants = await verify();
+      for (const [at, grant] of grants.entries()) {
+        operations[at] ??= new Operation(this.#place, abort);
+        await this.#admit(operations[at], grant, use === 'fence' ? fenceAccess(grant) : use);
+      }
+      for (const grant of grants) this.verifier.reportAdmitted(grant);
+      return admission(operations, abort, grants[0]!);
+    } catch (error) {
+      endAll(operations);
+      throw error;
+    }
+  }
+
+  async #admit(operation: Operation, grant: VerifiedGrant, access: Access): Promise<void> {
     // This keeps older operations out. A single-use token is not used yet, because this operation may have to give up.
-    await this.#raise(grant, rule === 'single-use' ? 'admit' : rule);
+    await this.#raise(grant, access === 'single-use' ? 'admit' : access);
     await this.#endOlder(grant);
     // This operation must be visible to newer ones before it reads the mark again, or neither would notice the other.
-    await publishOperation(operation, grant, this.#verifier.clock.wall(), this.#marks);
-    await this.#raise(grant, rule);
+    await publishOperation(operation, grant, this.verifier.clock.wall(), this.#marks);
+    await this.#raise(grant, access);
   }
 
   /** Errors: `stale`, and those of `MarkStore.raise`. */
   async #raise(grant: VerifiedGrant, access: Access): Promise<void> {
-    const { admitted, mark } = await this.#marks.raise(grant, access, this.#verifier.clock.wall());
-    if (!admitted) throw this.#verifier.reportRefused(grant, mark);
+    const { admitted, mark } = await this.#marks.raise(grant, access, this.verifier.clock.wall());
+    if (!admitted) throw this.verifier.reportRefused(grant, mark);
   }
 
-  /** Waits for the end of all older operations, and aborts them after `drainMs`. Errors: `conflict`. */
+  /** Waits for the end of all older operations, and aborts them after `drain`. Errors: `conflict`. */
   async #endOlder(grant: VerifiedGrant): Promise<void> {
     const { directory } = this.#marks;
     const elsewhere = directory === undefined ? [] : olderRemoteOperations(directory, grant);
@@ -141,7 +159,7 @@ export class Turnstile {
       if (await this.#endsWithin(all, this.#drainMs)) return;
       for (const each of older) each.abort(grant);
       if (await this.#endsWithin(all, this.#abortMs)) return;
-      throw stillRunning([...older][0]!);
+      refuse(grant, stillRunning([...older][0]!));
     } finally {
       for (const remove of removeListeners) remove();
       for (const each of elsewhere) each.close();
@@ -149,7 +167,7 @@ export class Turnstile {
   }
 
   #endsWithin(work: Promise<unknown>, withinMs: number): Promise<boolean> {
-    const { clock } = this.#verifier;
+    const { clock } = this.verifier;
     return new Promise((resolve) => {
       const cancel = clock.wakeAt(clock.now() + withinMs, () => resolve(false));
       void work.then(() => {
@@ -160,8 +178,16 @@ export class Turnstile {
   }
 }
 
-function admission(operation: Operation, { resource, token, holder }: VerifiedGrant): Admission {
-  const { signal } = operation;
+function endAll(operations: readonly Operation[]): void {
+  for (const operation of operations) operation.end();
+}
+
+function admission(
+  operations: readonly Operation[],
+  abort: AbortController,
+  { resource, token, holder }: VerifiedGrant,
+): Admission {
+  const { signal } = abort;
   return {
     resource,
     token,
@@ -169,10 +195,10 @@ function admission(operation: Operation, { resource, token, holder }: VerifiedGr
     signal,
     ensure: () => {
       signal.throwIfAborted();
-      if (operation.hasEnded) throw endedError(resource);
+      if (operations[0]!.hasEnded) throw endedError(resource);
     },
-    cancel: () => operation.cancel(endedError(resource)),
-    leave: () => operation.end(),
+    cancel: () => abort.abort(endedError(resource)),
+    leave: () => endAll(operations),
   };
 }
 

@@ -59,7 +59,8 @@ export function forwardUntilLast(
 export function connected(out: ClientRequest): Promise<void> {
   return new Promise((resolve) => {
     out.once('socket', (socket) => {
-      socket.once(out.protocol === 'https:' ? 'secureConnect' : 'connect', resolve);
+      if (out.reusedSocket) resolve();
+      else socket.once(out.protocol === 'https:' ? 'secureConnect' : 'connect', resolve);
     });
   });
 }
@@ -77,6 +78,11 @@ function readAnswerAfterUpload(out: ClientRequest, socket: Socket): void {
   out.once('response', () => {
     isAnswered = true;
     socket.setTimeout(0);
+  });
+  // The connection may serve another request.
+  out.once('close', () => {
+    if (hasEnded) socket.destroy();
+    else Object.assign(socket, { _write: write, _writev: writeAll });
   });
   const endOnRefusal = (written: Written): Written => {
     return (error) => {

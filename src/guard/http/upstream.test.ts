@@ -26,11 +26,11 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { certificate } from '../../../test/http2/harness.ts';
 import { keepAliveMs } from '../../../test/support/keep-alive.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { CacheAgent } from '../cache/index.ts';
+import { CacheAgent } from '../cache/agent.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
-import { HttpGuard } from './guard.ts';
-import { createGuardProxy } from './proxy.ts';
+import { proxyServer } from './proxy.ts';
 import type { TurnstileOptions } from './turnstile.ts';
+import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
@@ -49,14 +49,14 @@ async function listen(server: Server, host = '127.0.0.1'): Promise<string> {
 
 const SLOW = { timeout: 30_000 };
 
-const guard = (options: TurnstileOptions = {}): HttpGuard =>
-  new HttpGuard(new MemoryMarks(), options);
+const guard = (options: TurnstileOptions = {}): Turnstile =>
+  new Turnstile(new MemoryMarks(), options);
 
 const post = (url: string, token: string, body: string): Promise<Response> =>
   fetch(url, { method: 'POST', body, headers: { 'holdfast-token': token } });
 
 it('refuses the address of a service with a path, which it would not use', () => {
-  const open = () => createGuardProxy(guard(), { upstream: 'http://127.0.0.1:80/app' });
+  const open = () => proxyServer(guard(), { upstream: 'http://127.0.0.1:80/app' });
   expect(open).toThrow('give only http://127.0.0.1');
 });
 
@@ -69,7 +69,7 @@ it('waits for the service after it has closed, although the client has disconnec
     answerRequest = () => response.end('done');
   });
   const http = guard();
-  const proxy = createGuardProxy(http, { upstream: await listen(service) });
+  const proxy = proxyServer(http, { upstream: await listen(service) });
   const url = await listen(proxy);
   const client = new AbortController();
   const headers = { 'holdfast-token': '5' };
@@ -78,7 +78,7 @@ it('waits for the service after it has closed, although the client has disconnec
   client.abort();
   await expect(sent).rejects.toThrow();
   await new Promise((resolve) => proxy.close(resolve));
-  const drained = http.drain().then(() => order.push('drained'));
+  const drained = http.close().then(() => order.push('drained'));
   await pause(50);
   order.push('answered');
   answerRequest!();
@@ -95,7 +95,7 @@ it('does not connect to the service for clients that left while they waited', as
   let connections = 0;
   service.on('connection', () => connections++);
   const upstream = await listen(service);
-  const proxy = createGuardProxy(guard(), { upstream, forwardToken: true });
+  const proxy = proxyServer(guard(), { upstream, forwardToken: true });
   let arrived = 0;
   proxy.on('request', () => arrived++);
   const url = await listen(proxy);
@@ -119,7 +119,7 @@ it('does not connect to the service for clients that left while they waited', as
 
 describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method) => {
   /** Sends a request, and returns when the service works on it. */
-  async function begin(options: TurnstileOptions, workMsMax: number) {
+  async function begin(options: TurnstileOptions, workTimeout: number) {
     const received: string[] = [];
     const service = createServer(async (request, response) => {
       await text(request);
@@ -127,7 +127,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
       if (request.url !== '/older') response.end('done');
     });
     const upstream = await listen(service);
-    const url = await listen(createGuardProxy(guard(options), { upstream, workMsMax }));
+    const url = await listen(proxyServer(guard(options), { upstream, workTimeout }));
     const send = (path: string, token: string): Promise<Response> =>
       fetch(url + path, {
         method,
@@ -176,7 +176,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
 
 it('passes the headers of an event stream on before its first event', async () => {
   const service = createServer((_request, response) => response.flushHeaders());
-  const url = await listen(createGuardProxy(guard(), { upstream: await listen(service) }));
+  const url = await listen(proxyServer(guard(), { upstream: await listen(service) }));
   const response = await fetch(url, { signal: AbortSignal.timeout(30_000) });
   expect(response.status).toBe(200);
   await response.body?.cancel();
@@ -192,7 +192,7 @@ describe('an endless answer', () => {
       response.write('event');
     });
     const upstream = await listen(service);
-    const proxy = createGuardProxy(guard({ clock, drainMs: 20, abortMs: 20 }), { upstream });
+    const proxy = proxyServer(guard({ clock, drain: 20, abortTimeout: 20 }), { upstream });
     return [await listen(proxy), open];
   }
   const begin = async (url: string, method: string): Promise<ClientRequest> => {
@@ -255,7 +255,7 @@ it('a body is never the next request of a service that does not read it', async 
   closing.push(() => service.close());
   const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
   const login = { methods: ['POST'], path: /^\/login$/, resource: false } as const;
-  const url = await listen(createGuardProxy(guard(), { upstream, routes: [login] }));
+  const url = await listen(proxyServer(guard(), { upstream, routes: [login] }));
   const agent = new CacheAgent(new MemoryMarks(), { origin: upstream, caches: [] });
   const backend = await listen(createServer((request, response) => agent.serve(request, response)));
 
@@ -289,7 +289,7 @@ it('each request has a connection of its own, which may have a login or be close
   const upstream = await listen(service);
   const agent = new CacheAgent(new MemoryMarks(), { origin: upstream, caches: [] });
   const backend = createServer((request, response) => agent.serve(request, response));
-  for (const server of [createGuardProxy(guard(), { upstream }), backend]) {
+  for (const server of [proxyServer(guard(), { upstream }), backend]) {
     const url = await listen(server);
     for (let i = 0; i < 3; i++) expect((await fetch(url)).status).toBe(200);
   }
@@ -308,7 +308,7 @@ it('passes on the answer of a service that closes the connection before it has r
   await once(service, 'listening');
   closing.push(() => service.close());
   const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
-  const url = await listen(createGuardProxy(guard(), { upstream }));
+  const url = await listen(proxyServer(guard(), { upstream }));
   const agent = new CacheAgent(new MemoryMarks(), { origin: upstream, caches: [] });
   const backend = await listen(createServer((request, response) => agent.serve(request, response)));
   const connections = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -334,7 +334,7 @@ it('asks for the certificate of the service, not for that of the name in `Host`'
   });
   const { port } = new URL(await listen(service, 'localhost'));
   const upstream = `https://localhost:${port}`;
-  const url = await listen(createGuardProxy(guard(), { upstream }));
+  const url = await listen(proxyServer(guard(), { upstream }));
   const out = httpRequest(url, { headers: { host: 'gate.example.com' } }).end();
   const [incoming] = await once(out, 'response');
   expect([incoming.statusCode, names]).toEqual([502, ['localhost']]);
@@ -359,7 +359,7 @@ it(
     });
     const { port } = new URL(await listen(service));
     const upstream = `https://127.0.0.1:${port}`;
-    const url = await listen(createGuardProxy(guard(), { upstream, resource: 'r' }));
+    const url = await listen(proxyServer(guard(), { upstream, resource: 'r' }));
     for (let round = 1; round <= 20; round++) {
       events = [];
       const headers = { 'holdfast-token': `${2 * round}`, 'content-length': 100_003 };
@@ -381,12 +381,12 @@ const hasIPv6 = networkInterfaces().lo?.some(({ family }) => family === 'IPv6') 
 it.skipIf(!hasIPv6)('finds a service by its IPv6 address', async () => {
   const service = createServer((_request, response) => response.end('done'));
   const upstream = await listen(service, '::1');
-  const url = await listen(createGuardProxy(guard(), { upstream }));
+  const url = await listen(proxyServer(guard(), { upstream }));
   expect((await fetch(url)).status).toBe(200);
 });
 
 describe.each([
-  ['the proxy', (upstream: string) => createGuardProxy(guard(), { upstream })],
+  ['the proxy', (upstream: string) => proxyServer(guard(), { upstream })],
   [
     'the cache agent',
     (origin: string) => {

@@ -32,13 +32,6 @@ export interface MarkStore {
   close(): Promise<void>;
 }
 
-/** Errors: `invalid-argument`. */
-export function checkMarkStore(marks: MarkStore): void {
-  if (typeof marks?.raise === 'function') return;
-  const text = `marks: expected a store such as FileMarks.open('./marks'), got ${JSON.stringify(marks)}`;
-  throw invalidArgument(text);
-}
-
 /** The key of the name of the first admitted authority. */
 const AUTHORITY = 'authority';
 /** The key of the highest token of all forgotten marks. */
@@ -118,6 +111,9 @@ export class FileMarks implements MarkStore {
 
   /** Creates the directory if it is missing. Errors: `resource-unsuitable`, `storage-failed`. */
   static open(directory: string | URL, options?: Pick<GuardOptions, 'forgetAfter'>): FileMarks {
+    if (!directory || (typeof directory !== 'string' && !(directory instanceof URL))) {
+      throw invalidArgument("marks: expected a directory, such as '/var/lib/marks'");
+    }
     return new FileMarks(MarkTable.openStandalone(directory), options);
   }
 

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { seededRandom } from '../../base/random.ts';
 import { Client } from '../../client.ts';
 import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { HttpGuard } from '../http/index.ts';
+import { HttpGuard } from '../http/guard.ts';
 import type { Access } from './mark.ts';
 import { MemoryMarks } from './mark-store.ts';
 
@@ -57,15 +57,13 @@ test('the HTTP guard waits for the earlier holder, also on other resources of th
       });
       effects.push('first');
     };
-    void guard.run(requestOf(first) as never, 'a', work).catch(() => {});
+    void guard.enter(requestOf(first) as never, work, { resource: 'a' }).catch(() => {});
   });
   await started;
   const second = await client.resume(await first.detach());
-  const acting = guard.run(
-    requestOf(second) as never,
-    'b',
-    async () => void effects.push('second'),
-  );
+  const acting = guard.enter(requestOf(second) as never, async () => void effects.push('second'), {
+    resource: 'b',
+  });
   // Without generations, the second one would act now.
   await pause(50);
   expect(effects).toEqual([]);

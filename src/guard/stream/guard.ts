@@ -17,32 +17,38 @@
 import { createServer, type Server, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { concatBytes } from '../base/bytes.ts';
-import { waitUntil } from '../base/clock.ts';
-import { systemClock } from '../base/node/system.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { OptionNames } from '../model/options.ts';
-import type { Token } from '../model/token.ts';
-import { GrantVerifier } from './grants/grant-verifier.ts';
+import { concatBytes } from '../../base/bytes.ts';
+import { waitUntil } from '../../base/clock.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { OptionNames } from '../../model/options.ts';
+import type { Token } from '../../model/token.ts';
+import { isOlder, refusalText } from '../fence.ts';
+import { GrantVerifier } from '../grants/grant-verifier.ts';
 import {
   checkGuardOptions,
   type GuardOptions,
   lockOf,
+  refuseForgetting,
   refuseSemaphore,
-} from './grants/guard-options.ts';
-import { presentedFromText } from './grants/presented-grant.ts';
-import type { VerifiedGrant } from './grants/verified-grant.ts';
-import { checkMarkStore, type MarkStore } from './marks/mark-store.ts';
+} from '../grants/guard-options.ts';
+import { presentedFromText } from '../grants/presented-grant.ts';
+import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 
-export interface StreamGuardOptions extends GuardOptions {
+export interface StreamGuardOptions extends Omit<GuardOptions, 'forgetAfter'> {
+  /** The directory of the marks. */
+  readonly marks: string | URL;
+  /** The name of the device. By default its lock has the same name. */
   readonly resource: string;
   /** Whether bytes that the older client has already sent still reach the device, or are dropped. @default drain */
   readonly onNewer?: 'drain' | 'abort' | undefined;
   /**
    * How long the guard goes on reading an older client that does not stop sending. Later bytes are lost. The device
-   * then gets the same time again to accept the last write, or the newer connection is refused. @default 5,000
+   * then gets the same time again to accept the last write, or the newer connection is refused. @default '5s'
    */
-  readonly drainMs?: number | undefined;
+  readonly drain?: Duration | undefined;
   /** The byte that ends a frame, such as 10 for lines. Without it, bytes are sent as they arrive. */
   readonly delimiter?: number | undefined;
   /** Bytes that are sent to the device before those of a newer token, such as a reset command. */
@@ -52,7 +58,8 @@ export interface StreamGuardOptions extends GuardOptions {
 const STREAM_OPTIONS: OptionNames<Omit<StreamGuardOptions, keyof GuardOptions>> = {
   resource: 'string',
   onNewer: true,
-  drainMs: 'number',
+  marks: true,
+  drain: true,
   delimiter: 'number',
   preamble: true,
 };
@@ -61,7 +68,6 @@ const GREETING_MS_MAX = 10_000;
 const FRAME_BYTES_MAX = 1_048_576;
 /** Writes are small, because they cannot be cancelled. This many bytes take about a second at 9,600 baud. */
 const PIECE_BYTES = 1_024;
-const DRAIN_MS = 5_000;
 /** How long a client may take to close its connection after a refusal. */
 const CLOSE_MS_MAX = 5_000;
 /**
@@ -93,11 +99,39 @@ interface DeviceClient {
   writes: Promise<void>;
 }
 
+/** The guard must have the only connection to the device. */
+export async function guardStream(
+  device: Duplex,
+  options: StreamGuardOptions,
+): Promise<StreamGuard> {
+  checkGuardOptions(options, STREAM_OPTIONS);
+  refuseSemaphore(options, 'a stream');
+  refuseForgetting(options, 'a device has only one mark');
+  if (!options.resource) {
+    throw invalidArgument('resource: expected the name of the device');
+  }
+  if (typeof device?.resume !== 'function') {
+    throw invalidArgument('device: expected a duplex stream, such as a socket');
+  }
+  if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
+    throw invalidArgument('onNewer: expected drain or abort');
+  }
+  const { delimiter = 0 } = options;
+  if ((delimiter & 0xff) !== delimiter) {
+    throw invalidArgument('delimiter: expected one byte, from 0 to 255');
+  }
+  if (!device.writable || device.destroyed) {
+    throw new HoldfastError('resource-unsuitable', 'the device is not open for writing');
+  }
+  return new StreamGuard(device, FileMarks.open(options.marks), options);
+}
+
 export class StreamGuard {
   readonly #device: Duplex;
   readonly #marks: MarkStore;
-  readonly #options: StreamGuardOptions;
+  readonly #options: Omit<StreamGuardOptions, 'marks'>;
   readonly #verifier: GrantVerifier;
+  readonly #drainMs: number;
   readonly #sockets = new Set<Socket>();
   readonly #server: Server;
   #client: DeviceClient | undefined;
@@ -109,26 +143,8 @@ export class StreamGuard {
   #preamble: Promise<void> | undefined;
   #failure: Error | undefined;
 
-  constructor(device: Duplex, marks: MarkStore, options: StreamGuardOptions) {
-    checkGuardOptions(options, STREAM_OPTIONS);
-    refuseSemaphore(options, 'a stream');
-    checkMarkStore(marks);
-    if (!options.resource) {
-      throw invalidArgument('resource: expected the name of the device');
-    }
-    if (typeof device?.resume !== 'function') {
-      throw invalidArgument('device: expected a duplex stream, such as a socket');
-    }
-    if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
-      throw invalidArgument('onNewer: expected drain or abort');
-    }
-    const { delimiter = 0 } = options;
-    if ((delimiter & 0xff) !== delimiter) {
-      throw invalidArgument('delimiter: expected one byte, from 0 to 255');
-    }
-    if (!device.writable || device.destroyed) {
-      throw new HoldfastError('resource-unsuitable', 'the device is not open for writing');
-    }
+  constructor(device: Duplex, marks: MarkStore, options: Omit<StreamGuardOptions, 'marks'>) {
+    this.#drainMs = parseDuration(options.drain ?? '5s', 'drain');
     this.#device = device;
     this.#marks = marks;
     this.#options = options;
@@ -152,7 +168,7 @@ export class StreamGuard {
   }
 
   /**
-   * Waits up to `drainMs` for the device to accept the bytes that were already read from the client. No write begins
+   * Waits up to `drain` for the device to accept the bytes that were already read from the client. No write begins
    * afterwards. The device stays open.
    */
   async close(): Promise<void> {
@@ -166,6 +182,7 @@ export class StreamGuard {
       client.isStopped = true;
     }
     await closed;
+    await this.#marks.close();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -184,8 +201,11 @@ export class StreamGuard {
     socket.on('error', () => {});
     socket.once('close', () => this.#sockets.delete(socket));
     try {
-      const { shown, holder, rest } = await readGreeting(socket);
       const { resource } = this.#options;
+      const { shown, holder, rest } = await readGreeting(socket).catch((error) => {
+        if (HoldfastError.is(error, 'closed')) throw error;
+        throw this.#verifier.reportError({ resource, holder: undefined }, error);
+      });
       const presented = presentedFromText(shown, lockOf(this.#options, resource), holder);
       const grant = await this.#verifier.verify(presented, resource);
       // Raises the mark before queuing, so that queued connections of older holders are refused instead of drained.
@@ -225,25 +245,25 @@ export class StreamGuard {
     await this.#raiseMark(grant);
     const former = this.#client;
     if (former) {
-      await this.#stopClient(former);
+      await this.#stopClient(former, grant);
       // During the wait, a newer holder may have connected to this guard, or to another guard with the same marks.
       await this.#raiseMark(grant);
     }
     if (socket.destroyed) return;
     const { preamble } = this.#options;
     const holder = `${grant.token} ${grant.generation ?? 0}`;
-    if (preamble && this.#resetFor !== holder) await this.#sendPreamble(preamble);
+    if (preamble && this.#resetFor !== holder) await this.#sendPreamble(preamble, grant);
     this.#resetFor = holder;
     if (socket.destroyed) return;
     this.#verifier.reportAdmitted(grant);
     this.#startClient(socket, grant, rest);
   }
 
-  async #sendPreamble(preamble: Uint8Array): Promise<void> {
+  async #sendPreamble(preamble: Uint8Array, grant: VerifiedGrant): Promise<void> {
     this.#preamble ??= this.#write(preamble).finally(() => {
       this.#preamble = undefined;
     });
-    if (!(await this.#isAccepted(this.#preamble))) throw deviceStuck();
+    if (!(await this.#isAccepted(this.#preamble))) refuse(grant, deviceStuck());
   }
 
   #startClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): void {
@@ -322,7 +342,7 @@ export class StreamGuard {
   }
 
   /** Stops reading from a client, waits for its writes, and tells it if it was interrupted. */
-  async #stopClient(client: DeviceClient): Promise<void> {
+  async #stopClient(client: DeviceClient, next: VerifiedGrant): Promise<void> {
     const { socket } = client;
     client.isReplaced = true;
     this.#device.resume();
@@ -331,17 +351,18 @@ export class StreamGuard {
     socket.pause();
     const isAccepted = await this.#isAccepted(client.writes);
     if (isAccepted && socket.readableEnded && !client.hasLostBytes) return this.#finish(client);
-    const { mark } = await this.#marks.mark(client.grant.resource).then(
-      ({ token }) => ({ mark: token }),
-      () => ({ mark: client.grant.token }),
-    );
-    this.#hangUp(
-      socket,
-      mark > client.grant.token
-        ? `\nstale: token ${client.grant.token} < mark ${mark}\n`
-        : '\nreplaced by a newer connection of the same token\n',
-    );
-    if (!isAccepted) throw deviceStuck();
+    const { token } = client.grant;
+    const text =
+      next.token > token
+        ? refusalText(token, next.token)
+        : 'replaced by a newer connection of the same token';
+    // A client that was stopped before has already been reported.
+    if (socket.writable && isOlder(client.grant, next)) {
+      const details = { token, mark: next.token, outcome: 'unknown' } as const;
+      client.grant.onRefuse?.(new HoldfastError('stale', text, details));
+    }
+    this.#hangUp(socket, `\n${text}\n`);
+    if (!isAccepted) refuse(next, deviceStuck());
   }
 
   /** Waits until the device has accepted all that the client sent before it ended or became silent. */
@@ -357,12 +378,11 @@ export class StreamGuard {
     }
   }
 
-  /** Resolves to false when the device takes longer than `drainMs`. */
+  /** Resolves to false when the device takes longer than `drain`. */
   #isAccepted(writes: Promise<void>): Promise<boolean> {
     const { clock } = this.#verifier;
-    const { drainMs = DRAIN_MS } = this.#options;
     return new Promise((resolve, reject) => {
-      const cancel = clock.wakeAt(clock.now() + drainMs, () => resolve(false));
+      const cancel = clock.wakeAt(clock.now() + this.#drainMs, () => resolve(false));
       void writes.then(() => resolve(true), reject).then(cancel);
     });
   }

@@ -7,11 +7,11 @@ import { Duplex } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { keepAliveMs } from '../../test/support/keep-alive.ts';
-import { ManualClock } from '../base/clock.ts';
-import { deferred } from '../base/deferred.ts';
-import { MemoryMarks } from './marks/mark-store.ts';
-import { StreamGuard, type StreamGuardOptions } from './stream.ts';
+import { keepAliveMs } from '../../../test/support/keep-alive.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { MemoryMarks } from '../marks/mark-store.ts';
+import { guardStream, StreamGuard, type StreamGuardOptions } from './guard.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
@@ -67,8 +67,22 @@ async function start(
 }
 
 describe('the stream guard', () => {
+  it('reports an invalid greeting, a connection that it ends, and a stale one', async () => {
+    const refused: string[] = [];
+    const { connect } = await start(new SlowDevice(), {
+      onNewer: 'abort',
+      onRefuse: ({ error, token }) => refused.push(`${error.code} ${token}`),
+    });
+    for (const greeting of ['hello', 'holdfast 33', 'holdfast 34', 'holdfast 32']) {
+      await expect.poll((await connect(`${greeting}\n`)).heard).not.toBe('');
+    }
+    expect(refused).toEqual(['invalid-argument undefined', 'stale 33', 'stale 32']);
+  });
+
   it('refuses a delimiter of more than one byte', async () => {
-    await expect(start(new SlowDevice(), { delimiter: 0x0d0a })).rejects.toThrow('one byte');
+    await expect(
+      guardStream(new SlowDevice(), { marks: 'unused', resource: 'a', delimiter: 0x0d0a }),
+    ).rejects.toThrow('one byte');
   });
 
   it.each(['abort', 'drain'] as const)(
@@ -130,7 +144,7 @@ describe('the stream guard', () => {
   it('begins no write after it was closed', async () => {
     const device = new SlowDevice();
     device.hold = true;
-    const { guard, connect } = await start(device, { drainMs: 20 });
+    const { guard, connect } = await start(device, { drain: 20 });
     await connect(`holdfast 1\n${'x'.repeat(3_000)}`);
     await expect.poll(() => device.held.length).toBe(1);
     await guard.close();
@@ -377,7 +391,7 @@ describe('the stream guard', () => {
 
   it('does not wait for an older client that goes on sending', async () => {
     const device = new SlowDevice();
-    const { connect } = await start(device, { drainMs: 100 });
+    const { connect } = await start(device, { drain: 100 });
     const older = await connect('holdfast 1\n');
     const timer = setInterval(() => older.socket.write('old '), 5);
     closing.push(() => clearInterval(timer));
@@ -391,7 +405,7 @@ describe('the stream guard', () => {
   it('refuses a newer client while the device accepts no bytes', async () => {
     const device = new SlowDevice();
     device.hold = true;
-    const { connect } = await start(device, { drainMs: 50 });
+    const { connect } = await start(device, { drain: 50 });
     await connect('holdfast 33\nstuck');
     await expect.poll(() => device.held.length).toBe(1);
     const newer = await connect('holdfast 34\n');
@@ -487,7 +501,7 @@ describe('the stream guard', () => {
   it('refuses clients while the device does not accept the preamble', async () => {
     const device = new SlowDevice();
     device.hold = true;
-    const { connect } = await start(device, { drainMs: 50, preamble: Buffer.from('[reset]') });
+    const { connect } = await start(device, { drain: 50, preamble: Buffer.from('[reset]') });
     for (let attempt = 0; attempt < 3; attempt++) {
       const client = await connect('holdfast 1\na');
       await expect.poll(client.heard).toContain('has not accepted the bytes');

@@ -1,4 +1,4 @@
-/** Handlers of the real frameworks that make their changes in `guard.run`. */
+/** Handlers of the real frameworks that make their changes in `guard.enter`. */
 import { once } from 'node:events';
 import { createWriteStream } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -19,7 +19,9 @@ import { HoldfastError } from '../../model/errors.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { type GuardedWork, HttpGuard, problemOf, refusalOf } from './guard.ts';
+import { HttpGuard, type RequestHandle } from './guard.ts';
+import { problemOf, refusalOf } from './problems.ts';
+import { guardedService } from './service.ts';
 import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
@@ -29,14 +31,14 @@ afterEach(async () => {
 
 const listen = (server: Server): Promise<string> => listening(server, closing);
 
-type Work = (admitted: GuardedWork) => Promise<string>;
+type Work = (admitted: RequestHandle) => Promise<string>;
 type Start = (guard: HttpGuard, work: Work) => Promise<string>;
 
 const startNode: Start = (guard, work) =>
   listen(
     createServer(async (request, response) => {
       try {
-        response.end(await guard.run(request, 'r', work));
+        response.end(await guard.enter(request, work, { resource: 'r', response }));
       } catch (error) {
         const { status, headers, body } = problemOf(error);
         response.writeHead(status, headers).end(body);
@@ -49,7 +51,7 @@ const startExpress =
   (guard, work) => {
     const app = express().set('env', 'test');
     app.put('/', async (request, response) => {
-      response.send(await guard.run(request, 'r', work));
+      response.send(await guard.enter(request, work, { resource: 'r', response }));
     });
     if (onError) app.use(onError);
     return listen(createServer(app));
@@ -59,7 +61,9 @@ const startFastify =
   (hasProblems: boolean): Start =>
   async (guard, work) => {
     const app = fastify();
-    app.put('/', (request) => guard.run(request, 'r', work));
+    app.put('/', (request, reply) =>
+      guard.enter(request, work, { resource: 'r', response: reply }),
+    );
     if (hasProblems) {
       app.setErrorHandler((error, _request, reply) => {
         if (!HoldfastError.is(error)) throw error;
@@ -72,7 +76,9 @@ const startFastify =
   };
 
 const startHono: Start = (guard, work) => {
-  const app = new Hono().put('/', async (c) => c.text(await guard.run(c.req.raw, 'r', work)));
+  const app = new Hono().put('/', async (c) =>
+    c.text(await guard.enter(c.req.raw, work, { resource: 'r', response: c })),
+  );
   return listen(serveHono({ fetch: app.fetch, port: 0, hostname: '127.0.0.1' }) as Server);
 };
 
@@ -111,8 +117,17 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     expect((await put(url, '{"lock":"q","token":35}')).status).toBe(403);
   });
 
+  it('acknowledges a grant to its holder, or tells it the reason of the refusal', async () => {
+    await using service = await guardedService(await start(newGuard(), async () => 'done'));
+    const send = (lock: string, token: number) =>
+      service.enter({ lock, token }, async (fetch) => (await fetch('/', { method: 'PUT' })).text());
+    expect(await send('r', 34)).toBe('done');
+    await expect(send('r', 33)).rejects.toMatchObject({ code: 'stale', outcome: 'rejected' });
+    await expect(send('q', 35)).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
+  });
+
   it('answers 409 when a newer holder has come, and lets that one in after its work', async () => {
-    const url = await start(newGuard({ drainMs: 0 }), async ({ token, signal, ensure }) => {
+    const url = await start(newGuard({ drain: 0 }), async ({ token, signal, ensure }) => {
       if (token !== 33) return 'done';
       begun.resolve();
       await once(signal, 'abort');
@@ -129,7 +144,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
   it('goes on working without its client, and the next holder waits', async () => {
     const [begun, finish] = [deferred<void>(), deferred<void>()];
     const stored: string[] = [];
-    const url = await start(newGuard({ drainMs: 0, abortMs: 20 }), async ({ token }) => {
+    const url = await start(newGuard({ drain: 0, abortTimeout: 20 }), async ({ token }) => {
       begun.resolve();
       if (token === 33) await finish.promise;
       stored.push(String(token));
@@ -177,15 +192,19 @@ async function leaveDuring(handle: Handle) {
   const guard = newGuard();
   const app = express().set('env', 'test');
   app.put('/', async (request, response) => {
-    await guard.run(request, 'r', ({ token, ensure }) => {
-      const save = async (): Promise<void> => {
-        begun.resolve();
-        if (token === 33) await finished.promise;
-        ensure();
-        stored.push(String(token));
-      };
-      return handle(save, response);
-    });
+    await guard.enter(
+      request,
+      ({ token, ensure }) => {
+        const save = async (): Promise<void> => {
+          begun.resolve();
+          if (token === 33) await finished.promise;
+          ensure();
+          stored.push(String(token));
+        };
+        return handle(save, response);
+      },
+      { resource: 'r' },
+    );
     response.end();
   });
   const url = await listen(createServer(app));
@@ -266,11 +285,13 @@ describe('after a client has left during a change', () => {
 it('an upload that passes the signal on ends when a newer holder comes, although its client is paused', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'holdfast-upload-'));
   closing.push(() => rm(directory, { recursive: true }));
-  const guard = newGuard({ drainMs: 20 });
+  const guard = newGuard({ drain: 20 });
   const statuses: number[] = [];
   const server = createServer(async (request, response) => {
     const file = createWriteStream(join(directory, 'upload'));
-    const upload = guard.run(request, 'r', ({ signal }) => pipeline(request, file, { signal }));
+    const upload = guard.enter(request, ({ signal }) => pipeline(request, file, { signal }), {
+      resource: 'r',
+    });
     const status = await upload.then(
       () => 200,
       (error) => problemOf(error).status,
@@ -286,20 +307,23 @@ it('an upload that passes the signal on ends when a newer holder comes, although
   expect(statuses).toEqual([409, 200]);
 });
 
-describe('a call of run', () => {
+describe('a call of enter', () => {
   const request = { headers: { 'holdfast-token': '5' } };
 
   it('says what to write if it would protect nothing', async () => {
     const run = (...args: unknown[]): Promise<unknown> =>
-      Reflect.apply(HttpGuard.prototype.run, newGuard(), args);
+      Reflect.apply(HttpGuard.prototype.enter, newGuard(), args);
     const work = async (): Promise<void> => {};
     for (const [args, problem] of [
-      [[request, 'r'], 'expected a function, got undefined: write guard.run('],
-      [[request, 'r', () => {}], 'the function returned no promise: write guard.run('],
-      [[{ raw: request }, 'r', work], 'with Hono, write `c.req.raw`'],
-      [[request, 'releases/undefined', work], 'a route parameter is missing'],
-      [[request, 'r', work, { rule: 'once' }], "rule: expected 'reusable'"],
-      [[request, 'r', work, { single: true }], 'there is no option "single"'],
+      [[request], 'expected a function, got undefined: write guard.enter('],
+      [
+        [request, () => {}, { resource: 'r' }],
+        'the function returned no promise: write guard.enter(',
+      ],
+      [[{ raw: request }, work, { resource: 'r' }], 'with Hono, write `c.req.raw`'],
+      [[request, work, { resource: 'releases/undefined' }], 'a route parameter is missing'],
+      [[request, work, { resource: 'r', rule: 'once' }], "rule: expected 'reusable'"],
+      [[request, work, { resource: 'r', single: true }], 'there is no option "single"'],
     ] as const) {
       await expect(run(...args)).rejects.toMatchObject({
         code: 'invalid-argument',
@@ -310,7 +334,8 @@ describe('a call of run', () => {
 
   it('with the rule "single-use" runs once for each token', async () => {
     const guard = newGuard();
-    const buy = () => guard.run(request, 'tickets', async () => 'sold', { rule: 'single-use' });
+    const buy = () =>
+      guard.enter(request, async () => 'sold', { resource: 'tickets', rule: 'single-use' });
     expect(await buy()).toBe('sold');
     await expect(buy()).rejects.toMatchObject({ code: 'stale', status: 409 });
   });
@@ -322,7 +347,7 @@ describe('a call of run', () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const guard = new HttpGuard(marks, { seal: { keys } });
     const run = (token: string, name: string): Promise<string> =>
-      guard.run({ headers: { 'holdfast-token': token } }, name, async () => 'done');
+      guard.enter({ headers: { 'holdfast-token': token } }, async () => 'done', { resource: name });
     await run('1', 'known');
     const size = vi.spyOn(MarkTable.prototype, 'sizeBytes', 'get').mockReturnValue(2 ** 28);
     closing.push(() => size.mockRestore());
@@ -336,59 +361,62 @@ describe('a call of run', () => {
 
   it('tells no client to repeat work that may have been done', async () => {
     const guard = newGuard();
-    const within = newGuard({ drainMs: 0, abortMs: 0 });
+    const within = newGuard({ drain: 0, abortTimeout: 0 });
     const finish = deferred<void>();
-    const older = within.run({ headers: { 'holdfast-token': '4' } }, 'q', () => finish.promise);
+    const older = within.enter({ headers: { 'holdfast-token': '4' } }, () => finish.promise, {
+      resource: 'q',
+    });
     const failures: [string, () => Promise<unknown>][] = [
       [
         'unknown',
         () => Promise.reject(new HoldfastError('unavailable', 'a', { outcome: 'unknown' })),
       ],
       ['rejected', () => Promise.reject(new HoldfastError('conflict', 'a'))],
-      ['refused within', () => within.run(request, 'q', async () => {})],
+      ['refused within', () => within.enter(request, async () => {}, { resource: 'q' })],
     ];
     for (const [name, work] of failures) {
-      const error = await guard.run(request, 'r', work).catch((thrown) => thrown);
+      const error = await guard.enter(request, work, { resource: 'r' }).catch((thrown) => thrown);
       expect(error, name).not.toHaveProperty('status');
       const { status, headers, body } = problemOf(error);
       expect([status, headers['retry-after']], name).toEqual([500, undefined]);
       expect(JSON.parse(body), name).toMatchObject({ status: 500, outcome: 'unknown' });
     }
-    const refused = await within.run(request, 'q', async () => {}).catch((thrown) => thrown);
+    const refused = await within
+      .enter(request, async () => {}, { resource: 'q' })
+      .catch((thrown) => thrown);
     expect(problemOf(refused)).toMatchObject({ status: 503, headers: { 'retry-after': '1' } });
     finish.resolve();
     await older;
   });
 
   it('says that the outcome is unknown when it refuses a step after work has begun', async () => {
-    const guard = newGuard({ drainMs: 0 });
+    const guard = newGuard({ drain: 0 });
     const marks = new MemoryMarks();
     const other = new HttpGuard(marks);
-    await other.run({ headers: { 'holdfast-token': '9' } }, 'q', async () => {});
+    await other.enter({ headers: { 'holdfast-token': '9' } }, async () => {}, { resource: 'q' });
     const newer = { headers: { 'holdfast-token': '6' } };
-    const steps: [string, (admitted: GuardedWork) => Promise<unknown>][] = [
-      ['another guard', () => other.run(request, 'q', async () => {})],
-      [
-        'a guard without HTTP',
-        () => new Turnstile('stream', marks).enter({ lock: 'q', token: 5 }, 'q'),
-      ],
+    const steps: [string, (admitted: RequestHandle) => Promise<unknown>][] = [
+      ['another guard', () => other.enter(request, async () => {}, { resource: 'q' })],
+      ['a guard without HTTP', () => new Turnstile(marks).enter({ lock: 'q', token: 5 }, 'q')],
       [
         'ensure()',
         async ({ signal, ensure }) => {
-          void guard.run(newer, 'r', async () => {});
+          void guard.enter(newer, async () => {}, { resource: 'r' });
           await once(signal, 'abort');
           ensure();
         },
       ],
     ];
     for (const [name, step] of steps) {
-      const error = await guard.run(request, 'r', step).catch((thrown) => thrown);
+      const error = await guard.enter(request, step, { resource: 'r' }).catch((thrown) => thrown);
       const refused = { code: 'stale', outcome: 'unknown' };
       expect(error, name).toMatchObject(refused);
       const { status, body } = problemOf(error);
       expect(refusalOf(status, body), name).toMatchObject(refused);
     }
-    const late = await guard.run(request, 'r', async () => {}).catch((thrown) => thrown);
+    const late = await guard
+      .enter(request, async () => {}, { resource: 'r' })
+      .catch((thrown) => thrown);
     expect(refusalOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
   });
 
@@ -397,7 +425,7 @@ describe('a call of run', () => {
     const stored: string[] = [];
     const broken = new Error('broken');
     const late = deferred<void>();
-    const work = async ({ signal }: GuardedWork): Promise<void> => {
+    const work = async ({ signal }: RequestHandle): Promise<void> => {
       const save = async (): Promise<void> => {
         await late.promise;
         signal.throwIfAborted();
@@ -405,23 +433,29 @@ describe('a call of run', () => {
       };
       await Promise.all([save(), Promise.reject(broken)]);
     };
-    await expect(guard.run(request, 'r', work)).rejects.toBe(broken);
-    await guard.run({ headers: { 'holdfast-token': '6' } }, 'r', async () => stored.push('6'));
+    await expect(guard.enter(request, work, { resource: 'r' })).rejects.toBe(broken);
+    await guard.enter({ headers: { 'holdfast-token': '6' } }, async () => stored.push('6'), {
+      resource: 'r',
+    });
     late.resolve();
     await pause(0);
     expect(stored).toEqual(['6']);
   });
 
   it('leaves the signal to a stream that it has returned', async () => {
-    const { signal } = await newGuard().run(request, 'r', async (admitted) => admitted);
+    const { signal } = await newGuard().enter(request, async (admitted) => admitted, {
+      resource: 'r',
+    });
     expect(signal.aborted).toBe(false);
   });
 
   it('throws the errors of its work, and lets newer holders in', async () => {
-    const guard = newGuard({ drainMs: 60_000 });
+    const guard = newGuard({ drain: 60_000 });
     const broken = new Error('broken');
-    await expect(guard.run(request, 'r', () => Promise.reject(broken))).rejects.toBe(broken);
+    await expect(
+      guard.enter(request, () => Promise.reject(broken), { resource: 'r' }),
+    ).rejects.toBe(broken);
     const newer = new Request('http://a', { headers: { 'Holdfast-Token': '6' } });
-    expect(await guard.run(newer, 'r', async ({ token }) => token)).toBe(6);
+    expect(await guard.enter(newer, async ({ token }) => token, { resource: 'r' })).toBe(6);
   });
 });

@@ -1,0 +1,156 @@
+/** The holder's side of an HTTP guard: a `fetch` that sends the grant, and accepts only answers that a guard has fenced. */
+import { type LinkedAbort, linkAbort } from '../../base/abort.ts';
+import {
+  abortError,
+  errorMessage,
+  HoldfastError,
+  invalidArgument,
+  withOutcome,
+} from '../../model/errors.ts';
+import { formatGrant } from '../../model/grant.ts';
+import { checkOptions } from '../../model/options.ts';
+import { tokenInSeal } from '../../model/seal.ts';
+import { GrantVerifier } from '../grants/grant-verifier.ts';
+import type { GuardOptions } from '../grants/guard-options.ts';
+import { type ParsedGrant, parsePresented } from '../grants/presented-grant.ts';
+import { type Guard, withLockOf } from '../guard.ts';
+import { SAFE_METHODS } from './headers.ts';
+import { readRefusal } from './problems.ts';
+import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
+
+export interface GuardedServiceOptions extends Pick<GuardOptions, 'hf' | 'onRefuse'> {
+  /** Sends a sealed token, for a guard that requires one. @default false */
+  readonly sealed?: boolean | undefined;
+  /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. */
+  readonly fetch?: ((request: Request, init: RequestInit) => Promise<Response>) | undefined;
+}
+
+interface Service extends GuardedServiceOptions {
+  readonly url: URL;
+  readonly verifier: GrantVerifier;
+}
+
+/**
+ * Opens a service that is behind `guardHttp` or `guardProxy`. The work gets a `fetch` whose paths are relative to `url`.
+ * The service decides which lock a request needs, and how long it waits for an earlier holder.
+ */
+export async function guardedService(
+  url: string | URL,
+  options: GuardedServiceOptions = {},
+): Promise<Guard<typeof fetch>> {
+  checkOptions(options, { hf: true, onRefuse: 'function', sealed: 'boolean', fetch: 'function' });
+  if (!/^https?:\/\//i.test(`${url}`) || !URL.canParse(`${url}`)) {
+    throw invalidArgument('expected the address of the service, such as http://HOST:PORT');
+  }
+  const verifier = new GrantVerifier('service', options);
+  const service = { ...options, verifier, url: new URL(url) };
+  const closing = new AbortController();
+  const enter: Guard<typeof fetch>['enter'] = async (presented, work, more = {}) => {
+    checkOptions(more, { lock: 'string', wait: true, signal: true });
+    const grant = parsePresented(presented);
+    if (more.lock !== undefined) await verifier.verifyAny(presented, more.lock);
+    const requests = new Requests(service, grant, linkAbort(closing.signal, more.signal));
+    try {
+      requests.ensureOpen();
+      return await work((input, init) => requests.fetch(input, init));
+    } finally {
+      requests.end();
+    }
+  };
+  const close = async (): Promise<void> =>
+    closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+  return { enter, withLock: withLockOf(options.hf, enter), close, [Symbol.asyncDispose]: close };
+}
+
+/** The requests of one call of `enter`. */
+class Requests {
+  readonly #service: Service;
+  readonly #grant: ParsedGrant;
+  readonly #signal: AbortSignal;
+  /** Signals stay linked until the work ends, because it reads the body of an answer after `fetch` has returned. */
+  readonly #links: LinkedAbort[];
+  /** The number of requests that may have changed something. */
+  #writes = 0;
+  #hasEnded = false;
+
+  constructor(service: Service, grant: ParsedGrant, link: LinkedAbort) {
+    this.#service = service;
+    this.#grant = grant;
+    this.#signal = link.signal;
+    this.#links = [link];
+  }
+
+  async fetch(input: string | URL | Request, init: RequestInit = {}): Promise<Response> {
+    const isRequest = input instanceof Request;
+    const request = new Request(isRequest ? input : new URL(input, this.#service.url), init);
+    const own = init.signal ?? (isRequest ? input.signal : undefined);
+    const link = own && linkAbort(this.#signal, own);
+    if (link) this.#links.push(link);
+    const writes = SAFE_METHODS.includes(request.method) ? 0 : 1;
+    this.#writes += writes;
+    try {
+      return await this.#send(request, link?.signal ?? this.#signal);
+    } catch (thrown) {
+      const error = HoldfastError.from(thrown);
+      if (error.outcome === 'rejected') this.#writes -= writes;
+      throw this.#writes > 0 ? withOutcome(error, 'unknown') : error;
+    }
+  }
+
+  ensureOpen(): void {
+    if (this.#signal.aborted) throw abortError(this.#signal, 'rejected');
+    if (!this.#hasEnded) return;
+    throw new HoldfastError('closed', 'the guarded work has already ended: await all of its steps');
+  }
+
+  end(): void {
+    this.#hasEnded = true;
+    for (const { unlink } of this.#links) unlink();
+  }
+
+  async #send(request: Request, signal: AbortSignal): Promise<Response> {
+    const { url, verifier, sealed = false, fetch: send = fetch } = this.#service;
+    const { origin, pathname } = new URL(request.url);
+    if (origin !== url.origin) {
+      throw invalidArgument(`the grant goes only to ${url.origin}, not to ${origin}`);
+    }
+    this.ensureOpen();
+    const { locks, holder, seal, token = tokenInSeal(seal!) } = this.#grant;
+    const refuse = (error: unknown): never => {
+      throw verifier.reportError({ resource: locks?.[0] ?? pathname, token, holder }, error);
+    };
+    request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, sealed).catch(refuse));
+    // A cached answer was not fenced, and a redirect could take the grant to another service.
+    const init = { signal, cache: 'no-store', redirect: 'manual' } as const;
+    const response = await send(request, init).catch((cause) => {
+      if (signal.aborted) throw abortError(signal, 'unknown');
+      const text = `${origin} did not answer: ${errorMessage(cause)}`;
+      throw new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
+    });
+    const refusal = await readRefusal(response);
+    if (refusal) refuse(refusal);
+    const isFenced = response.headers.get(FENCED_HEADER) === `${token}`;
+    if (isFenced && !REDIRECTS.includes(response.status)) return response;
+    await response.body?.cancel().catch(() => {});
+    throw unusableAnswer(`${request.method} ${origin}${pathname}`, response.status);
+  }
+}
+
+/** Errors: `grant-lost`, and those of `Grant.sealedToken`. */
+async function headerOf(grant: ParsedGrant, isSealed: boolean): Promise<string> {
+  const { locks: lock, live, ensureHeld, seal, ...data } = grant;
+  ensureHeld?.();
+  if (isSealed && live?.sealedToken) return (await live.sealedToken()).seal;
+  return seal ?? formatGrant({ lock, ...data });
+}
+
+const REDIRECTS = [301, 302, 303, 307, 308];
+
+function unusableAnswer(request: string, status: number): HoldfastError {
+  const problem = REDIRECTS.includes(status)
+    ? 'a grant follows no redirect: use the final address'
+    : 'no guard has acknowledged the grant: the request must pass guardProxy, or guard.enter with the option `response`';
+  const text = `${request} was answered with ${status}, and ${problem}`;
+  const code = status >= 500 ? 'unavailable' : 'resource-unsuitable';
+  return new HoldfastError(code, text, { outcome: 'unknown' });
+}

@@ -1,0 +1,1 @@
+export { guardStream, type StreamGuard, type StreamGuardOptions } from './guard.ts';
