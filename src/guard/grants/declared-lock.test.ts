@@ -17,7 +17,7 @@ import { guardHttp, HttpGuard } from '../http/guard.ts';
 import { FileJobs, JobGuard, MemoryJobs } from '../job.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { RedisGuard } from '../redis.ts';
-import { StreamGuard } from '../stream/guard.ts';
+import { guardStream } from '../stream/guard.ts';
 import type { GuardOptions } from './guard-options.ts';
 
 let root: string;
@@ -54,8 +54,11 @@ const KINDS: Record<string, () => Act> = {
     return (options, grant) => enter(new HttpGuard(marks, options), 'printer', grant);
   },
   stream: () => async (options, grant) => {
-    const marks = FileMarks.open(root);
-    const guard = new StreamGuard(new PassThrough(), marks, { resource: 'printer', ...options });
+    const guard = await guardStream(new PassThrough(), {
+      marks: root,
+      resource: 'printer',
+      ...options,
+    });
     try {
       guard.server.listen(0, '127.0.0.1');
       await once(guard.server, 'listening');
@@ -67,7 +70,6 @@ const KINDS: Record<string, () => Act> = {
       if (!String(answer).startsWith('ok')) throw new Error(String(answer));
     } finally {
       await guard.close();
-      await marks.close();
     }
   },
   job: () => async (options, grant) => {

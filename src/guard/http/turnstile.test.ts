@@ -184,7 +184,7 @@ describe('the turnstile', () => {
     older.leave();
     await expect(turnstile.enter(old, 'r')).rejects.toMatchObject({
       code: 'stale',
-      message: expect.stringMatching(/token 33 < mark 34 \(raised by a holder|has resumed/),
+      message: expect.stringMatching(/token 33 < mark 34 \(raised at|has resumed/),
     });
     (await turnstile.enter(young, 'r', 'single-use')).leave();
   });

@@ -54,6 +54,7 @@ type Use = TokenRule | 'fence';
 
 /** An aborted operation is cut off after this fraction of `abortTimeout`, so it ends before the newer token gives up. */
 const CUT_OFF_FRACTION = 0.9;
+const WRITERS_MAX = 1_000;
 
 export class Turnstile {
   readonly verifier: GrantVerifier;
@@ -61,6 +62,8 @@ export class Turnstile {
   readonly #drainMs: number;
   readonly #abortMs: number;
   readonly #options: GuardOptions;
+  /** Recent writers whose predecessors have all ended. */
+  readonly #writersAlone = new Set<string>();
   #isClosed = false;
 
   constructor(marks: MarkStore, options: TurnstileOptions = {}) {
@@ -128,9 +131,16 @@ export class Turnstile {
   }
 
   async #admit(operation: Operation, grant: VerifiedGrant, access: Access): Promise<void> {
-    // This keeps older operations out. A single-use token is not used yet, because this operation may have to give up.
-    await this.#raise(grant, access === 'single-use' ? 'admit' : access);
-    await this.#endOlder(grant);
+    // The mark keeps older operations out for good, so only the first request of a writer must look for them.
+    const writer =
+      grant.lockMark && !grant.isReader && `${grant.token} ${grant.generation} ${grant.lockMark}`;
+    if (!writer || !this.#writersAlone.has(writer)) {
+      // A single-use token is not used yet, because this operation may have to give up.
+      await this.#raise(grant, access === 'single-use' ? 'admit' : access);
+      await this.#endOlder(grant);
+      if (this.#writersAlone.size === WRITERS_MAX) this.#writersAlone.clear();
+      if (writer) this.#writersAlone.add(writer);
+    }
     // This operation must be visible to newer ones before it reads the mark again, or neither would notice the other.
     await publishOperation(operation, grant, this.verifier.clock.wall(), this.#marks);
     await this.#raise(grant, access);

@@ -107,10 +107,13 @@ describe('the stream guard', () => {
   );
 
   it('refuses an unknown `onNewer`, and a device that is not open for writing', async () => {
-    const mistyped = start(new SlowDevice(), { onNewer: 'drop' as never });
+    const options = { marks: 'unused', resource: 'printer' };
+    const mistyped = guardStream(new SlowDevice(), { ...options, onNewer: 'drop' as never });
     await expect(mistyped).rejects.toMatchObject({ code: 'invalid-argument' });
     for (const device of [new SlowDevice().end(), new SlowDevice().destroy()]) {
-      await expect(start(device)).rejects.toMatchObject({ code: 'resource-unsuitable' });
+      await expect(guardStream(device, options)).rejects.toMatchObject({
+        code: 'resource-unsuitable',
+      });
     }
   });
 
