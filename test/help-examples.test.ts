@@ -16,7 +16,7 @@ import { MAIN, type Serving, serving } from './servers/holdfast.ts';
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
 /** They run until they are stopped, or need what only their own tests have. */
-const TESTED_ELSEWHERE = ['serve', 'demo', 'guard', 'witness', 'watch'];
+const TESTED_ELSEWHERE = ['migrate', 'serve', 'demo', 'guard', 'witness', 'watch'];
 /** They start processes. */
 const IN_A_SHELL = ['run', 'lead'];
 
@@ -140,7 +140,7 @@ test('the help of each command begins with an example', () => {
 
 test('each command that prints data can print JSON', () => {
   // These run until they are stopped, or their output is that of another program or a text for a shell.
-  const others = ['run', 'lead', 'serve', 'demo', 'guard', 'witness', 'completion'];
+  const others = ['run', 'lead', 'migrate', 'serve', 'demo', 'guard', 'witness', 'completion'];
   const without = [...usages].filter(([, usage]) => !usage.includes('--json'));
   expect(without.map(([name]) => name).sort()).toEqual(others.sort());
 });

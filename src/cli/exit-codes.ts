@@ -23,6 +23,7 @@ const BY_ERROR: { readonly [code: string]: number | undefined } = {
   'permission-denied': EXIT.denied,
   unauthenticated: EXIT.denied,
   deadlock: EXIT.deadlock,
+  stale: EXIT.lost,
   'grant-lost': EXIT.lost,
   'session-lost': EXIT.lost,
 };

@@ -43,7 +43,7 @@ function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
 
 // Output must stay blocking even while these commands wait for a lock, because the holder's command may write to the
 // same pipe.
-if (['run', 'lead', 'cron', 'take', 'supervise'].includes(process.argv[2] ?? ''))
+if (['run', 'lead', 'migrate', 'cron', 'take', 'supervise'].includes(process.argv[2] ?? ''))
   keepOutputBlocking();
 // A command goes on when the reader of its messages has ended.
 process.stderr.on('error', () => {});

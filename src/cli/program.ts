@@ -9,6 +9,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
   'Run commands:': {
     run: () => import('./locks/run.ts'),
     lead: () => import('./locks/lead.ts'),
+    migrate: () => import('./migrate/migrate.ts'),
     cooldown: () => import('./locks/cooldown.ts'),
     cron: () => import('./schedules/cron.ts'),
   },

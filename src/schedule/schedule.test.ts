@@ -956,15 +956,15 @@ test('the history keeps the newest 100 reports, shrinks to a lower limit, and en
 
 test.each([
   [['s', 'x', () => {}], /"x" is not a cron expression/],
-  [['s', CRON, { timeZone: 'Mars' }, () => {}], /there is no time zone "Mars"/],
+  [['s', CRON, () => {}, { timeZone: 'Mars' }], /there is no time zone "Mars"/],
   [
-    ['s', CRON, { overlap: 'maybe' }, () => {}],
+    ['s', CRON, () => {}, { overlap: 'maybe' }],
     /overlap: expected one of skip, one-more, cancel, allow/,
   ],
-  [['s', CRON, { missedMax: 101 }, () => {}], /missedMax: expected a whole number from 1 to 100/],
-  [['s', CRON, { zone: 'UTC' }, () => {}], /there is no option "zone"/],
-  [['s', CRON, { timeLimit: '0s' }, () => {}], /leave it out for no limit/],
-  [['s', CRON], /expected the job, a function/],
+  [['s', CRON, () => {}, { missedMax: 101 }], /missedMax: expected a whole number from 1 to 100/],
+  [['s', CRON, () => {}, { zone: 'UTC' }], /there is no option "zone"/],
+  [['s', CRON, () => {}, { timeLimit: '0s' }], /leave it out for no limit/],
+  [['s', CRON], /with a function as the job/],
   [['/s', CRON, () => {}], /"\/s" is not a name/],
 ])('%j is refused when it is made', (given, message) => {
   const make = a.schedule.bind(a) as (...args: readonly unknown[]) => unknown;

@@ -63,10 +63,10 @@ export class CommandRunner implements Disposable {
    * Runs the command, and resolves when it and all that it started have ended. Returns false if it was ended because
    * the grant was lost. If the grant was lost before the command could start, `exitCode` is not set.
    */
-  async run(grant: Grant): Promise<boolean> {
+  async run(grant: Grant, env: NodeJS.ProcessEnv = {}): Promise<boolean> {
     // A signal came just after the lock was acquired.
     if (this.stopping.aborted) return false;
-    this.#running = superviseCommand(grant, this.#command, { program: process.argv[1]! });
+    this.#running = superviseCommand(grant, this.#command, { program: process.argv[1]!, env });
     const result = await this.#running.ended;
     this.#running = undefined;
     if (result.isTooLate) return false;

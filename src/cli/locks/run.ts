@@ -11,7 +11,7 @@ export const command = lockCommand('run')
   .description(`run a command while holding a lock
 
   holdfast run nightly -- ./job.sh
-  holdfast run --try migrate -- npm run migrate         do nothing if it is running already
+  holdfast run --try import -- npm run import           do nothing if it is running already
   holdfast run --permits 2 build -- make                at most two at once
 
 The command finds the lock in HOLDFAST_LOCK, its token in HOLDFAST_TOKEN, the text for guards in HOLDFAST_GRANT, and in

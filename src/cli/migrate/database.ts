@@ -1,0 +1,135 @@
+/** Connections to the database that is migrated. Each must keep one backend, or ending that backend would stop nothing. */
+import type { Client } from 'pg';
+import { withoutCredentials } from '../../base/url.ts';
+import { loadPg } from '../../engine/postgres/open.ts';
+import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
+
+export interface Database {
+  readonly url: string;
+  /** The user says that a proxy in front of the database keeps each connection on one backend. */
+  readonly hasSessionProxy: boolean;
+}
+
+/** A process of the server. Process ids are used again, so its start and role belong to its identity. */
+export interface Backend {
+  readonly pid: number;
+  readonly started: string;
+  readonly role: string;
+}
+
+export interface Connection {
+  readonly client: Client & { readonly processID: number; readonly secretKey: number };
+  readonly backend: Backend;
+  /** What the server has reported, such as `server_version`. */
+  readonly settings: ReadonlyMap<string, string>;
+}
+
+const CONNECT_MS_MAX = 10_000;
+const POOLER_PROBES = 10;
+
+/** `options` has the form of PGOPTIONS. Errors: `unsupported` behind a pooler. */
+export async function openConnection(database: Database, options?: string): Promise<Connection> {
+  const pg = await loadPg();
+  const client = new pg.Client({
+    connectionString: database.url,
+    connectionTimeoutMillis: CONNECT_MS_MAX,
+    keepAlive: true,
+    options,
+  }) as Connection['client'];
+  const settings = new Map<string, string>();
+  client.connection.on('parameterStatus', ({ parameterName, parameterValue }) =>
+    settings.set(parameterName, parameterValue),
+  );
+  // The next query reports a lost connection.
+  client.on('error', () => {});
+  try {
+    await client.connect();
+    const backend = await backendOf(client);
+    // A pooler greets its clients with an invented process id.
+    if (backend.pid !== client.processID && !database.hasSessionProxy) {
+      throw poolerError(
+        '. If this proxy keeps each connection on one backend, pass --session-proxy',
+      );
+    }
+    return { client, backend, settings };
+  } catch (error) {
+    await client.end();
+    throw databaseError(error, `cannot connect to ${withoutCredentials(database.url)}`);
+  }
+}
+
+export async function withConnection<T>(
+  database: Database,
+  work: (connection: Connection) => Promise<T>,
+): Promise<T> {
+  const connection = await openConnection(database);
+  try {
+    return await work(connection);
+  } finally {
+    await connection.client.end();
+  }
+}
+
+/** Returns the name of the database. Errors: `unsupported` behind a transaction pooler. */
+export function checkDatabase(database: Database): Promise<string> {
+  return withConnection(database, async (one) => {
+    if (database.hasSessionProxy)
+      await withConnection(database, (other) => probePooler(one, other));
+    const [row] = await execute<{ name: string }>(one.client, 'select current_database() as name');
+    return row!.name;
+  });
+}
+
+/** A transaction pooler either gives both connections the same idle backend, or rotates its backends. */
+async function probePooler(one: Connection, other: Connection): Promise<void> {
+  if (one.backend.pid === other.backend.pid) throw poolerError();
+  for (let probe = 0; probe < POOLER_PROBES; probe++) {
+    for (const { client, backend } of [one, one, other]) {
+      if ((await backendOf(client)).pid !== backend.pid) throw poolerError();
+    }
+  }
+}
+
+/**
+ * Runs statements as one transaction, and returns the rows of the last. They travel in one message, so a process that
+ * is paused holds no lock in the database.
+ */
+export async function execute<Row>(client: Client, statements: string): Promise<Row[]> {
+  try {
+    const results = await client.query(
+      `set transaction isolation level read committed; set local synchronous_commit = on; ${statements}`,
+    );
+    return [results].flat().at(-1)!.rows;
+  } catch (error) {
+    throw databaseError(error, 'cannot fence the migration');
+  }
+}
+
+async function backendOf(client: Client): Promise<Backend> {
+  // Only the role that has logged in sees its backends, and it may have another role by default.
+  const [backend] = await execute<Backend>(
+    client,
+    `set local role none;
+     select pid, extract(epoch from backend_start)::text as started, usesysid::text as role
+     from pg_stat_activity where pid = pg_backend_pid()`,
+  );
+  return backend!;
+}
+
+function poolerError(more = ''): HoldfastError {
+  const text = `a migration cannot be fenced through a transaction pooler: name the variable with the direct URL of the database, as in --env DIRECT_URL${more}`;
+  return new HoldfastError('unsupported', text);
+}
+
+function databaseError(cause: unknown, what: string): HoldfastError {
+  if (HoldfastError.is(cause)) return cause;
+  const fail = (code: ErrorCode, advice = ''): HoldfastError =>
+    new HoldfastError(code, `${what}: ${errorMessage(cause)}${advice}`, { cause });
+  const state = String((cause as { code?: unknown }).code);
+  if (state.startsWith('28')) return fail('unauthenticated');
+  if (state !== '42501') return fail('unavailable');
+  return fail(
+    'permission-denied',
+    '. Run all migrations as one role, and let it create schemas, or run CREATE SCHEMA holdfast_migration AUTHORIZATION that_role',
+  );
+}

@@ -1,0 +1,84 @@
+/** `holdfast migrate`: runs a migration tool under a lock, so that a paused migrator cannot run another statement. */
+import { abortable } from '../../base/abort.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { Grant } from '../../recipes/grant.ts';
+import { openClient, TTL_OPTION } from '../client-options.ts';
+import { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { CommandRunner } from '../locks/command-runner.ts';
+import { checkDatabase, type Database, withConnection } from './database.ts';
+import { environmentThroughProxy, parseDatabaseUrl } from './environment.ts';
+import { forgetBackends, takeOver } from './mark.ts';
+import { MigrationProxy } from './proxy.ts';
+
+export const command = new Command('migrate')
+  .description(`run a migration tool for PostgreSQL, one replica at a time
+
+  holdfast migrate -- npx knex migrate:latest
+  holdfast migrate --env DIRECT_URL -- npx drizzle-kit migrate
+
+The tool must read the database's address from the environment, where it finds that of a local proxy. If this process is paused
+and another one takes over, the tool's connections are ended, and new ones are refused. The exit code is that of the tool.`)
+  .takesProgram('-- <command...>')
+  .option('--env <name>', 'the variable with the URL of the database', 'DATABASE_URL')
+  .option('--session-proxy', 'that URL is of a proxy that keeps each connection on one backend')
+  .option('--url <url>', 'where the lock is (default: HOLDFAST_URL, or the database itself)')
+  .option('--wait <duration>', 'give up if another migration still runs after this time')
+  .option(...TTL_OPTION)
+  .handle(async ({ program, env, sessionProxy, url, wait, ttl }) => {
+    if (program.length === 0)
+      throw invalidArgument('name the tool after "--": holdfast migrate -- COMMAND');
+    const database = { url: urlIn(env), hasSessionProxy: sessionProxy === true };
+    refuseUrlArgument(program);
+    const name = `migrations/${await checkDatabase(database)}`;
+    using runner = new CommandRunner(program);
+    const signal = runner.stopping;
+    try {
+      const locks = url ?? process.env.HOLDFAST_URL ?? database.url;
+      await using hf = await openClient({ url: locks, wait, ttl }, { engine: { signal } });
+      return await migrate(database, await hf.lock(name).acquire({ wait, signal }), runner);
+    } catch (error) {
+      if (signal.aborted && runner.exitCode) return runner.exitCode;
+      throw error;
+    }
+  });
+
+async function migrate(database: Database, grant: Grant, runner: CommandRunner): Promise<number> {
+  const migrator = grant.toJSON();
+  if (await withConnection(database, ({ client }) => takeOver(client, migrator))) {
+    console.error(
+      'holdfast: the previous migration did not finish. If the tool now stops, undo what the last step has done outside a transaction, then follow the advice of the tool',
+    );
+  }
+  using proxy = new MigrationProxy(database, migrator);
+  const address = { port: await proxy.listen(), password: proxy.password };
+  await runner.run(grant, environmentThroughProxy(process.env, new URL(database.url), address));
+  const { exitCode = EXIT.lost } = runner;
+  if (exitCode === EXIT.lost)
+    console.error('holdfast: the migration was ended, because its lock was lost');
+  if (exitCode !== 0) return exitCode;
+  if (!proxy.wasUsed) {
+    throw invalidArgument(
+      'the tool has not connected through the proxy, so it was not fenced: let it read the URL from the environment',
+    );
+  }
+  await abortable(proxy.finish(), runner.stopping);
+  await withConnection(database, ({ client }) => forgetBackends(client, migrator));
+  return 0;
+}
+
+function urlIn(variable: string): string {
+  const url = process.env[variable];
+  if (url && parseDatabaseUrl(url)) return url;
+  throw invalidArgument(
+    `expected postgres://USER@HOST/DATABASE in ${variable}: export it, or name another variable with --env`,
+  );
+}
+
+/** The shell has expanded `$DATABASE_URL` before it pointed at the proxy. */
+function refuseUrlArgument(program: readonly string[]): void {
+  if (!program.some((word) => /postgres(ql)?:\/\//.test(word))) return;
+  throw invalidArgument(
+    `a URL in the command would bypass the fence: write sh -c 'TOOL "$DATABASE_URL"', in single quotes`,
+  );
+}

@@ -1,0 +1,127 @@
+/**
+ * The local proxy through which a migration tool reaches its database. For each connection it logs in with `pg`, has
+ * the backend admitted, and only then joins the two sockets.
+ */
+
+import { createHash, randomUUID, timingSafeEqual } from 'node:crypto';
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { printInBackground } from '../run/shared-output.ts';
+import { type Connection, type Database, openConnection, withConnection } from './database.ts';
+import { readGreeting, refusal, welcome } from './greeting.ts';
+import { admitBackend, type Migrator } from './mark.ts';
+
+export class MigrationProxy implements Disposable {
+  /** Keeps other users of the machine out. */
+  readonly password: string = randomUUID();
+  readonly #database: Database;
+  readonly #migrator: Migrator;
+  readonly #server = createServer({ noDelay: true }, (socket) => void this.#accept(socket));
+  readonly #sockets = new Set<Socket>();
+  /** Each promise resolves when the database has closed the connection. */
+  readonly #connections = new Map<Connection, Promise<void>>();
+  #wasUsed = false;
+
+  constructor(database: Database, migrator: Migrator) {
+    this.#database = database;
+    this.#migrator = migrator;
+  }
+
+  /** Returns the port. */
+  async listen(): Promise<number> {
+    await once(this.#server.listen(0, '127.0.0.1'), 'listening');
+    return (this.#server.address() as AddressInfo).port;
+  }
+
+  get wasUsed(): boolean {
+    return this.#wasUsed;
+  }
+
+  /** Disconnects the tool, and waits for statements that it has not waited for. */
+  async finish(): Promise<void> {
+    this.#disconnectTool();
+    await Promise.all(this.#connections.values());
+  }
+
+  [Symbol.dispose](): void {
+    this.#disconnectTool();
+    for (const { client } of this.#connections.keys()) client.connection.stream.destroy();
+  }
+
+  #disconnectTool(): void {
+    this.#server.close();
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
+  async #accept(socket: Socket): Promise<void> {
+    const closed = new AbortController();
+    this.#sockets.add(socket);
+    socket
+      .on('error', () => {})
+      .once('close', () => {
+        this.#sockets.delete(socket);
+        closed.abort();
+      });
+    try {
+      const greeting = await readGreeting(socket, closed.signal);
+      if (greeting.type === 'cancel') await this.#cancel(greeting.pid, greeting.secret);
+      else if (isSame(greeting.password, this.password))
+        await this.#serve(socket, greeting.parameters);
+      else throw invalidArgument('wrong password: read the whole URL from the environment');
+      socket.end();
+    } catch (error) {
+      // Some tools fail without showing why.
+      if (HoldfastError.is(error)) printInBackground(`holdfast: ${error.message}`);
+      socket.end(refusal(errorMessage(error)));
+    }
+  }
+
+  async #serve(socket: Socket, parameters: Readonly<Record<string, string>>): Promise<void> {
+    const { user, database = user, options, ...settings } = parameters;
+    const connection = await openConnection(this.#database, options);
+    const { client } = connection;
+    try {
+      if (user !== client.user || database !== client.database) {
+        throw invalidArgument(
+          `this migration is of the database "${client.database}", as "${client.user}": to use another URL, pass --env NAME`,
+        );
+      }
+      await admitBackend(connection, this.#migrator);
+      for (const setting of Object.entries(settings))
+        await client.query('select set_config($1, $2, false)', setting);
+      if (socket.destroyed) return;
+      this.#wasUsed = true;
+      const ended = join(socket, connection);
+      this.#connections.set(connection, ended);
+      await ended;
+    } finally {
+      this.#connections.delete(connection);
+      await client.end();
+    }
+  }
+
+  async #cancel(pid: number, secret: number): Promise<void> {
+    const found = [...this.#connections.keys()].find(
+      ({ client }) => client.processID === pid && client.secretKey === secret,
+    );
+    if (!found) return;
+    await withConnection(this.#database, ({ client }) =>
+      client.query('select pg_cancel_backend($1)', [found.backend.pid]),
+    );
+  }
+}
+
+/** Takes the socket of an idle connection away from `pg`. Resolves when the database has closed it. */
+function join(tool: Socket, connection: Connection): Promise<void> {
+  const server = connection.client.connection.stream.removeAllListeners('data');
+  tool.write(welcome(connection));
+  server.pipe(tool, { end: false }).pipe(server);
+  tool.once('close', () => server.unpipe(tool).resume().end());
+  return new Promise((resolve) => server.once('close', resolve));
+}
+
+function isSame(one: string, other: string): boolean {
+  const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
+  return timingSafeEqual(digest(one), digest(other));
+}
