@@ -8,7 +8,13 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { printInBackground } from '../run/shared-output.ts';
-import { type Connection, type Database, openConnection, withConnection } from './database.ts';
+import {
+  type Connection,
+  type Database,
+  execute,
+  openConnection,
+  withConnection,
+} from './database.ts';
 import { readGreeting, refusal, welcome } from './greeting.ts';
 import { admitBackend, type Migrator } from './mark.ts';
 
@@ -107,7 +113,7 @@ export class MigrationProxy implements Disposable {
     );
     if (!found) return;
     await withConnection(this.#database, ({ client }) =>
-      client.query('select pg_cancel_backend($1)', [found.backend.pid]),
+      execute(client, `set local role none; select pg_cancel_backend(${found.backend.pid})`),
     );
   }
 }
