@@ -15,7 +15,7 @@ import type { Context, Experiment } from '../scripts/experiment.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
 import { guardHttp, guardProxy } from '../src/guard/http/index.ts';
 import { ObjectGuard } from '../src/guard/object/index.ts';
-import { PostgresGuard } from '../src/guard/postgres/index.ts';
+import { guardPostgres } from '../src/guard/postgres/index.ts';
 import { RedisGuard } from '../src/guard/redis.ts';
 import { guardStream } from '../src/guard/stream/index.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
@@ -80,7 +80,7 @@ function report(rows: readonly string[]): string {
     '`npm run bench -- guards`. Each row compares a plain write with the same write through the guard: writes per second, and',
     'the median time of one. Clients and servers share the cores. What the guards add:',
     '',
-    '- PostgreSQL: one more round trip, and an update of the row of the mark.',
+    '- PostgreSQL: an update of the row of the mark, and no round trip.',
     '- Redis: a script that compares the marks, and records the run so that a second copy of it does nothing.',
     '- File: the mark and the intent are synced before the file changes.',
     '- HTTP: a file for each running request, by which other processes find it. By default the proxy also opens a connection for each.',
@@ -98,8 +98,7 @@ async function postgres(context: Context): Promise<Pair[]> {
   context.cleanup(() => server.stop());
   const pool = new pg.Pool({ connectionString: server.url, max: 16 });
   context.cleanup(() => pool.end());
-  await PostgresGuard.install(pool);
-  const guard = await PostgresGuard.open(pool);
+  const guard = await guardPostgres(pool);
   await pool.query('create table t as select i as id, 0 as n from generate_series(0, 15) i');
   await pool.query('create table p as select i as id, 0 as n from generate_series(0, 15) i');
   await pool.query(`select holdfast_guard.protect('p', 'r{id}')`);
@@ -113,9 +112,14 @@ async function postgres(context: Context): Promise<Pair[]> {
   const update = (tx: pg.PoolClient, table: string, i: number): Promise<unknown> =>
     tx.query(`update ${table} set n = n + 1 where id = $1`, [i]);
   const plain: Cycle = (i) => within((tx) => update(tx, 't', i));
+  // As with `withLock`, each transaction has a new token.
+  let token = 0;
   const guarded = (table: string): Cycle => {
-    return (i) =>
-      guard.transaction(pool, { lock: `r${i}`, token: TOKEN }, (tx) => update(tx, table, i));
+    return (i) => {
+      const lock = `r${i}`;
+      const grant = { lock, token: ++token, holder: 'bench', sessionId: '1', authorityName: 'a' };
+      return guard.enter(grant, (tx) => update(tx, table, i), { lock });
+    };
   };
   const against = 'begin, update, commit';
   return [

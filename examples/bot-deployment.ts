@@ -6,10 +6,12 @@
  * The guard keeps a record for each message, and an older term cannot begin what a newer one has begun. It cannot take back an answer:
  * an instance that is frozen between the record and the answer still answers late.
  */
+import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { JobGuard, MemoryJobs } from '../src/guard/job.ts';
+import { guardJobs } from '../src/guard/job.ts';
 import type { Client, Leadership } from '../src/index.ts';
 import { startProcesses } from './support/takeover.ts';
+import { outcomeOf } from './support/worker.ts';
 
 const MESSAGES = ['hello', 'where is my order?', 'thanks'] as const;
 
@@ -26,17 +28,16 @@ export const story: Story = {
 async function runOnce(context: Context, guarded: boolean): Promise<Results> {
   context.log(guarded ? 'With a record of each message:' : '\nWithout a record:');
   const { clients, expire } = await startProcesses(context, 'old', 'new');
-  const jobs = new JobGuard(new MemoryJobs(), { lock: 'bot' });
+  await using guard = await guardJobs(join(context.scratch, 'messages'), { lock: 'bot' });
   const answered: string[] = [];
 
-  const answer = async (term: string, message: string): Promise<string> => {
-    if (!guarded) answered.push(message);
-    else {
-      if ((await jobs.start(term, message)).state === 'done') return 'has an answer already';
+  const answer = async (term: string, message: string): Promise<unknown> => {
+    if (!guarded) return answered.push(message);
+    return await guard.enter(term, async (jobs) => {
+      if ((await jobs.start(message)).state === 'done') return;
       answered.push(message);
-      await jobs.finish(term, message);
-    }
-    return 'answered';
+      await jobs.finish(message);
+    });
   };
   const poll = async (hf: Client, freeze?: (term: Leadership) => Promise<void>): Promise<void> => {
     const leadership = await hf.election('bot').campaign();
@@ -45,8 +46,8 @@ async function runOnce(context: Context, guarded: boolean): Promise<Results> {
     const messages = MESSAGES.filter((message) => !answered.includes(message));
     for (const [i, message] of messages.entries()) {
       if (i === 1) await freeze?.(leadership);
-      const result = await answer(term, message);
-      context.log(`  the ${hf.identity.holder} instance: "${message}" ${result}`);
+      const result = await outcomeOf(() => answer(term, message));
+      context.log(`  the ${hf.identity.holder} instance answers "${message}": ${result}`);
     }
     await leadership.release();
   };

@@ -8,7 +8,7 @@
  */
 import pg from 'pg';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { PostgresGuard } from '../src/guard/postgres/index.ts';
+import { guardPostgres, type PostgresGuard } from '../src/guard/postgres/index.ts';
 import type { Client, Leadership } from '../src/index.ts';
 import { startPostgres } from '../test/servers/postgres.ts';
 import { startProcesses } from './support/takeover.ts';
@@ -38,7 +38,6 @@ async function openDatabases(context: Context): Promise<Databases> {
     await server.psql(`create database ${service}`);
     const pool = new pg.Pool({ connectionString: server.url.replace(/\w+$/, service), max: 1 });
     context.cleanup(() => pool.end());
-    await PostgresGuard.install(pool);
     pools[service] = pool;
   }
   return pools as Databases;
@@ -47,8 +46,9 @@ async function openDatabases(context: Context): Promise<Databases> {
 async function runOnce(context: Context, databases: Databases, guarded: boolean): Promise<Results> {
   context.log(guarded ? 'With a guard at each database:' : '\nWithout a guard:');
   const { clients, expire } = await startProcesses(context, 'red', 'blue');
-  const guard = guarded ? await PostgresGuard.open(databases.orders) : undefined;
-  const migration = { context, databases, guard };
+  const open = (pool: pg.Pool) => guardPostgres(pool, { lock: 'migration' });
+  const guards = guarded ? await Promise.all(Object.values(databases).map(open)) : [];
+  const migration = { context, databases, guards };
   for (const pool of Object.values(databases)) {
     await pool.query('drop table if exists price; create table price as select 20 as euros');
   }
@@ -64,12 +64,13 @@ async function runOnce(context: Context, databases: Databases, guarded: boolean)
 interface Migration {
   readonly context: Context;
   readonly databases: Databases;
-  readonly guard: PostgresGuard | undefined;
+  /** In the order of `SERVICES`. */
+  readonly guards: readonly PostgresGuard<pg.PoolClient>[];
 }
 
 /** Changes one service after the other. `pause` runs between them. */
 async function migrate(
-  { context, databases, guard }: Migration,
+  { context, databases, guards }: Migration,
   hf: Client,
   unit: Unit,
   pause?: (leadership: Leadership) => Promise<void>,
@@ -77,16 +78,16 @@ async function migrate(
   const leadership = await hf.election('migration').campaign();
   // As text. The guard refuses a lost leadership object by itself, without asking the database.
   const term = String(leadership);
-  // From here on, no earlier leader can change any service.
-  for (const pool of Object.values(databases)) await guard?.transaction(pool, term, async () => {});
-  for (const service of SERVICES) {
+  // From here on, no earlier leader can change any service. `lead(work, { guards })` does the same.
+  for (const guard of guards) await guard.fence(term);
+  const change = async (tx: pg.Pool | pg.PoolClient): Promise<void> => {
+    if ((await unitOf(tx)) !== unit) await tx.query(STEPS[unit]);
+  };
+  for (const [i, service] of SERVICES.entries()) {
     if (service === 'billing') await pause?.(leadership);
-    const pool = databases[service];
-    const verdict = await outcomeOf(async () => {
-      if ((await unitOf(pool)) === unit) return;
-      if (guard) await guard.transaction(pool, term, (tx) => tx.query(STEPS[unit]));
-      else await pool.query(STEPS[unit]);
-    });
+    const verdict = await outcomeOf(
+      () => guards[i]?.enter(term, change) ?? change(databases[service]),
+    );
     context.log(`  ${hf.identity.holder} changes ${service} to ${unit}: ${verdict}`);
   }
   await leadership.release();
@@ -98,6 +99,6 @@ const STEPS: Readonly<Record<Unit, string>> = {
   euros: 'alter table price rename cents to euros; update price set euros = euros / 100',
 };
 
-async function unitOf(pool: pg.Pool): Promise<string> {
+async function unitOf(pool: pg.Pool | pg.PoolClient): Promise<string> {
   return (await pool.query('select * from price')).fields[0]!.name;
 }

@@ -1,24 +1,15 @@
 /**
- * Two box offices sell the seats of one hall; the sales are in PostgreSQL. An office takes the lock of the
- * hall, finds the best free seat, and records the sale. One office is paused before it records its sale.
- * Its lease expires, and the other office sells the same seat. Then the first office resumes and records
- * its sale.
+ * Two box offices sell the same seat; the sales are in PostgreSQL. An office takes the lock of the seat, finds it free,
+ * and is paused. Its lease expires, and the other office sells the seat. Then the first office resumes and records its sale.
  *
- * Both write in transactions. The guard adds one statement to each, and the protected table refuses
- * writes without it.
+ * With `withLock`, reading and writing are one fenced transaction. The protected table refuses all other writes.
  */
 import pg from 'pg';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { PostgresGuard, protectTable } from '../src/guard/postgres/index.ts';
+import { guardPostgres, protectTable } from '../src/guard/postgres/index.ts';
+import { HoldfastError } from '../src/index.ts';
 import { type Postgres, startPostgres } from '../test/servers/postgres.ts';
-import {
-  isWorker,
-  openAuthority,
-  outcomeOf,
-  overtake,
-  runWorker,
-  Worker,
-} from './support/worker.ts';
+import { isWorker, openAuthority, overtake, runWorker, Worker } from './support/worker.ts';
 
 export const story: Story = {
   about: 'two box offices sell the seats of one hall: each seat once, or one of them twice',
@@ -50,10 +41,9 @@ async function runOnce(
   const hall = guarded ? 'guarded' : 'plain';
   const pool = new pg.Pool({ connectionString: database.url, max: 1 });
   try {
-    await PostgresGuard.install(pool);
     await pool.query(`create table ${hall} (seat int, customer text)`);
-    if (guarded) await protectTable(pool, hall, `hall/${hall}`);
-    const details = { url: database.url, hall, guarded };
+    if (guarded) await protectTable(pool, hall, { lock: 'seats/{seat}' });
+    const details = { url: database.url, hall, seat: 7, guarded };
     const { refused } = await overtake(context, opera, station, 'sell', details);
     if (refused) {
       const again = await opera.run('sell', details);
@@ -75,27 +65,25 @@ async function runOnce(
 
 if (isWorker) {
   await runWorker({
-    sell: async ({ hf, name, pause }, { url, hall, guarded, pause: pauses }) => {
-      const pool = new pg.Pool({ connectionString: String(url), max: 1 });
-      const guard = guarded ? await PostgresGuard.open(pool) : undefined;
-      const grant = await hf.lock(`hall/${hall}`).acquire();
-      const { token } = grant;
-      // As text. The guard refuses a lost grant object by itself, without asking the database.
-      const shown = String(grant);
-      try {
-        const { rows } = await pool.query(`select coalesce(max(seat), 0) + 1 as seat from ${hall}`);
-        const { seat } = rows[0] as { seat: number };
-        grant.ensureHeld();
+    sell: async ({ hf, name, pause }, { url, hall, seat, guarded, pause: pauses }) => {
+      const pool = new pg.Pool({ connectionString: String(url) });
+      const db = await guardPostgres(pool, { hf, idleTimeout: '2s' });
+      const book = async (tx: pg.Pool | pg.PoolClient, { token }: { token: number }) => {
+        const { rowCount } = await tx.query(`select from ${hall} where seat = $1`, [seat]);
+        if (rowCount) return { token, verdict: `seat ${seat} is taken` };
         if (pauses) pause({ token });
-        const verdict = await outcomeOf(async () => {
-          const sell = (tx: pg.Pool | pg.PoolClient): Promise<unknown> =>
-            tx.query(`insert into ${hall} values ($1, $2)`, [seat, `a customer of the ${name}`]);
-          await (guard ? guard.transaction(pool, shown, sell) : sell(pool));
-        });
-        return { token, verdict: verdict === 'done' ? `seat ${seat} sold` : verdict };
+        await tx.query(`insert into ${hall} values ($1, $2)`, [seat, `a customer of the ${name}`]);
+        return { token, verdict: `seat ${seat} sold` };
+      };
+      try {
+        if (guarded) return await db.withLock(`seats/${seat}`, book);
+        await using grant = await hf.lock(`seats/${seat}`).acquire();
+        return await book(pool, grant);
+      } catch (error) {
+        if (!HoldfastError.is(error) || error.outcome !== 'rejected') throw error;
+        return { verdict: `refused, ${error.message}` };
       } finally {
         await pool.end();
-        await grant.release();
       }
     },
   });

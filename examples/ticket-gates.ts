@@ -11,8 +11,8 @@ import { createServer, type IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { type Random, seededRandom } from '../src/base/random.ts';
-import { FileJobs, JobGuard } from '../src/guard/job.ts';
-import { type Client, connect, HoldfastError } from '../src/index.ts';
+import { guardJobs } from '../src/guard/job.ts';
+import { type Client, connect } from '../src/index.ts';
 import { listen } from '../test/support/listening.ts';
 import { openAuthority } from './support/worker.ts';
 
@@ -28,7 +28,7 @@ export const story: Story = {
     context.log(
       `${TICKETS} tickets, each shown at two gates; ${LOSS_RATE * 100} % of the answers are lost`,
     );
-    const results = await admitAll(context, guardedOffice(context), 'use the token');
+    const results = await admitAll(context, await guardedOffice(context), 'use the token');
     const strict = await admitAll(context, plainOffice(), 'believe it');
     const trusting = await admitAll(context, plainOffice(), 'assume it was mine');
     const control: Results = {
@@ -59,20 +59,16 @@ type Answer = 'in' | 'used';
 type Office = (ticket: string, token: string) => Promise<Answer>;
 
 /** Keeps a job record for each ticket, finished by the first token that shows it. That token is always admitted. */
-function guardedOffice({ scratch, cleanup }: Context): Office {
-  const records = FileJobs.open(join(scratch, 'tickets'));
-  cleanup(() => records.close());
-  const jobs = new JobGuard(records);
-  return async (ticket, token) => {
-    const start = await jobs.start(token, ticket).catch(usedWhenStale);
-    if (start?.state === 'run') await jobs.finish(token, ticket, token);
-    const record = await jobs.state(ticket);
-    return record?.done && record.result === token ? 'in' : 'used';
-  };
-}
-
-function usedWhenStale(error: unknown): undefined {
-  if (!HoldfastError.is(error, 'stale')) throw error;
+async function guardedOffice({ scratch, cleanup }: Context): Promise<Office> {
+  const guard = await guardJobs(join(scratch, 'tickets'));
+  cleanup(() => guard.close());
+  return (ticket, token) =>
+    guard.enter(token, async (jobs) => {
+      const start = await jobs.start(ticket);
+      if (start.state === 'done') return start.result === token ? 'in' : 'used';
+      await jobs.finish(ticket, token);
+      return 'in';
+    });
 }
 
 /** Keeps a set of used tickets, without tokens. */

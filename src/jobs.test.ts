@@ -5,15 +5,11 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { installed } from '../test/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../test/servers/postgres.ts';
 import { systemClock, systemRandom } from './base/node/system.ts';
 import { Client, connect } from './client.ts';
 import { openMemoryEngine } from './engine/memory/engine.ts';
-import { PostgresGuard } from './guard/postgres/guard.ts';
-import { command, inTransaction, post } from './jobs.ts';
+import { command, post } from './jobs.ts';
 import { Tick } from './schedule/tick.ts';
 import { eventually } from './testing/waiting.ts';
 
@@ -23,11 +19,6 @@ beforeAll(async () => {
   hf = new Client(engine, {}, { ownsEngine: true });
 });
 afterAll(() => hf.close());
-
-/** The socket of a client of `pg`, which its types do not show. */
-interface Wired {
-  readonly connection: { readonly stream: { destroy(): void } };
-}
 
 const AT = new Date('2027-01-01T01:00:00Z');
 
@@ -200,124 +191,7 @@ test('wrong arguments are refused when the schedule is made', () => {
   expect(() => command('./nosuch')).toThrow('./nosuch was not found');
 });
 
-describe.skipIf(!installed(...postgresCommands))('a transaction of PostgreSQL', () => {
-  let server: Postgres;
-  let pool: pg.Pool;
-  let guard: PostgresGuard;
-  beforeAll(async () => {
-    server = await startPostgres();
-    pool = new pg.Pool({ connectionString: server.url });
-    await PostgresGuard.install(pool);
-    guard = await PostgresGuard.open(pool);
-    await pool.query('create table bill (note text)');
-  });
-  afterAll(async () => {
-    await pool?.end();
-    await server?.stop();
-  });
-  const count = async (note: string): Promise<number> =>
-    (await pool.query('select from bill where note = $1', [note])).rowCount ?? 0;
-
-  test('takes effect once, although the tick runs again after the commit', async () => {
-    const bill = inTransaction(guard, pool, async (tx, { token }) => {
-      await tx.query("insert into bill values ('once')");
-      return String(token);
-    });
-    const first = await attempt(bill);
-    expect(await attempt(bill)).toBe(first);
-    expect(await count('once')).toBe(1);
-    // Control: without the record of the tick, the second attempt has an effect, too.
-    const unrecorded = (tick: Tick): Promise<unknown> =>
-      guard.transaction(pool, tick, (tx) => tx.query("insert into bill values ('twice')"));
-    await attempt(unrecorded);
-    await attempt(unrecorded);
-    expect(await count('twice')).toBe(2);
-  });
-
-  test('is refused as the second one of a tick, unless it has its own step', async () => {
-    const bill = (note: string, step?: string) =>
-      inTransaction(
-        guard,
-        pool,
-        async (tx) => {
-          await tx.query('insert into bill values ($1)', [note]);
-          return note;
-        },
-        { step },
-      );
-    const unnamed = async (tick: Tick) => [await bill('a')(tick), await bill('b')(tick)];
-    const named = async (tick: Tick) => [await bill('c', 'c')(tick), await bill('d', 'd')(tick)];
-    for (let i = 0; i < 2; i++) {
-      await expect(attempt(unnamed, 'unnamed')).rejects.toThrow('already has a transaction');
-      expect(await attempt(named, 'named')).toEqual(['c', 'd']);
-    }
-    expect(await Promise.all(['a', 'b', 'c', 'd'].map(count))).toEqual([1, 0, 1, 1]);
-  });
-
-  test('can be repeated within an attempt after it has failed', async () => {
-    let calls = 0;
-    const flaky = inTransaction(guard, pool, async () => {
-      if (++calls === 1) throw new Error('deadlock');
-      return calls;
-    });
-    expect(await attempt((tick) => flaky(tick).catch(() => flaky(tick)), 'flaky')).toBe(2);
-  });
-
-  test('is rolled back at its time limit, and done if the limit ends during the commit', async () => {
-    await using own = await connect('memory:', { namespace: 'limit/', log: () => {} });
-    const start = (note: string, statement: string) => {
-      const job = inTransaction(guard, pool, async (tx) => {
-        await tx.query('insert into bill values ($1)', [note]);
-        await tx.query(statement);
-        return 1n;
-      });
-      return own.schedule(note, '0 0 1 1 *', job, { timeLimit: '300ms' }).run();
-    };
-    const slow = start('slow', 'select pg_sleep(0.6)');
-    await expect(slow).rejects.toMatchObject({ code: 'job-failed', outcome: 'unknown' });
-    expect(await count('slow')).toBe(0);
-    // PostgreSQL reads the rows of such a cursor during the commit.
-    const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
-    expect(await late).toMatchObject({ state: 'done', result: '"1"' });
-    expect(await count('late')).toBe(1);
-  });
-
-  /** A pool whose first commit fails, because the connection is cut before or after it. */
-  function cutAtCommit(when: 'before' | 'after'): pg.Pool {
-    const own = new pg.Pool({ connectionString: server.url });
-    own.once('connect', (client) => {
-      const query = client.query.bind(client) as (...args: unknown[]) => Promise<unknown>;
-      const cut = async (...args: unknown[]): Promise<unknown> => {
-        if (!String(args[0]).endsWith('commit')) return await query(...args);
-        if (when === 'after') await query(...args);
-        (client as unknown as Wired).connection.stream.destroy();
-        return await query(...args);
-      };
-      Object.assign(client, { query: cut });
-    });
-    return own;
-  }
-
-  test('asks the database what happened when the answer to the commit was lost', async () => {
-    const after = cutAtCommit('after');
-    const bill = (own: pg.Pool, note: string) =>
-      inTransaction(guard, own, async (tx) => {
-        await tx.query('insert into bill values ($1)', [note]);
-        return note;
-      });
-    expect(await attempt(bill(after, 'stored'), 'stored')).toBe('stored');
-    expect(await count('stored')).toBe(1);
-    const before = cutAtCommit('before');
-    const lost = attempt(bill(before, 'lost'), 'lost');
-    await expect(lost).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    expect(await count('lost')).toBe(0);
-    await Promise.all([after.end(), before.end()]);
-  });
-});
-
 test('mistakes in a job are refused before its first tick', () => {
   const headers = { authorization: undefined as never };
   expect(() => post('http://localhost/', { headers })).toThrow('"authorization" is missing');
-  const opening = Promise.resolve() as never;
-  expect(() => inTransaction(opening, {} as never, async () => {})).toThrow('`await` missing');
 });

@@ -1,5 +1,5 @@
 /**
- * Ready-made jobs for schedules: a command, an HTTP request, and a PostgreSQL transaction.
+ * Ready-made jobs for schedules: a command and an HTTP request.
  * `hf.schedule('billing', '0 2 1 * *', command('./bill.sh'))`
  */
 import {
@@ -11,18 +11,12 @@ import {
 import { request as httpsRequest } from 'node:https';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
-import { sleep } from './base/clock.ts';
 import { withoutCredentials } from './base/url.ts';
 import { checkCommand } from './cli/run/start-problem.ts';
 import { runTickCommand } from './cli/run/tick-command.ts';
-import { JobGuard, type JobRecord, PostgresJobs } from './guard/job.ts';
-import type { PostgresGuard, TransactionOptions } from './guard/postgres/guard.ts';
-import type { Transaction } from './guard/postgres/query.ts';
-import type { Database, TransactionOf } from './guard/postgres/transaction.ts';
 import { HoldfastError, invalidArgument } from './model/errors.ts';
 import { checkOptions } from './model/options.ts';
-import { resultAsJson } from './schedule/run-job.ts';
-import { atomicJobs, type Job, type Tick } from './schedule/tick.ts';
+import type { Job, Tick } from './schedule/tick.ts';
 
 /**
  * Runs a command, without a shell. The job fails unless the exit code is 0. When the signal of the tick aborts, the
@@ -67,7 +61,8 @@ function findHoldfast(): string {
   }
 }
 
-export interface StepOptions {
+export interface PostOptions {
+  readonly headers?: Readonly<Record<string, string>> | undefined;
   /** Distinguishes several calls within one tick, for example by customer. It must be the same in each attempt. */
   readonly step?: string | undefined;
 }
@@ -75,10 +70,6 @@ export interface StepOptions {
 /** Identifies an effect across the attempts of its tick. */
 function effectId({ id }: Tick, step: string | undefined): string {
   return step === undefined ? id : `${id}/${step}`;
-}
-
-export interface PostOptions extends StepOptions {
-  readonly headers?: Readonly<Record<string, string>> | undefined;
 }
 
 /**
@@ -171,61 +162,6 @@ async function readResponse(response: IncomingMessage): Promise<void> {
   throw new Error(`the server answered with the status ${statusCode}${problem}`);
 }
 
-/** The pause before the database is asked again what became of a transaction. */
-const ASK_AGAIN_MS = 1_000;
-
-/**
- * Runs `work` in a transaction that also stores the end of the tick, so its effects happen exactly once. If an earlier
- * attempt has committed, the job only returns the stored result. The result must be JSON. If the answer to the commit
- * is lost, the job ends when the database has said what happened. If the signal of the tick aborts before the commit,
- * the transaction is rolled back. Several transactions in one tick need different values of `step`.
- */
-export function inTransaction<D extends Database, T>(
-  guard: PostgresGuard,
-  database: D,
-  work: (tx: TransactionOf<D>, tick: Tick) => Promise<T>,
-  options: Pick<TransactionOptions, 'idleMsMax'> & StepOptions = {},
-): (tick: Tick) => Promise<T> {
-  if (typeof guard?.transaction !== 'function' || typeof work !== 'function') {
-    throw invalidArgument(
-      'inTransaction: expected a guard, a database and a function; is an `await` missing?',
-    );
-  }
-  checkOptions(options, { idleMsMax: 'number', step: 'string' });
-  const { step, ...transactionOptions } = options;
-  const commit = async (tick: Tick): Promise<T> => {
-    const { lock, session } = tick.grant;
-    // Programs with other namespaces may use the same database.
-    const id = session.authority.namespace + effectId(tick, step);
-    const jobsOf = (tx: TransactionOf<D>): JobGuard =>
-      new JobGuard(new PostgresJobs(tx as Transaction), { lock: String(lock) });
-    const run = async (tx: TransactionOf<D>): Promise<T> => {
-      const jobs = jobsOf(tx);
-      const start = await jobs.start(tick, id);
-      if (start.state === 'done') return JSON.parse(start.result ?? 'null');
-      const result = await work(tx, tick);
-      await jobs.finish(tick, id, resultAsJson(result));
-      tick.signal.throwIfAborted();
-      return result;
-    };
-    try {
-      return await guard.transaction(database, tick, run, transactionOptions);
-    } catch (error) {
-      if (!HoldfastError.is(error, 'unavailable') || error.outcome !== 'unknown') throw error;
-      // Both transactions present the same grant, so the guard makes this query wait until the lost one has ended.
-      const ask = (): Promise<JobRecord | undefined> =>
-        guard.transaction(database, tick, (tx) => jobsOf(tx).state(id));
-      const record = await repeat(ask, tick, error);
-      if (record?.done) return JSON.parse(record.result ?? 'null');
-      const text = `the connection was lost before the commit, and nothing was changed: ${error.message}`;
-      throw new HoldfastError('unavailable', text, { outcome: 'rejected', cause: error });
-    }
-  };
-  const job = checkedJob((tick) => runStepOnce(tick, step, 'a transaction', commit));
-  atomicJobs.add(job);
-  return job;
-}
-
 /** For each attempt, the steps that are running or have succeeded. */
 const USED_STEPS = new WeakMap<Tick, Set<string>>();
 
@@ -252,20 +188,4 @@ async function runStepOnce<T>(
     used.delete(name);
     throw error;
   }
-}
-
-/** Repeats `ask` until it succeeds. Throws `error` when the tick has to end. */
-async function repeat<T>(
-  ask: () => Promise<T>,
-  { grant, signal }: Tick,
-  error: HoldfastError,
-): Promise<T> {
-  while (!signal.aborted) {
-    try {
-      return await ask();
-    } catch {
-      await sleep(grant.session.authority.clock, ASK_AGAIN_MS, signal).catch(() => {});
-    }
-  }
-  throw error;
 }

@@ -92,7 +92,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'witness.ts': ['model', 'witness', 'open-engine.ts'],
   'node-cron.ts': ['base', 'model', 'recipes', 'client.ts'],
   'nestjs.ts': ['model', 'schedule', 'client.ts'],
-  'jobs.ts': ['base', 'model', 'guard', 'schedule', 'cli/run'],
+  'jobs.ts': ['base', 'model', 'schedule', 'cli/run'],
   'metrics.ts': ['base', 'model', 'recipes', 'guard'],
   'opentelemetry.ts': ['base'],
   // Also used by jobs of schedules.

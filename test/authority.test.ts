@@ -8,7 +8,7 @@ import { type Client, connect } from '../src/client.ts';
 import { copy } from '../src/engine/copy.ts';
 import { openMemoryEngine } from '../src/engine/memory/engine.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
-import { JobGuard, MemoryJobs } from '../src/guard/job.ts';
+import { guardJobs } from '../src/guard/job.ts';
 import { adoptAuthority } from '../src/recipes/authority/authority-name.ts';
 import type { Grant } from '../src/recipes/grant.ts';
 import { AuthorityService, AuthService, KVService } from '../src/wire/messages/methods.ts';
@@ -80,17 +80,21 @@ describe('locks that were deleted while the guarded data stayed', () => {
 it('a copy of the store is the same authority, with higher tokens', async () => {
   const [source, target] = [await openMemoryEngine(), await openMemoryEngine()];
   closing.push(() => Promise.all([source.close(), target.close()]));
-  const jobs = new JobGuard(new MemoryJobs(), { lock: 'x' });
+  await using guard = await guardJobs(root, { lock: 'x' });
   // The target already has its own authority name.
   for (const engine of [target, source]) {
     const hf = await connect(engine);
-    if (engine === source) await jobs.start(await hf.lock('x').acquire(), 'job');
+    if (engine === source)
+      await guard.enter(await hf.lock('x').acquire(), (jobs) => jobs.start('job'));
     else await hf.session();
     await hf.close();
   }
   await copy(source, target);
   const grant = await (await client(target)).lock('x').acquire();
-  expect(await jobs.start(grant, 'job')).toEqual({ state: 'run', attempt: 2 });
+  expect(await guard.enter(grant, (jobs) => jobs.start('job'))).toEqual({
+    state: 'run',
+    attempt: 2,
+  });
 });
 
 describe('a server with users', () => {

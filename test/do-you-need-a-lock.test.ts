@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
-import { PostgresGuard, protectTable } from '../src/guard/postgres/index.ts';
+import { guardPostgres, protectTable } from '../src/guard/postgres/index.ts';
 import * as holdfast from '../src/index.ts';
 import * as offline from '../src/offline/index.ts';
 import { installed } from './servers/daemon.ts';
@@ -62,9 +62,8 @@ it.skipIf(lacking)(
       await pool.end();
       await database.stop();
     });
-    await PostgresGuard.install(pool);
     await pool.query('create table sales (share text)');
-    const guard = await PostgresGuard.open(pool);
+    const db = await guardPostgres(pool);
     const [, section = ''] = /^## Stock\n(.*?)^## /ms.exec(
       readFileSync('docs/recipes.md', 'utf8'),
     )!;
@@ -85,7 +84,7 @@ ${restart}
     result.free = (await seats.inspect()).free;
     result.late = await record(lost).catch((error) => error.code);`;
     const result: Record<string, unknown> = {};
-    await run(steps, { hf, pool, guard, protectTable, result, sell: () => {} });
+    await run(steps, { hf, pool, db, protectTable, result, sell: () => {} });
     // One seat was sold by the first program, two by the journal, and two were recorded in the database.
     expect(result).toEqual({ free: 495, late: 'stale' });
     const other = pool.query("insert into sales (share) values ('other')");

@@ -14,7 +14,7 @@ import { CacheAgent } from '../src/guard/cache/agent.ts';
 import { FencedDirectory } from '../src/guard/file/index.ts';
 import type { SealRule } from '../src/guard/grants/guard-options.ts';
 import { Turnstile } from '../src/guard/http/turnstile.ts';
-import { JobGuard, MemoryJobs } from '../src/guard/job.ts';
+import { guardJobs } from '../src/guard/job.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { ObjectGuard } from '../src/guard/object/index.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../src/guard/seals/seal.ts';
@@ -85,11 +85,9 @@ const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promis
     const turnstile = new Turnstile(new MemoryMarks(), { seal });
     (await turnstile.enter(as, 'r')).leave();
   },
-  'start of a job': (seal, as) => new JobGuard(new MemoryJobs(), { seal }).start(as, 'r'),
-  'end of a job': async (seal, as) => {
-    const jobs = new MemoryJobs();
-    await new JobGuard(jobs).start(held(3), 'r');
-    await new JobGuard(jobs, { seal }).finish(as, 'r');
+  'start of a job': async (seal, as) => {
+    await using guard = await guardJobs(directory, { seal });
+    await guard.enter(as, (jobs) => jobs.start('r'));
   },
   'purge of a cache': async (seal, as) => {
     const options = { origin: 'http://127.0.0.1:1', caches: [], seal };

@@ -7,9 +7,7 @@ import { PgBoss } from 'pg-boss';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { deferred } from '../src/base/deferred.ts';
 import { connect } from '../src/client.ts';
-import { JobGuard, type JobStart, PostgresJobs } from '../src/guard/job.ts';
-import { PostgresGuard } from '../src/guard/postgres/index.ts';
-import type { Grant } from '../src/recipes/grant.ts';
+import { guardPostgres } from '../src/guard/postgres/index.ts';
 import { within } from '../src/testing/waiting.ts';
 import { installed } from './servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from './servers/postgres.ts';
@@ -18,10 +16,10 @@ import { type Redis, startRedis } from './servers/redis.ts';
 const PAGE = readFileSync('docs/guards/queues.md', 'utf8');
 const [COMMON, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
 
-const ONCE = /async function once.*?\n}\n/s;
+const ONCE = /function once.*?\n}\n/s;
 /** BullMQ reports the results of workers that have lost their job. */
 const QUIET = { error: () => {} };
-const PACKAGES = { connect, JobGuard, PostgresJobs, PostgresGuard, pg, Queue, Worker, PgBoss };
+const PACKAGES = { connect, guardPostgres, pg, Queue, Worker, PgBoss };
 
 /** The page → with settings by which a job starts again after a second, although its worker is alive. */
 const CHANGES = {
@@ -112,22 +110,15 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
   async function pauseWithinStep(common: string): Promise<unknown> {
     const code = common.replace('postgres://localhost/shop', postgres.url);
     const [paused, resumed] = [deferred<void>(), deferred<void>()];
-    const pause = async ({ session }: Grant): Promise<void> => {
+    const pause = async (step: string): Promise<void> => {
       const other = await connect(postgres.url);
-      await other.engine.revokeLease(session.id);
+      await other.lock(step).forceRelease();
       await other.close();
       paused.resolve();
       await resumed.promise;
     };
-    class PausedJobGuard extends JobGuard {
-      override async start(grant: Grant, id: string): Promise<JobStart> {
-        const start = await super.start(grant, id);
-        await pause(grant);
-        return start;
-      }
-    }
     const sumUp = (): number => 100;
-    const first = await run(code, { ...PACKAGES, JobGuard: PausedJobGuard, pause, sumUp });
+    const first = await run(code, { ...PACKAGES, pause, sumUp });
     const second = await run(code, { ...PACKAGES, pause: () => {}, sumUp });
     const late = first.bill('44').then(
       () => 'done',
@@ -158,15 +149,18 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     expect(await countEffects()).toEqual([2, 2]);
   });
 
-  test('a worker that was paused within a step is refused', async () => {
-    expect(await pauseWithinStep(COMMON!)).toMatchObject({ code: 'stale' });
+  test('a worker that was paused within a step has no second effect', async () => {
+    const paused = COMMON!
+      .replace('{ hf }', "{ hf, idleTimeout: '1s' }")
+      .replace('(step, work,', '(step, (tx) => pause(step).then(() => work(tx)),');
+    await pauseWithinStep(paused);
     expect(await countEffects()).toEqual([1, 1]);
   });
 
   test('control: with the lock alone, its late write has an effect', async () => {
     const locked = `const once = (step, work) =>
-      hf.lock(step).run(async (grant) => {
-        await pause(grant);
+      hf.lock(step).run(async () => {
+        await pause(step);
         await work(pool);
       });\n`;
     await pauseWithinStep(COMMON!.replace(ONCE, locked));

@@ -99,12 +99,10 @@ test.skipIf(!installed(...postgresCommands))('a command, a request and a transac
     import { createServer } from 'node:http';
     import pg from 'pg';
     import { connect } from 'holdfast';
-    import { PostgresGuard } from 'holdfast/guard/postgres';
     const reports = createServer((request, response) => response.end(console.log(request.url)));
     await new Promise((resolve) => reports.listen(0, '127.0.0.1', resolve));
     const pool = new pg.Pool({ connectionString: '${server.url}' });
     await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, at text)");
-    await PostgresGuard.install(pool);
     const hf = await connect('./locks');`;
   const after = `
     for (const name of ['backup', 'report', 'billing']) await hf.schedules.run(name);

@@ -7,7 +7,6 @@ import { binaryString, utf8 } from '../../src/base/bytes.ts';
 import { sleep } from '../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
 import type { Engine } from '../../src/engine/contract.ts';
-import { JobGuard, MemoryJobs } from '../../src/guard/job.ts';
 import { parseState, reportsRange } from '../../src/schedule/records.ts';
 import type { ScheduleOptions } from '../../src/schedule/scheduler.ts';
 import type { TickReport } from '../../src/schedule/state.ts';
@@ -113,7 +112,7 @@ function badConditions(chance: Random): NetworkConditions {
 /** Where the bills are written. All processes reach it, also while they cannot reach the authority. */
 class Bills {
   readonly counts = new Map<string, number>();
-  readonly #jobs = new JobGuard(new MemoryJobs(), { lock: 'billing' });
+  #mark = 0;
   readonly #worksMs: readonly number[];
   readonly #isUnrecorded: boolean;
 
@@ -124,13 +123,20 @@ class Bills {
 
   async write(process: SimulatedProcess, tick: Tick): Promise<void> {
     if (!this.#isUnrecorded) {
-      const start = await this.#jobs.start(tick, tick.id);
-      if (start.state === 'done') return;
+      this.#admit(tick);
+      if (this.counts.has(tick.id)) return;
     }
     await sleep(process.clock, process.random.next() * process.random.pick(this.#worksMs));
     // The bill and the end of the job are one step, as in a transaction.
-    if (!this.#isUnrecorded) await this.#jobs.finish(tick, tick.id);
+    if (!this.#isUnrecorded) this.#admit(tick);
     this.counts.set(tick.id, (this.counts.get(tick.id) ?? 0) + 1);
+  }
+
+  /** Stands in for a guard, whose disk has no place in simulated time. */
+  #admit({ token, ensureHeld }: Tick): void {
+    ensureHeld();
+    if (token < this.#mark) throw new Error(`stale: token ${token} < mark ${this.#mark}`);
+    this.#mark = token;
   }
 }
 

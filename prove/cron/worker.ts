@@ -6,7 +6,7 @@ import { appendFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../src/client.ts';
-import { FileJobs, JobGuard } from '../../src/guard/job.ts';
+import { guardJobs } from '../../src/guard/job.ts';
 
 const [folder = '', url = '', name = '', ...schedules] = process.argv.slice(2);
 
@@ -17,18 +17,19 @@ const hf = await connect(url, {
   log: () => {},
 });
 for (const lock of schedules) {
-  const jobs = new JobGuard(FileJobs.open(join(folder, `jobs-${lock}`)), { lock });
+  const guard = await guardJobs(join(folder, `jobs-${lock}`), { lock });
   hf.schedule(
     lock,
     '* * * * * *',
-    async (tick) => {
-      const start = await jobs.start(tick, tick.id);
-      if (start.state === 'done') return;
-      await pause(Math.random() * 600);
-      appendFileSync(join(folder, 'unguarded'), `${tick.id}\n`);
-      await jobs.finish(tick, tick.id);
-      appendFileSync(join(folder, 'guarded'), `${tick.id}\n`);
-    },
+    (tick) =>
+      guard.enter(tick, async (jobs) => {
+        const start = await jobs.start(tick.id);
+        if (start.state === 'done') return;
+        await pause(Math.random() * 600);
+        appendFileSync(join(folder, 'unguarded'), `${tick.id}\n`);
+        await jobs.finish(tick.id);
+        appendFileSync(join(folder, 'guarded'), `${tick.id}\n`);
+      }),
     { missed: 'all', historyMax: 1_000 },
   );
 }

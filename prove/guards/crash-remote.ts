@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { ObjectGuard } from '../../src/guard/object/index.ts';
-import { PostgresGuard } from '../../src/guard/postgres/index.ts';
+import { guardPostgres } from '../../src/guard/postgres/index.ts';
 import { RedisGuard } from '../../src/guard/redis.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { ObjectServer } from '../../src/testing/object-server.ts';
@@ -33,7 +33,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
     const aftermath: Aftermath[] = [];
     try {
       await withClient(server.url, async (client) => {
-        await PostgresGuard.install(client);
+        await guardPostgres(client);
         await client.query('create table data (token bigint)');
         await client.query('insert into data values (0)');
       });
@@ -48,7 +48,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
           }).catch(() => {});
         });
         server = await server.restart();
-        const { data, mark } = await rowState(server.url);
+        const { data, mark } = await withClient(server.url, rowState);
         const stalePassed = await passes(() =>
           withClient(server.url, (client) => writeRow(client, data - 1, guarded, () => {})),
         );
@@ -132,58 +132,37 @@ async function passes(write: () => Promise<unknown>): Promise<boolean> {
   }
 }
 
-async function withClient<T>(url: string, body: (client: pg.Client) => Promise<T>): Promise<T> {
-  const client = new pg.Client({ connectionString: url });
-  client.on('error', () => {});
-  await client.connect();
-  try {
-    return await body(client);
-  } finally {
-    await client.end().catch(() => {});
-  }
+async function withClient<T>(url: string, body: (client: pg.Pool) => Promise<T>): Promise<T> {
+  const pool = new pg.Pool({ connectionString: url, max: 1 }).on('error', () => {});
+  return await body(pool).finally(() => pool.end());
 }
 
 async function writeRow(
-  client: pg.Client,
+  pool: pg.Pool,
   token: number,
   guarded: boolean,
   step: (name: string) => unknown,
 ): Promise<void> {
-  const guard = await PostgresGuard.open(client);
-  const update = (): Promise<unknown> =>
-    client.query('update data set token = $1', [String(token)]);
-  if (!guarded) {
-    // The control: mark and effect in two transactions, the effect first.
-    const mark = await guard.mark(client, 'r');
-    if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
-    await update();
-    await step('written');
-    await client.query('begin');
-    await guard.admit(client, held(token));
-    await client.query('commit');
-    await step('committed');
-    return;
-  }
-  await client.query('begin');
-  try {
-    await guard.admit(client, held(token));
+  const guard = await guardPostgres(pool, { lock: 'r' });
+  const update = async (tx: pg.Pool | pg.PoolClient): Promise<void> => {
     await step('admitted');
-    await update();
+    await tx.query('update data set token = $1', [token]);
     await step('written');
-    await client.query('commit');
-    await step('committed');
-  } catch (error) {
-    await client.query('rollback').catch(() => {});
-    throw error;
+  };
+  if (guarded) await guard.enter(held(token), update);
+  else {
+    // The control: mark and effect in two transactions, the effect first.
+    const { mark } = await rowState(pool);
+    if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+    await update(pool);
+    await guard.fence(held(token));
   }
+  await step('committed');
 }
 
-async function rowState(url: string): Promise<{ data: number; mark: number }> {
-  return await withClient(url, async (client) => {
-    const { rows } = await client.query('select token::text from data');
-    const guard = await PostgresGuard.open(client);
-    return { data: Number(rows[0].token), mark: await guard.mark(client, 'r') };
-  });
+async function rowState(pool: pg.Pool): Promise<{ data: number; mark: number }> {
+  const text = `select token::int as data, holdfast_guard.mark_of('r')::int as mark from data`;
+  return (await pool.query(text)).rows[0];
 }
 
 async function writeKey(

@@ -12,7 +12,7 @@ import pg from 'pg';
 import { FencedDirectory } from '../../src/guard/file/index.ts';
 import { refusalOf } from '../../src/guard/http/problems.ts';
 import { ObjectGuard } from '../../src/guard/object/index.ts';
-import { PostgresGuard } from '../../src/guard/postgres/index.ts';
+import { guardPostgres } from '../../src/guard/postgres/index.ts';
 import { RedisGuard } from '../../src/guard/redis.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 
@@ -52,12 +52,12 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
   {
     postgres: async ({ at, guarded }) => {
       const pool = new pg.Pool({ connectionString: at, max: 2 });
-      const guard = await PostgresGuard.open(pool);
+      const guard = await guardPostgres(pool, { lock: lockOf('postgres') });
       const select = 'select n, operation, token from state';
       return {
         read: async () => {
           if (!guarded) return (await pool.query(select)).rows[0];
-          const { rows } = await guard.transaction(pool, current.grant, (tx) => tx.query(select));
+          const { rows } = await guard.enter(current.grant, (tx) => tx.query(select));
           return rows[0];
         },
         write: async ({ n, operation, token }) => {
@@ -66,7 +66,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
             await tx.query('update state set n = $1, operation = $2, token = $3', row);
             await tx.query('insert into history (n, operation, token) values ($1, $2, $3)', row);
           };
-          if (guarded) await guard.transaction(pool, current.grant, change);
+          if (guarded) await guard.enter(current.grant, change);
           else await change(pool);
         },
         close: () => pool.end(),

@@ -17,7 +17,7 @@ import { Redis } from 'ioredis';
 import pg from 'pg';
 import { guardCache, varnishCache, varnishVcl } from '../../src/guard/cache/index.ts';
 import { guardProxy } from '../../src/guard/http/index.ts';
-import { PostgresGuard } from '../../src/guard/postgres/index.ts';
+import { guardPostgres } from '../../src/guard/postgres/index.ts';
 import { guardStream } from '../../src/guard/stream/index.ts';
 import { ObjectServer } from '../../src/testing/object-server.ts';
 import { startVarnish } from '../../test/servers/cache.ts';
@@ -46,7 +46,7 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
   postgres: async (guarded) => {
     const server = await startPostgres();
     const pool = new pg.Pool({ connectionString: server.url, max: 2 });
-    await PostgresGuard.install(pool);
+    await guardPostgres(pool);
     await pool.query('create table state (n int, operation text, token text)');
     await pool.query('create table history (id bigserial, n int, operation text, token text)');
     await pool.query(`insert into state values (0, '', '0')`);

@@ -30,6 +30,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
   },
   'Refuse stale writers:': {
     guard: () => import('./guards/guard.ts'),
+    sql: () => import('./guards/sql.ts'),
     'seal-keys': () => import('./guards/seal-keys.ts'),
     witness: () => import('./guards/witness.ts'),
   },

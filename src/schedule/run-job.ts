@@ -69,7 +69,7 @@ export function describeError(error: unknown): string {
 }
 
 /** A `bigint`, such as the value of a counter, becomes decimal text. */
-export function resultAsJson(value: unknown): string | undefined {
+function resultAsJson(value: unknown): string | undefined {
   return JSON.stringify(value, (_, part) => (typeof part === 'bigint' ? String(part) : part));
 }
 

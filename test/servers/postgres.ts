@@ -175,11 +175,13 @@ export interface PgBouncerOptions {
    * connections.
    */
   readonly poolSize?: number;
+  /** The only role that may log in. */
+  readonly role?: string;
 }
 
 export async function startPgBouncer(
   postgres: Pick<Postgres, 'port'>,
-  { poolMode = 'transaction', poolSize = 2 }: PgBouncerOptions = {},
+  { poolMode = 'transaction', poolSize = 2, role = 'postgres' }: PgBouncerOptions = {},
 ): Promise<PgBouncer> {
   const user = account('postgres');
   const directory = freshDirectory('pgbouncer', user);
@@ -187,12 +189,12 @@ export async function startPgBouncer(
   const sockets = subdirectory(directory, 'sockets', user);
   const users = join(directory, 'users.txt');
   const config = join(directory, 'pgbouncer.ini');
-  writeFileSync(users, '"postgres" ""\n');
+  writeFileSync(users, `"${role}" ""\n`);
   writeFileSync(
     config,
     [
       '[databases]',
-      `* = host=127.0.0.1 port=${postgres.port} user=postgres`,
+      `* = host=127.0.0.1 port=${postgres.port} user=${role}`,
       '[pgbouncer]',
       'listen_addr = 127.0.0.1',
       `listen_port = ${port}`,
@@ -202,13 +204,14 @@ export async function startPgBouncer(
       `pool_mode = ${poolMode}`,
       `default_pool_size = ${poolSize}`,
       'max_client_conn = 500',
+      'server_login_retry = 1',
       'ignore_startup_parameters = extra_float_digits',
       '',
     ].join('\n'),
   );
   for (const path of [users, config]) if (user) chownSync(path, user.uid, user.gid);
   const daemon = await startDaemon({ command: 'pgbouncer', args: [config], port, directory, user });
-  return { ...daemon, url: `postgres://postgres@127.0.0.1:${port}/postgres` };
+  return { ...daemon, url: `postgres://${role}@127.0.0.1:${port}/postgres` };
 }
 
 function run(command: string, args: readonly string[], user?: User): string {

@@ -9,8 +9,9 @@ const CONNECT_MS_MAX = 5_000;
 const ABOUT = `select pg_backend_pid() as pid, current_setting('server_version') as version,
   (extract(epoch from clock_timestamp()) * 1000)::text as ms,
   exists (select from pg_tables where schemaname = 'holdfast_guard' and tablename = 'mark') as guarded`;
-const MARKS = `select authority, max(greatest(mark, token))::text as token
-  from holdfast_guard.mark left join holdfast_guard.reader using (resource) group by authority`;
+const MARKS = `select (select name from holdfast_guard.authority order by at limit 1) as authority,
+  greatest(token, (select max(mark) from holdfast_guard.mark), (select max(token) from holdfast_guard.reader))::text as token
+  from holdfast_guard.floor`;
 
 interface About {
   readonly pid: number;

@@ -14,7 +14,7 @@ import { installed } from '../../../test/servers/daemon.ts';
 import { type Redis as RedisServer, startRedis } from '../../../test/servers/redis.ts';
 import { FencedDirectory } from '../file/index.ts';
 import { guardHttp, HttpGuard } from '../http/guard.ts';
-import { FileJobs, JobGuard, MemoryJobs } from '../job.ts';
+import { guardJobs } from '../job.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { RedisGuard } from '../redis.ts';
 import { guardStream } from '../stream/guard.ts';
@@ -73,16 +73,8 @@ const KINDS: Record<string, () => Act> = {
     }
   },
   job: () => async (options, grant) => {
-    const jobs = FileJobs.open(root);
-    try {
-      await new JobGuard(jobs, options).start(grant as never, 'printer');
-    } finally {
-      await jobs.close();
-    }
-  },
-  'job, in memory': () => {
-    const jobs = new MemoryJobs();
-    return (options, grant) => new JobGuard(jobs, options).start(grant as never, 'printer');
+    await using guard = await guardJobs(root, options);
+    await guard.enter(grant as never, (jobs) => jobs.start('printer'));
   },
 };
 

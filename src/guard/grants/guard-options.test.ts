@@ -7,10 +7,10 @@ import { nginxCache } from '../cache/targets.ts';
 import { FencedDirectory } from '../file/guard.ts';
 import { guardHttp } from '../http/guard.ts';
 import { guardProxy } from '../http/proxy.ts';
-import { JobGuard, MemoryJobs } from '../job.ts';
+import { guardJobs } from '../job.ts';
 import { awsSigner } from '../object/client.ts';
 import { ObjectGuard } from '../object/guard.ts';
-import { PostgresGuard } from '../postgres/guard.ts';
+import { guardPostgres } from '../postgres/guard.ts';
 import { RedisGuard } from '../redis.ts';
 import { fetchSealKeys } from '../seals/fetched-seal-keys.ts';
 import { sealKeySet } from '../seals/seal.ts';
@@ -25,13 +25,13 @@ const store = { url: 'http://127.0.0.1:1/bucket', fetch: unreachable };
 const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
   file: (options) => FencedDirectory.open('/nowhere/at/all', { lock: 'a', ...options }),
   object: (options) => ObjectGuard.open({ lock: 'a', store, ...options }),
-  postgres: (options) => PostgresGuard.open({ query: unreachable } as never, options),
+  postgres: (options) => guardPostgres({ begin: unreachable }, options),
   redis: (options) => RedisGuard.open(unreachable, options),
   http: (options) => guardHttp(marks, options),
   proxy: (options) => guardProxy('http://a', { marks, ...options }),
   stream: (options) => guardStream(device, { marks, resource: 'a', ...options }),
   cache: (options) => guardCache('http://a', { marks, caches: [], ...options }),
-  job: (options) => new JobGuard(new MemoryJobs(), options),
+  job: (options) => guardJobs('/dev/null/jobs', options),
 };
 
 const refusalOf = (name: string): object => ({

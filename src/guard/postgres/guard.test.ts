@@ -1,8 +1,6 @@
-import { sql } from 'drizzle-orm';
-import { drizzle } from 'drizzle-orm/node-postgres';
-import { Kysely, PostgresDialect } from 'kysely';
+/** The guard's SQL: the rule, the function `admit`, and protected tables. */
+import fc from 'fast-check';
 import pg from 'pg';
-import postgres from 'postgres';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { lateKeys } from '../../../test/late-keys.ts';
 import { installed } from '../../../test/servers/daemon.ts';
@@ -13,12 +11,35 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../test/servers/postgres.ts';
+import { grantOfStep, RULE_CASES } from '../../../test/support/rule-cases.ts';
+import type { GrantData } from '../../model/grant.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { PostgresGuard, protectTable, unprotectTable } from './guard.ts';
-import { drizzleQuery, type Transaction } from './query.ts';
+import { databaseError } from './errors.ts';
+import { guardPostgres, type PostgresGuard, protectTable, unprotectTable } from './index.ts';
+import { literal } from './literal.ts';
+import { installSql } from './sql/schema.ts';
 
-const held = (lock: string, token: number) => ({ lock, token });
+/** A grant whose holder never notices its loss. */
+const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
+
+/** Calls the SQL function, as a program in another language does. */
+async function admit(tx: pg.PoolClient, grant: GrantData, rule = 'reusable'): Promise<void> {
+  const { lock, token, generation, sessionId, authorityName } = grant;
+  const text =
+    'select holdfast_guard.admit($1, $2, $3, generation => $4, session => $5, authority => $6)';
+  await tx.query(text, [lock, token, rule, generation, sessionId, authorityName]).catch((error) => {
+    throw databaseError(error);
+  });
+}
+
+const admitRead = (tx: pg.PoolClient, grant: GrantData) => admit(tx, grant, 'read');
+
+async function markOf(pool: pg.Pool, lock: string): Promise<number> {
+  return Number(
+    (await pool.query('select holdfast_guard.mark_of($1) as mark', [lock])).rows[0].mark,
+  );
+}
 
 const lacking = !installed(...postgresCommands, 'pgbouncer');
 
@@ -26,14 +47,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   let server: Postgres;
   let pooler: PgBouncer;
   let pool: pg.Pool;
-  let guard: PostgresGuard;
+  let guard: PostgresGuard<pg.PoolClient>;
 
   beforeAll(async () => {
-    server = await startPostgres();
+    server = await startPostgres({ settings: { fsync: 'off' } });
     pooler = await startPgBouncer(server);
     pool = new pg.Pool({ connectionString: server.url, max: 8 });
-    await PostgresGuard.install(pool);
-    guard = await PostgresGuard.open(pool);
+    guard = await guardPostgres(pool);
   });
 
   afterAll(async () => {
@@ -44,7 +64,9 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   beforeEach(async () => {
     await pool.query('drop table if exists seat, account');
-    await pool.query('truncate holdfast_guard.mark cascade');
+    await pool.query(
+      'delete from holdfast_guard.mark; delete from holdfast_guard.authority; update holdfast_guard.floor set token = 0',
+    );
     await pool.query('create table seat (id text primary key, owner text)');
     await pool.query('create table account (id text primary key, balance int)');
   });
@@ -66,8 +88,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('can be installed by many processes that start together', async () => {
     const start = async (): Promise<void> => {
-      await PostgresGuard.install(pool, { roles: ['pg_monitor'] });
-      await protectTable(pool, 'seat', 'seat/{id}');
+      await pool.query(installSql({ apps: ['pg_monitor'] }));
+      await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     };
     for (let round = 0; round < 5; round++) await Promise.all(Array.from({ length: 8 }, start));
   });
@@ -75,7 +97,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('can be opened by many processes at the same time if the default isolation is serializable', async () => {
     const options = '-c default_transaction_isolation=serializable';
     const strict = new pg.Pool({ connectionString: server.url, max: 8, options });
-    const open = (): Promise<unknown> => PostgresGuard.open(strict);
+    const open = (): Promise<unknown> => guardPostgres(strict);
     await Promise.all(Array.from({ length: 40 }, open)).finally(() => strict.end());
   });
 
@@ -84,8 +106,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       create table event (id int) partition by list (id);
       create table event_1 partition of event for values in (1)`);
     const protect = async (): Promise<void> => {
-      await protectTable(pool, 'seat', 'seat/{id}');
-      await protectTable(pool, 'event', 'events');
+      await protectTable(pool, 'seat', { lock: 'seat/{id}' });
+      await protectTable(pool, 'event', { lock: 'events' });
     };
     await protect();
     await transaction(async (tx) => {
@@ -105,77 +127,125 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query(`drop table if exists event;
       create table event (id int) partition by list (id);
       create table event_1 partition of event for values in (1)`);
-    await protectTable(pool, 'event', 'events');
+    await protectTable(pool, 'event', { lock: 'events' });
     const options = '-c lock_timeout=1000';
     const starting = new pg.Pool({ connectionString: server.url, max: 1, options });
     await transaction(async (tx) => {
       await tx.query('lock table event_1 in access exclusive mode');
-      await PostgresGuard.open(starting);
-      await protectTable(starting, 'event', 'events');
+      await guardPostgres(starting);
+      await protectTable(starting, 'event', { lock: 'events' });
     }).finally(() => starting.end());
   });
 
   it('gives up to protect a table that is in use, because all others would wait', async () => {
     await transaction(async (tx) => {
       await tx.query('select * from seat');
-      await expect(protectTable(pool, 'seat', 'seats')).rejects.toMatchObject({
+      await expect(protectTable(pool, 'seat', { lock: 'seats' })).rejects.toMatchObject({
         code: 'deadline-exceeded',
         message: expect.stringContaining('try again'),
       });
     });
-    await protectTable(pool, 'seat', 'seats');
+    await protectTable(pool, 'seat', { lock: 'seats' });
   });
 
-  it('refuses an older token, and rolls back its transaction', async () => {
-    await transaction((tx) => guard.admit(tx, { ...held('seat/1', 34), holder: 'worker-2' }));
-    const stale = transaction(async (tx) => {
-      await tx.query(`insert into account values ('a', 1)`);
-      await guard.admit(tx, held('seat/1', 33));
-    });
-    await expect(stale).rejects.toMatchObject({
-      code: 'stale',
-      details: { token: 33, mark: 34 },
-    });
-    await expect(stale).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at 20/);
-    expect((await pool.query('select * from account')).rowCount).toBe(0);
-    expect(await guard.mark(pool, 'seat/1')).toBe(34);
-  });
-
-  it('compares the highest tokens exactly, and admits a single-use token once', async () => {
-    const once = { rule: 'single-use' } as const;
-    await transaction((tx) => guard.admit(tx, held('r', Number.MAX_SAFE_INTEGER - 1), once));
-    for (const token of [Number.MAX_SAFE_INTEGER - 2, Number.MAX_SAFE_INTEGER - 1]) {
-      await expect(
-        transaction((tx) => guard.admit(tx, held('r', token), once)),
-      ).rejects.toMatchObject({
-        code: 'stale',
-      });
+  it.each(RULE_CASES)('follows the rule: $name', async ({ floor = 0, steps }) => {
+    await pool.query('update holdfast_guard.floor set token = $1', [floor]);
+    const db = await guardPostgres(pool, { lock: 'r', kind: 'read-write-lock' });
+    for (const step of steps) {
+      const grant = grantOfStep('r', step);
+      const rule = step.access === 'single-use' ? step.access : undefined;
+      const shown = step.access === 'admit' ? db.fence(grant) : db.enter(grant, () => {}, { rule });
+      const verdict = await shown.then(
+        () => 'admitted',
+        (error) => error.code,
+      );
+      expect(verdict, JSON.stringify(step)).toBe(step.expected);
     }
-    expect(await transaction((tx) => guard.admit(tx, held('r', Number.MAX_SAFE_INTEGER)))).toBe(
-      Number.MAX_SAFE_INTEGER,
-    );
   });
 
-  it.each(['admit', 'admit_read'])(
-    'refuses a number above the highest token in %s',
-    async (name) => {
-      const call = transaction((tx) => tx.query(`select holdfast_guard.${name}('r', ${2 ** 53})`));
-      await expect(call).rejects.toMatchObject({ code: 'HF003' });
-    },
-  );
+  it('names the holder that has raised the mark', async () => {
+    await guard.fence({ ...held('seat/1', 34), holder: 'worker-2' });
+    const stale = guard.fence(held('seat/1', 33));
+    await expect(stale).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at 20/);
+  });
+
+  it('needs the name of the lock for a received grant, and lets no reader write', async () => {
+    const text = JSON.stringify(held('seat/1', 5));
+    const clear = (tx: pg.PoolClient) => tx.query('delete from seat');
+    await expect(guard.enter(text, clear)).rejects.toThrow('say which one');
+    await guard.enter([text], clear, { lock: 'seat/1' });
+    const reader = { ...held('r', 5), kind: 'read-write-lock', mode: 'read' } as const;
+    await expect(guard.enter(reader, clear)).rejects.toThrow('read-only transaction');
+  });
+
+  it('forgets unused marks, but none that is read, or ahead of the clock', async () => {
+    const marks = { unused: 5, read: 3, invented: 2 ** 52 };
+    for (const [lock, token] of Object.entries(marks)) await guard.fence(held(lock, token));
+    await transaction((tx) => admitRead(tx, held('unused', 8)));
+    await pool.query(
+      `update holdfast_guard.mark set at = '2020-01-01'; update holdfast_guard.reader set at = '2020-01-01'`,
+    );
+    await transaction((tx) => admitRead(tx, held('read', 4)));
+    const forgetful = await guardPostgres(pool, { forgetAfter: '1h' });
+    const unaware = transaction(async (tx) => {
+      await tx.query('set transaction isolation level repeatable read; select from seat');
+      await forgetful.fence(held('used', 2));
+      await forgetful.close();
+      await admit(tx, held('new', 7));
+    });
+    await expect(unaware).rejects.toMatchObject({ code: 'conflict' });
+    const { rows } = await pool.query('select resource from holdfast_guard.mark order by 1');
+    expect(rows.map(({ resource }) => resource)).toEqual(['invented', 'read', 'used']);
+    await expect(guard.fence(held('unused', 7))).rejects.toMatchObject({ code: 'too-old' });
+    await guard.fence(held('used', 2));
+    await guard.fence(held('unused', 9));
+  });
+
+  it('writes any text into SQL unchanged, whatever the settings of the session', async () => {
+    const unit = fc.oneof(
+      fc.constantFrom(...`'"\\$?;-\n`),
+      fc.string({ unit: 'binary', maxLength: 1 }),
+    );
+    const texts = fc.sample(fc.string({ unit }), 2_000).filter((text) => !text.includes('\0'));
+    const select = `select encode(convert_to(one, 'UTF8'), 'hex') as hex from unnest(${literal(texts)}) one`;
+    for (const setting of ['standard_conforming_strings = off', `client_encoding = 'SJIS'`]) {
+      const { rows } = await transaction((tx) =>
+        tx.query(`set local ${setting}`).then(() => tx.query(select)),
+      );
+      expect(rows.map(({ hex }) => String(Buffer.from(hex, 'hex')))).toEqual(texts);
+    }
+    await expect(guard.fence(held('a\0', 5))).rejects.toMatchObject({ code: 'invalid-argument' });
+  });
+
+  it('refuses a number above the highest token', async () => {
+    const call = transaction((tx) => admit(tx, held('r', 2 ** 53)));
+    await expect(call).rejects.toMatchObject({ code: 'token-invalid' });
+  });
+
+  it('reports an unreachable database, and that nothing has changed', async () => {
+    const opening = guardPostgres(new pg.Pool({ host: '127.0.0.1', port: 1 }));
+    await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
+  it('reports a refused login, also behind PgBouncer', async () => {
+    for (const { url } of [server, pooler]) {
+      const stranger = new pg.Pool({ connectionString: url.replace('postgres@', 'nobody@') });
+      await expect(guardPostgres(stranger)).rejects.toMatchObject({ code: 'unauthenticated' });
+    }
+  });
 
   it('admits a holder that has written as a reader in plain SQL, without a generation', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 5)));
+    await transaction((tx) => admit(tx, held('r', 5)));
     const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
   });
 
   it('refuses writes when the column that names the lock of each row was renamed', async () => {
     await pool.query(`insert into seat values ('1', 'x')`);
-    await protectTable(pool, 'seat', 'seat/{id}');
+    await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await pool.query('alter table seat rename id to number');
     const write = (lock: string): Promise<unknown> =>
-      guard.transaction(pool, held(lock, 5), (tx) => tx.query(`update seat set owner = 'y'`));
+      guard.enter(held(lock, 5), (tx) => tx.query(`update seat set owner = 'y'`));
     for (const lock of ['seat/1', 'seat/']) {
       await expect(write(lock)).rejects.toMatchObject({
         code: '42703',
@@ -183,18 +253,20 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         hint: expect.stringContaining('unprotect'),
       });
     }
-    await expect(protectTable(pool, 'seat', 'seat/{id}')).rejects.toThrow('no column id');
-    await expect(protectTable(pool, 'seat', '{number}/{id}')).rejects.toThrow('write one column');
+    await expect(protectTable(pool, 'seat', { lock: 'seat/{id}' })).rejects.toThrow('no column id');
+    await expect(protectTable(pool, 'seat', { lock: '{number}/{id}' })).rejects.toThrow(
+      'write one column',
+    );
     await unprotectTable(pool, 'seat');
-    await protectTable(pool, 'seat', 'seat/{number}');
+    await protectTable(pool, 'seat', { lock: 'seat/{number}' });
     await write('seat/1');
   });
 
   it('forgets a mark whose transaction was rolled back, also to a savepoint', async () => {
-    await protectTable(pool, 'seat', 'seats');
+    await protectTable(pool, 'seat', { lock: 'seats' });
     await transaction(async (tx) => {
       await tx.query('savepoint s');
-      await guard.admit(tx, held('seats', 50));
+      await admit(tx, held('seats', 50));
       await tx.query('rollback to savepoint s');
       await tx.query('savepoint t');
       await expect(tx.query(`insert into seat values ('1', 'x')`)).rejects.toMatchObject({
@@ -202,17 +274,15 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       });
       await tx.query('rollback to savepoint t');
     });
-    expect(await guard.mark(pool, 'seats')).toBe(0);
+    expect(await markOf(pool, 'seats')).toBe(0);
   });
 
   it('makes a newer token wait for the effect of the older one, never the reverse', async () => {
     const older = await pool.connect();
     await older.query('begin');
-    await guard.admit(older, held('r', 33));
+    await admit(older, held('r', 33));
     const order: string[] = [];
-    const newer = transaction((tx) => guard.admit(tx, held('r', 34))).then(() =>
-      order.push('newer'),
-    );
+    const newer = transaction((tx) => admit(tx, held('r', 34))).then(() => order.push('newer'));
     await new Promise((resolve) => setTimeout(resolve, 100));
     order.push('older');
     await older.query('commit');
@@ -227,7 +297,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await Promise.all(
       tokens.map((token) =>
         transaction(async (tx) => {
-          await guard.admit(tx, held('race', token));
+          await admit(tx, held('race', token));
           await tx.query(`insert into account values ($1, 1)`, [String(token)]);
         }).then(
           () => admitted.push(token),
@@ -235,13 +305,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         ),
       ),
     );
-    expect(await guard.mark(pool, 'race')).toBe(40);
+    expect(await markOf(pool, 'race')).toBe(40);
     expect(admitted).toContain(40);
     expect((await pool.query('select * from account')).rowCount).toBe(admitted.length);
   });
 
   it('refuses writes of plain psql to a protected table, and says what to do', async () => {
-    await protectTable(pool, 'seat', 'seats');
+    await protectTable(pool, 'seat', { lock: 'seats' });
     for (const statement of [
       `insert into seat values ('1', 'ghost')`,
       `update seat set owner = 'ghost'`,
@@ -268,22 +338,22 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('refuses an admission outside of a transaction, where it would protect nothing', async () => {
     const bare = await pool.connect();
     try {
-      await expect(guard.admit(bare, held('r', 5))).rejects.toMatchObject({
+      await expect(admit(bare, held('r', 5))).rejects.toMatchObject({
         code: 'invalid-argument',
         message: expect.stringContaining('outside of a transaction'),
       });
       expect((await server.psql(`select holdfast_guard.admit('r', 5)`)).stderr).toContain(
         'outside',
       );
-      await expect(guard.admitRead(bare, held('r', 5))).rejects.toThrow('outside');
-      expect(await guard.mark(pool, 'r')).toBe(0);
+      await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
+      expect(await markOf(pool, 'r')).toBe(0);
       await bare.query('begin');
-      await guard.admitRead(bare, held('r', 4));
-      await guard.admit(bare, held('r', 5));
-      await guard.admitRead(bare, held('r', 5));
+      await admitRead(bare, held('r', 4));
+      await admit(bare, held('r', 5));
+      await admitRead(bare, held('r', 5));
       await bare.query('commit');
       // Refused outside of a transaction even though it would not raise the mark.
-      await expect(guard.admitRead(bare, held('r', 5))).rejects.toThrow('outside');
+      await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
       // Statements that are sent in one text.
       await bare.query('begin');
       for (const text of [
@@ -307,7 +377,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await bare.query('reset standard_conforming_strings');
       // One statement that admits and writes.
       await bare.query(`do $$ begin perform holdfast_guard.admit('r', 6); end $$`);
-      expect(await guard.mark(pool, 'r')).toBe(6);
+      expect(await markOf(pool, 'r')).toBe(6);
     } finally {
       bare.release();
     }
@@ -317,10 +387,10 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await pool.query(`drop table if exists event;
       create table event (id int, day int) partition by list (day);
       create table event_1 partition of event for values in (1)`);
-    await protectTable(pool, 'event', 'events');
+    await protectTable(pool, 'event', { lock: 'events' });
     await pool.query('create table event_2 partition of event for values in (2)');
     await transaction(async (tx) => {
-      await guard.admit(tx, held('events', 1));
+      await admit(tx, held('events', 1));
       await tx.query('insert into event values (1, 1), (2, 2)');
     });
     for (const statement of [
@@ -332,14 +402,16 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     ]) {
       await expect(pool.query(statement), statement).rejects.toMatchObject({ code: 'HF002' });
     }
-    const mistyped = protectTable(pool, 'evnet', 'events');
+    const mistyped = protectTable(pool, 'evnet', { lock: 'events' });
     await expect(mistyped).rejects.toMatchObject({ code: 'invalid-argument' });
-    await expect(protectTable(pool, 'event', 'others')).rejects.toThrow("by the lock 'events'");
-    for (const missing of ['', null]) {
-      const unnamed = protectTable(pool, 'seat', missing as string);
+    await expect(protectTable(pool, 'event', { lock: 'others' })).rejects.toThrow(
+      "by the lock 'events'",
+    );
+    for (const missing of ['', undefined]) {
+      const unnamed = protectTable(pool, 'seat', { lock: missing as string });
       await expect(unnamed).rejects.toThrow('name the lock that protects table');
     }
-    await protectTable(pool, 'event', 'events');
+    await protectTable(pool, 'event', { lock: 'events' });
     await expect(pool.query('truncate event_2')).rejects.toMatchObject({ code: 'HF002' });
   });
 
@@ -353,7 +425,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       insert into part values (1, 1);
       insert into late values (1, 2);
       insert into child values (1)`);
-    for (const table of ['part', 'late', 'child']) await protectTable(pool, table, `lock/${table}`);
+    for (const table of ['part', 'late', 'child'])
+      await protectTable(pool, table, { lock: `lock/${table}` });
     await pool.query('alter table parent attach partition late for values in (2)');
     await unprotectTable(pool, 'parent');
     for (const [statement, lock] of [
@@ -371,7 +444,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         `protected by the lock '${lock}'`,
       );
     }
-    await guard.transaction(pool, held('lock/part', 1), (tx) =>
+    await guard.enter(held('lock/part', 1), (tx) =>
       tx.query('update parent set id = 3 where day = 1'),
     );
   });
@@ -393,8 +466,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       ['bigint', '9007199254740993', '9007199254740993'],
     ]) {
       await pool.query(`drop table if exists slot; create table slot (id ${type})`);
-      await protectTable(pool, 'slot', 'slot/{id}');
-      await guard.transaction(pool, held(`slot/${name}`, 1), async (tx) => {
+      await protectTable(pool, 'slot', { lock: 'slot/{id}' });
+      await guard.enter(held(`slot/${name}`, 1), async (tx) => {
         await tx.query(settings);
         await tx.query('insert into slot values ($1)', [value]);
       });
@@ -403,9 +476,9 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('protects rows that do not fit into jsonb', async () => {
     await pool.query('drop table if exists event; create table event (id int, body json)');
-    await protectTable(pool, 'event', 'event/{id}');
+    await protectTable(pool, 'event', { lock: 'event/{id}' });
     const body = String.raw`{"text": "a\u0000b"}`;
-    await guard.transaction(pool, held('event/1', 1), async (tx) => {
+    await guard.enter(held('event/1', 1), async (tx) => {
       await tx.query('insert into event values (1, $1)', [body]);
       await tx.query(`update event set body = '{}'`);
       await tx.query('update event set body = $1', [body]);
@@ -416,16 +489,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       const bare = pool.query(statement);
       await expect(bare).rejects.toThrow("protected by the lock 'event/1'");
     }
-    const other = guard.transaction(pool, held('event/1', 1), (tx) =>
-      tx.query('update event set id = 2'),
-    );
+    const other = guard.enter(held('event/1', 1), (tx) => tx.query('update event set id = 2'));
     await expect(other).rejects.toThrow("protected by the lock 'event/2'");
   });
 
   it('uses no operator or function of the caller', async () => {
-    await protectTable(pool, 'seat', 'seat/{id}');
+    await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await transaction(async (tx) => {
-      await guard.admit(tx, held('seat/1', 1));
+      await admit(tx, held('seat/1', 1));
       await tx.query(`insert into seat values ('1', 'a')`);
     });
     const { stderr } = await server.psql(`
@@ -450,8 +521,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       for (const setting of ['0', '5s']) {
         await transaction(async (tx) => {
           await tx.query(`set local lock_timeout = '${setting}'`);
-          await guard.admit(tx, held('r', 5));
-          await guard.admitRead(tx, held('s', 5));
+          await admit(tx, held(setting, 5));
+          await admitRead(tx, held('s', 5));
           const { rows } = await tx.query('show lock_timeout');
           expect(rows).toEqual([{ lock_timeout: setting }]);
         });
@@ -467,9 +538,9 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const options = '-c lock_timeout=7s';
     const session = new pg.Pool({ connectionString: server.url, max: 1, options });
     const steps: ((tx: pg.PoolClient) => Promise<unknown>)[] = [
-      (tx) => guard.admit(tx, held('r', 5)),
-      (tx) => guard.admitRead(tx, held('s', 5)),
-      (tx) => protectTable(tx, 'seat', 'seats'),
+      (tx) => admit(tx, held('r', 5)),
+      (tx) => admitRead(tx, held('s', 5)),
+      (tx) => tx.query(`select holdfast_guard.protect('seat', 'seats')`),
     ];
     for (const step of steps) {
       await transaction(async (tx) => {
@@ -485,36 +556,34 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('admits if the session checks constraints immediately', async () => {
     await transaction(async (tx) => {
       await tx.query('set constraints all immediate');
-      await guard.admit(tx, held('r', 5));
+      await admit(tx, held('r', 5));
       await tx.query(`insert into account values ('a', 1)`);
     });
-    expect(await guard.mark(pool, 'r')).toBe(5);
+    expect(await markOf(pool, 'r')).toBe(5);
   });
 
   it('refuses earlier holders of a grant that another process has resumed', async () => {
-    const write = (grant: PresentedGrant): Promise<unknown> =>
-      guard.transaction(pool, grant, async () => {});
+    const write = (grant: PresentedGrant): Promise<unknown> => guard.enter(grant, async () => {});
     const resumed = { ...held('r', 5), generation: 2 };
     await write(held('r', 5));
     await write(resumed);
     await write(resumed);
     for (const earlier of [held('r', 5), { ...resumed, generation: 1 }]) {
       await expect(write(earlier)).rejects.toThrow('has resumed this grant');
-      const read = transaction((tx) => guard.admitRead(tx, earlier));
-      await expect(read).rejects.toThrow('has resumed this grant');
+      const read = transaction((tx) => admitRead(tx, earlier));
+      await expect(read).rejects.toMatchObject({ code: 'stale' });
     }
-    await transaction((tx) => guard.admitRead(tx, resumed));
+    await transaction((tx) => admitRead(tx, resumed));
     await write(held('r', 6));
   });
 
   it('a read under a resumed grant allows no write, and does not use up its token', async () => {
-    await protectTable(pool, 'seat', 'r');
+    await protectTable(pool, 'seat', { lock: 'r' });
     const resumed = { ...held('r', 5), generation: 2 };
-    const read = () => transaction((tx) => guard.admitRead(tx, resumed));
-    const writeOnce = () =>
-      guard.transaction(pool, resumed, async () => {}, { rule: 'single-use' });
+    const read = () => transaction((tx) => admitRead(tx, resumed));
+    const writeOnce = () => guard.enter(resumed, async () => {}, { rule: 'single-use' });
     const writeAsReader = transaction(async (tx) => {
-      await guard.admitRead(tx, resumed);
+      await admitRead(tx, resumed);
       await tx.query('delete from seat');
     });
     await expect(writeAsReader).rejects.toMatchObject({ code: 'HF002' });
@@ -526,19 +595,19 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('does not compare the tokens of two authorities', async () => {
     const show = (authorityName: string): Promise<unknown> =>
-      guard.transaction(pool, { ...held('r', 5), authorityName }, async () => {});
+      guard.enter({ ...held('r', 5), authorityName }, async () => {});
     await show('a');
     await expect(show('b')).rejects.toMatchObject({ code: 'wrong-lock' });
     const read = (authorityName: string): Promise<unknown> =>
-      transaction((tx) => guard.admitRead(tx, { ...held('r', 6), authorityName }));
+      transaction((tx) => admitRead(tx, { ...held('other', 6), authorityName }));
     await read('a');
     await expect(read('b')).rejects.toMatchObject({ code: 'wrong-lock' });
   });
 
   it('protects each row with its own mark, and a change of the key needs both grants', async () => {
-    await protectTable(pool, 'seat', 'seat/{id}');
+    await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await transaction(async (tx) => {
-      await guard.admit(tx, held('seat/1', 10));
+      await admit(tx, held('seat/1', 10));
       await tx.query(`insert into seat values ('1', 'a')`);
       await tx.query('savepoint s');
       await expect(tx.query(`insert into seat values ('2', 'a')`)).rejects.toThrow("'seat/2'");
@@ -547,7 +616,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await tx.query('rollback to savepoint s');
       await expect(tx.query('truncate seat')).rejects.toThrow('cannot be truncated');
       await tx.query('rollback to savepoint s');
-      await guard.admit(tx, held('seat/2', 3));
+      await admit(tx, held('seat/2', 3));
       await tx.query(`update seat set id = '2'`);
     });
     expect((await server.psql('select id from seat')).stdout).toBe('2');
@@ -558,10 +627,10 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   it('cannot be bypassed by a role that may only write to the table', async () => {
     await pool.query(createApp);
     await pool.query('grant all on seat to app');
-    await protectTable(pool, 'seat', 'seats');
+    await protectTable(pool, 'seat', { lock: 'seats' });
     const flood = `set role app; begin; select holdfast_guard.admit('seats', 9007199254740991); commit`;
     expect((await server.psql(flood)).stderr).toContain('permission denied');
-    await PostgresGuard.install(pool, { roles: ['app'] });
+    await pool.query(installSql({ apps: ['app'] }));
     const { stderr } = await server.psql(`set role app; update holdfast_guard.mark set mark = 0`);
     expect(stderr).toContain('permission denied');
     const forged = await server.psql(
@@ -576,15 +645,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   });
 
   it('does not admit the next transaction of a pooled connection (PgBouncer)', async () => {
-    await protectTable(pool, 'seat', 'seats');
+    await protectTable(pool, 'seat', { lock: 'seats' });
     const pooled = new pg.Pool({ connectionString: pooler.url, max: 10 });
     try {
-      const behind = await PostgresGuard.open(pooled);
       await Promise.all(
         Array.from({ length: 30 }, async (_, i) => {
           if (i % 2) {
             await transaction(async (tx) => {
-              await behind.admit(tx, held('seats', 7));
+              await admit(tx, held('seats', 7));
               await tx.query('insert into seat values ($1, $2)', [`with-${i}`, 'a']);
             }, pooled);
           } else {
@@ -602,57 +670,58 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('has one mark for each lock, whatever options the guard has', async () => {
     const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;
-    const readWrite = await PostgresGuard.open(pool, { kind: 'read-write-lock' });
-    const write = (by: PostgresGuard, grant: PresentedGrant, options = {}): Promise<unknown> =>
-      by.transaction(pool, grant, (tx) => tx.query('delete from seat'), options);
+    const readWrite = await guardPostgres(pool, { kind: 'read-write-lock' });
+    const write = (
+      by: PostgresGuard<pg.PoolClient>,
+      grant: PresentedGrant,
+      options = {},
+    ): Promise<unknown> => by.enter(grant, (tx) => tx.query('delete from seat'), options);
     await write(readWrite, shared);
     const stale = write(readWrite, { ...shared, token: 5 }, { lock: 'orders' });
     await expect(stale).rejects.toThrow('5 < mark 9');
     // A plain lock and a read-write lock of the same name are different locks, for a protected table too.
-    await protectTable(pool, 'seat', 'orders');
+    await protectTable(pool, 'seat', { lock: 'orders' });
     await write(guard, held('orders', 3), { lock: 'orders' });
     const other = write(readWrite, shared, { lock: 'orders' });
     await expect(other).rejects.toMatchObject({ code: 'wrong-lock' });
-    expect(await readWrite.mark(pool, 'orders')).toBe(9);
-    expect(await guard.mark(pool, 'orders')).toBe(3);
+    expect(await markOf(pool, '.holdfast/read-write-lock//orders')).toBe(9);
+    expect(await markOf(pool, 'orders')).toBe(3);
   });
 
   it('refuses grants of another lock or kind than it was opened for', async () => {
-    const orders = await PostgresGuard.open(pool, { lock: 'orders' });
-    const permits = await PostgresGuard.open(pool, { kind: 'semaphore' });
-    const pass = (by: PostgresGuard, lock: string, expected?: string): Promise<unknown> =>
-      by.transaction(pool, held(lock, 5), async () => {}, expected ? { lock: expected } : {});
+    const orders = await guardPostgres(pool, { lock: 'orders' });
+    const permits = await guardPostgres(pool, { kind: 'semaphore' });
+    const pass = (
+      by: PostgresGuard<pg.PoolClient>,
+      lock: string,
+      expected?: string,
+    ): Promise<unknown> =>
+      by.enter(held(lock, 5), async () => {}, expected ? { lock: expected } : {});
     await pass(orders, 'orders');
-    await pass(orders, 'seats', 'seats');
     const wrong = { code: 'wrong-lock' };
     await expect(pass(orders, 'seats')).rejects.toMatchObject(wrong);
     await expect(pass(orders, 'orders', 'seats')).rejects.toMatchObject(wrong);
     await expect(pass(permits, 'orders')).rejects.toThrow('protected by a semaphore');
-    const read = transaction((tx) => orders.admitRead(tx, held('seats', 5)));
-    await expect(read).rejects.toMatchObject(wrong);
-    for (const lock of ['seats/{name}', 'seats/{id}']) {
-      await expect(PostgresGuard.open(pool, { lock })).rejects.toThrow('with protectTable');
-      await expect(pass(guard, 'seats/1', lock)).rejects.toThrow('with protectTable');
-    }
-    const long = guard.transaction(pool, held('x'.repeat(513), 5), async () => {});
+    await expect(orders.fence(held('seats', 5))).rejects.toMatchObject(wrong);
+    const long = guard.enter(held('x'.repeat(513), 5), async () => {});
     await expect(long).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
   it('admits a permit whose name has the greatest length', async () => {
-    const permits = await PostgresGuard.open(pool, { kind: 'semaphore' });
+    const permits = await guardPostgres(pool, { kind: 'semaphore' });
     const permit = { ...held('x'.repeat(512), 5), kind: 'semaphore', slot: 7 } as const;
-    await permits.transaction(pool, permit, async () => {});
-    expect(await permits.mark(pool, permit.lock, 7)).toBe(5);
-    await expect(permits.mark(pool, permit.lock)).rejects.toThrow('the number of a permit');
+    await permits.enter(permit, async () => {});
+    await expect(permits.fence({ ...permit, token: 4 })).rejects.toThrow('4 < mark 5');
+    await permits.fence({ ...permit, token: 4, slot: 6 });
   });
 
   it('makes newer writers wait for readers, and refuses older ones', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10)));
+    await transaction((tx) => admit(tx, held('r', 10)));
     const reader = await pool.connect();
     await reader.query('begin');
-    await guard.admitRead(reader, held('r', 20));
+    await admitRead(reader, held('r', 20));
     let wrote = false;
-    const writer = transaction((tx) => guard.admit(tx, held('r', 30))).then(() => {
+    const writer = transaction((tx) => admit(tx, held('r', 30))).then(() => {
       wrote = true;
     });
     await new Promise((resolve) => setTimeout(resolve, 100));
@@ -660,22 +729,22 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await reader.query('commit');
     reader.release();
     await writer;
-    await expect(transaction((tx) => guard.admitRead(tx, held('r', 20)))).rejects.toThrow(
+    await expect(transaction((tx) => admitRead(tx, held('r', 20)))).rejects.toThrow(
       'stale: token 20 < mark 30',
     );
-    await transaction((tx) => guard.admitRead(tx, held('r', 40)));
-    await transaction((tx) => guard.admitRead(tx, held('r', 35)));
-    await expect(transaction((tx) => guard.admit(tx, held('r', 39)))).rejects.toThrow(
+    await transaction((tx) => admitRead(tx, held('r', 40)));
+    await transaction((tx) => admitRead(tx, held('r', 35)));
+    await expect(transaction((tx) => admit(tx, held('r', 39)))).rejects.toThrow(
       'stale: token 39 < mark 40',
     );
   });
 
   it('admits concurrent readers, each with its own grant', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10)));
+    await transaction((tx) => admit(tx, held('r', 10)));
     const read = (token: number, meanwhile = async () => {}): Promise<void> =>
       transaction(async (tx) => {
         await tx.query(`set local lock_timeout = '5s'`);
-        await guard.admitRead(tx, held('r', token));
+        await admitRead(tx, held('r', token));
         await meanwhile();
       });
     await read(20);
@@ -684,17 +753,17 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await read(24);
     const { rows } = await pool.query('select token::int from holdfast_guard.reader');
     expect(rows).toEqual([{ token: 24 }]);
-    await expect(transaction((tx) => guard.admit(tx, held('r', 23)))).rejects.toThrow(
+    await expect(transaction((tx) => admit(tx, held('r', 23)))).rejects.toThrow(
       'stale: token 23 < mark 24',
     );
   });
 
   it('refuses an older writer that has waited for a reader', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10)));
+    await transaction((tx) => admit(tx, held('r', 10)));
     let older: Promise<unknown> | undefined;
     await transaction(async (tx) => {
-      await guard.admitRead(tx, held('r', 20));
-      older = transaction((late) => guard.admit(late, held('r', 15))).catch((error) => error);
+      await admitRead(tx, held('r', 20));
+      older = transaction((late) => admit(late, held('r', 15))).catch((error) => error);
       await new Promise((resolve) => setTimeout(resolve, 100));
     });
     expect(await older).toMatchObject({ code: 'stale', details: { token: 15, mark: 20 } });
@@ -704,7 +773,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const write = (lock: string, meanwhile = async () => {}): Promise<void> =>
       transaction(async (tx) => {
         await tx.query('set transaction isolation level serializable');
-        await guard.admit(tx, held(lock, 5));
+        await admit(tx, held(lock, 5));
         await meanwhile();
       });
     await write('a', () => write('b', () => write('c')));
@@ -716,127 +785,40 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       create function conflict() returns trigger language plpgsql as $$ begin raise serialization_failure; end $$;
       create constraint trigger conflict after insert on conflicting initially deferred
         for each row execute function conflict()`);
-    const write = guard.transaction(pool, held('a', 5), (tx) =>
-      tx.query('insert into conflicting values (1)'),
-    );
+    const write = guard.enter(held('a', 5), (tx) => tx.query('insert into conflicting values (1)'));
     await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
   });
 
   it('finds a newer reader that has ended after the snapshot of the writer', async () => {
-    await transaction((tx) => guard.admit(tx, held('r', 10)));
+    await transaction((tx) => admit(tx, held('r', 10)));
     for (const level of ['repeatable read', 'serializable']) {
       const write = transaction(async (tx) => {
         await tx.query(`set transaction isolation level ${level}`);
         await tx.query('select from account');
-        await transaction((reader) => guard.admitRead(reader, held('r', 20)));
-        await guard.admit(tx, held('r', 15));
+        await transaction((reader) => admitRead(reader, held('r', 20)));
+        await admit(tx, held('r', 15));
       });
       await expect(write, level).rejects.toMatchObject({ code: 'conflict' });
       await pool.query('delete from holdfast_guard.reader');
       await transaction(async (tx) => {
         await tx.query(`set transaction isolation level ${level}`);
-        await guard.admit(tx, held('r', 10));
+        await admit(tx, held('r', 10));
       });
     }
   });
 
-  it('refuses a pool, because it runs each query in its own transaction', async () => {
-    await expect(guard.admit(pool, held('r', 1))).rejects.toThrow('not the pool');
-    const sqlClient = postgres(server.url, { max: 1 });
-    await expect(guard.admit(sqlClient, held('r', 1))).rejects.toThrow('not the pool');
-    await sqlClient.end();
-  });
-
-  it('works in the transactions of postgres.js, Kysely, Drizzle and a bare function', async () => {
-    await protectTable(pool, 'seat', 'seats');
-    const attempt = async (
-      run: (
-        body: (tx: Transaction, insert: (id: string) => Promise<unknown>) => Promise<void>,
-      ) => Promise<unknown>,
-      name: string,
-      token: number,
-    ): Promise<void> => {
-      await run(async (tx, insert) => {
-        await guard.admit(tx, { ...held('seats', token), holder: name });
-        await insert(name);
-      });
-      const stale = run(async (tx, insert) => {
-        await guard.admit(tx, held('seats', token - 1));
-        await insert(`${name}-stale`);
-      });
-      await expect(stale).rejects.toMatchObject({ code: 'stale', details: { mark: token } });
-    };
-
-    const client = postgres(server.url, { max: 2 });
-    await attempt(
-      (body) =>
-        client.begin((tx) =>
-          body(tx, async (id) => await tx`insert into seat values (${id}, 'p')`),
-        ),
-      'postgres.js',
-      10,
-    );
-    await guard.transaction(client, held('seats', 11), (tx) => tx`delete from seat where id = 'x'`);
-    await client.end();
-
-    const db = new Kysely<{ seat: { id: string; owner: string } }>({
-      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url, max: 2 }) }),
-    });
-    await attempt(
-      (body) =>
-        db
-          .transaction()
-          .execute((tx) =>
-            body(tx, (id) => tx.insertInto('seat').values({ id, owner: 'k' }).execute()),
-          ),
-      'kysely',
-      20,
-    );
-    await expect(guard.admit(db, held('seats', 30))).rejects.toThrow('not the pool');
-    await guard.transaction(db, held('seats', 31), (tx) =>
-      tx.deleteFrom('seat').where('id', '=', 'x').execute(),
-    );
-    await db.destroy();
-
-    const orm = drizzle(pool);
-    await attempt(
-      (body) =>
-        orm.transaction((tx) =>
-          body(drizzleQuery(tx, sql), (id) =>
-            tx.execute(sql`insert into seat values (${id}, 'd')`),
-          ),
-        ),
-      'drizzle',
-      40,
-    );
-    await attempt(
-      (body) =>
-        transaction((tx) =>
-          body(
-            (text: string, params: unknown[]) => tx.query(text, params),
-            (id) => tx.query(`insert into seat values ($1, 'f')`, [id]),
-          ),
-        ),
-      'function',
-      50,
-    );
-    const { rows } = await pool.query('select id from seat order by id');
-    expect(rows.map(({ id }) => id)).toEqual(['drizzle', 'function', 'kysely', 'postgres.js']);
-  });
-
   it('admits only sealed tokens if they are required', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
-    const open = (): Promise<PostgresGuard> =>
-      PostgresGuard.open(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
+    const open = (): Promise<PostgresGuard<pg.PoolClient>> =>
+      guardPostgres(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
     const strict = await open();
-    await expect(transaction((tx) => strict.admit(tx, held('r', 2 ** 52)))).rejects.toMatchObject({
+    await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
     const sealed = sealToken(keys, { ...claims, token: 7 });
-    expect(await transaction((tx) => strict.admit(tx, sealed))).toBe(7);
-    const reader = await open();
-    expect(await transaction((tx) => reader.admitRead(tx, sealed))).toBe(7);
+    await strict.enter(sealed, () => {}, { lock: 'r' });
+    expect(await markOf(pool, 'r')).toBe(7);
   });
 
   it('can be installed by several processes at the same time, whatever another role locks', async () => {
@@ -850,35 +832,32 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await stranger.query(`
         select pg_advisory_lock(hashtextextended('holdfast_guard install', 0));
         select pg_advisory_lock(hashtextextended('holdfast_guard protect', 0))`);
-      await Promise.all(Array.from({ length: 6 }, () => PostgresGuard.install(fresh)));
+      await Promise.all(Array.from({ length: 6 }, () => guardPostgres(fresh)));
       await stranger.query('begin; select * from holdfast_guard.version');
       await fresh.query('create table seat (id text)');
-      const protect = (): Promise<void> => protectTable(fresh, 'seat', 'seats');
-      await Promise.all([PostgresGuard.install(fresh), protect(), protect()]);
+      const protect = (): Promise<void> => protectTable(fresh, 'seat', { lock: 'seats' });
+      await Promise.all([guardPostgres(fresh), protect(), protect()]);
     } finally {
       await stranger.end();
       await fresh.end();
     }
   });
 
-  it('can be installed many times concurrently, and refuses a database without its objects', async () => {
-    await Promise.all(Array.from({ length: 4 }, () => PostgresGuard.install(pool)));
+  it('can be installed many times concurrently, and refuses objects that were changed', async () => {
+    await Promise.all(Array.from({ length: 4 }, () => pool.query(installSql())));
     await pool.query('create database bare');
     const bare = new pg.Pool({ connectionString: server.url.replace(/postgres$/, 'bare'), max: 2 });
     try {
-      const unsuitable = { code: 'resource-unsuitable' };
-      await expect(PostgresGuard.open(bare)).rejects.toMatchObject(unsuitable);
-      await expect(protectTable(bare, 'pg_class', 'a')).rejects.toMatchObject(unsuitable);
-      await PostgresGuard.install(bare);
+      await guardPostgres(bare);
       await bare.query(
         `create or replace function holdfast_guard.admit(lock text, token bigint,
            rule text default 'reusable', holder text default null, generation bigint default 0,
-           authority text default null) returns bigint
+           session text default null, authority text default null) returns bigint
          language sql as 'select token'`,
       );
-      await expect(PostgresGuard.open(bare)).rejects.toThrow('cannot be guarded: it admitted');
+      await expect(guardPostgres(bare)).rejects.toThrow('cannot be guarded: it admitted');
       await bare.query('update holdfast_guard.version set version = 7');
-      await expect(PostgresGuard.install(bare)).rejects.toThrow('never released');
+      await expect(guardPostgres(bare)).rejects.toThrow('has version 7');
     } finally {
       await bare.end();
     }
@@ -892,7 +871,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     try {
       await generous.query(`alter default privileges grant all on tables to app;
         alter default privileges grant all on functions to app`);
-      await PostgresGuard.install(generous);
+      await generous.query(installSql());
       for (const text of [
         'update holdfast_guard.mark set mark = 0',
         `select holdfast_guard.admit('r', 5)`,
@@ -900,7 +879,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         const use = generous.query(`set role app; ${text}`);
         await expect(use, text).rejects.toThrow('permission denied');
       }
-      expect(await guard.mark(generous, 'r')).toBe(0);
+      expect(await markOf(generous, 'r')).toBe(0);
     } finally {
       await generous.end();
     }
@@ -908,13 +887,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('refuses names of columns and roles that do not exist as invalid arguments', async () => {
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
-    await expect(protectTable(pool, 'seat', 'seat/{nr}')).rejects.toMatchObject(invalid);
-    await expect(PostgresGuard.install(pool, { roles: ['ap'] })).rejects.toMatchObject(invalid);
-  });
-
-  it('reports an unreachable database, and that nothing has changed', async () => {
-    const down = new pg.Pool({ host: '127.0.0.1', port: 1 });
-    const work = guard.transaction(down, held('r', 5), () => Promise.resolve());
-    await expect(work).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    await expect(protectTable(pool, 'seat', { lock: 'seat/{nr}' })).rejects.toMatchObject(invalid);
+    await expect(pool.query(installSql({ apps: ['ap'] }))).rejects.toThrow('does not exist');
   });
 });

@@ -1,9 +1,9 @@
+export type { PostgresClient, TransactionOf } from './clients/index.ts';
 export {
-  type AdmitOptions,
-  PostgresGuard,
-  protectTable,
-  type TransactionOptions,
-  unprotectTable,
+  guardPostgres,
+  type OnceOptions,
+  type PostgresEnterOptions,
+  type PostgresGuard,
+  type PostgresGuardOptions,
 } from './guard.ts';
-export { drizzleQuery, type QueryFunction, type Transaction } from './query.ts';
-export { installSql, SCHEMA_VERSION } from './schema.ts';
+export { type ProtectOptions, protectTable, unprotectTable } from './setup.ts';

@@ -1,22 +1,43 @@
-/** Transactions that the guard runs, with each driver. */
+/** Transactions that the guard runs, with each client, as a role that owns nothing. */
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
 import { rmSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createConnection, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setFlagsFromString } from 'node:v8';
-import { PGlite } from '@electric-sql/pglite';
+import { setTimeout as pause } from 'node:timers/promises';
+import knex from 'knex';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { locate } from '../../../scripts/packages.mjs';
+import { ORMS, type Orm } from '../../../test/orms/clients.ts';
+import { asRole, customersOf, openPool, prepareShop } from '../../../test/orms/database.ts';
 import { installed } from '../../../test/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
+import {
+  type PgBouncer,
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from '../../../test/servers/postgres.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { connect } from '../../client.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { PostgresGuard, protectTable } from './guard.ts';
-import { installSql } from './schema.ts';
+import type { PresentedGrant } from '../grants/presented-grant.ts';
+import {
+  guardPostgres,
+  type PostgresClient,
+  type PostgresGuard,
+  type PostgresGuardOptions,
+  protectTable,
+  type TransactionOf,
+} from './index.ts';
 
-const held = (lock: string, token: number) => ({ lock, token });
+/** A grant whose holder never notices its loss. */
+const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
 
 /** Members of a client of `pg` that are missing in its type. */
 interface Wired {
@@ -25,45 +46,297 @@ interface Wired {
   };
 }
 
-let sharedLite: PGlite | undefined;
-afterAll(() => sharedLite?.close());
+const lacking = !installed(...postgresCommands, 'pgbouncer');
+let server: Postgres;
+let pooler: PgBouncer;
+let owner: pg.Pool;
+let pool: pg.Pool;
+let url: string;
+let guard: PostgresGuard<pg.PoolClient>;
 
-/** Returns an empty database. It is the same for all tests, because its start takes seconds. */
-async function openPGlite(): Promise<PGlite> {
-  // Optimizing the WebAssembly of PGlite takes longer than the tests.
-  setFlagsFromString('--liftoff-only');
-  sharedLite ??= new PGlite();
-  await sharedLite.exec('drop schema if exists holdfast_guard cascade; drop table if exists seat');
-  await sharedLite.exec(`${installSql()}; create table seat (id text primary key)`);
-  return sharedLite;
+beforeAll(async () => {
+  if (lacking) return;
+  server = await startPostgres({ settings: { fsync: 'off' } });
+  owner = await prepareShop(server);
+  pooler = await startPgBouncer(server, { role: 'app' });
+  url = asRole(server.url, 'app');
+  pool = openPool(url);
+  guard = await guardPostgres(pool);
+});
+
+afterAll(async () => {
+  await Promise.all([pool?.end(), owner?.end()]);
+  await pooler?.stop();
+  await server?.stop();
+});
+
+beforeEach(async () => {
+  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.done;
+    delete from holdfast_guard.authority; drop table if exists seat;
+    create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
+});
+
+const customers = () => customersOf(owner, '1');
+
+async function markOf(lock: string): Promise<number> {
+  return (await pool.query('select holdfast_guard.mark_of($1)::int as mark', [lock])).rows[0].mark;
 }
 
-const lacking = !installed(...postgresCommands);
+async function enterOn<C extends PostgresClient, T>(
+  client: C,
+  grant: PresentedGrant,
+  work: (tx: TransactionOf<C>) => Promise<T>,
+  options?: PostgresGuardOptions,
+): Promise<T> {
+  return await (await guardPostgres(client, options)).enter(grant, work);
+}
 
-describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgresql-15)', () => {
-  let server: Postgres;
-  let pool: pg.Pool;
-  let guard: PostgresGuard;
+/** A proxy that can cut the connection of the next commit, before or after the database gets it. */
+async function startCutter() {
+  const cutter = { url: '', when: '' };
+  const proxy = createServer({ noDelay: true }, (client) => {
+    const database = createConnection({ port: server.port, host: '127.0.0.1', noDelay: true });
+    database.on('error', () => {}).pipe(client);
+    client.on('error', () => {}).on('close', () => database.end().resume());
+    client.on('data', (data) => {
+      const when = /commit\0/i.test(String(data)) && cutter.when;
+      if (when !== 'before') database.write(data);
+      if (!when) return;
+      cutter.when = '';
+      client.destroy();
+    });
+  }).listen(0, '127.0.0.1');
+  await once(proxy, 'listening');
+  onTestFinished(() => void proxy.close());
+  cutter.url = url.replace(`${server.port}`, `${(proxy.address() as AddressInfo).port}`);
+  return cutter;
+}
 
+describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, open) => {
+  let orm: Orm;
+  let db: PostgresGuard<unknown>;
+  const refusals: string[] = [];
+  const grant = held('r', 5);
+  const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
+  const openAt = async (at: string, options?: PostgresGuardOptions) => {
+    const own = await open(at, 1);
+    onTestFinished(async () => void (await own.close()));
+    return await guardPostgres(own.client, options);
+  };
+
+  // With one connection, a stray statement would reach the next transaction.
   beforeAll(async () => {
-    server = await startPostgres();
-    pool = new pg.Pool({ connectionString: server.url, max: 8 });
-    await PostgresGuard.install(pool);
-    guard = await PostgresGuard.open(pool);
+    orm = await open(url, 1);
+    db = await guardPostgres(orm.client, { onRefuse: ({ error }) => refusals.push(error.code) });
+  });
+  afterAll(() => orm.close());
+
+  it('commits, and reports the refusals of the mark and of a protected table', async () => {
+    await protectTable(owner, 'seat', { lock: 'seats' });
+    await db.enter(grant, sell);
+    const stale = { code: 'stale', outcome: 'rejected', details: { token: 4, mark: 5 } };
+    await expect(db.enter(held('r', 4), sell)).rejects.toMatchObject(stale);
+    const wrong = db.enter(grant, (tx) => orm.raw(tx, 'delete from seat'));
+    await expect(wrong).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
+    expect(refusals).toEqual(['stale', 'wrong-lock']);
+    expect(await customers()).toEqual(['ann']);
   });
 
-  afterAll(async () => {
-    await pool?.end();
-    await server?.stop();
+  it('reports the rollback after a failed statement whose error the work has caught', async () => {
+    const swallowing = db.enter(grant, async (tx) => {
+      await sell(tx);
+      await orm.raw(tx, 'select 1 / 0').then(null, () => {});
+    });
+    const message = expect.stringContaining('rolled the transaction back');
+    await expect(swallowing).rejects.toMatchObject({ message, outcome: 'rejected' });
+    expect(await customers()).toEqual([]);
   });
 
-  beforeEach(async () => {
-    await pool.query('drop table if exists seat; truncate holdfast_guard.mark cascade');
-    await pool.query('create table seat (id text primary key, owner text)');
+  it('goes on after a nested transaction has failed', async () => {
+    const failing = async (inner: unknown): Promise<void> => {
+      await sell(inner, 'bob');
+      throw new Error('no');
+    };
+    await db.enter(grant, async (tx) => {
+      if (orm.nest) await expect(orm.nest(tx, failing)).rejects.toThrow(/^no$/);
+      await sell(tx);
+    });
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('stores no statement that waits while another one fails, or that comes after the work', async () => {
+    const failing = db.enter(grant, (tx) => [orm.raw(tx, 'select 1 / 0'), sell(tx), sell(tx)]);
+    await expect(failing).rejects.toThrow();
+    const own = new Error('no');
+    const forgetful = db.enter(grant, async (tx) => {
+      const sellAll = async (): Promise<void> => {
+        for (let i = 0; i < 20; i++) await sell(tx);
+      };
+      sellAll().catch(() => {});
+      throw own;
+    });
+    await expect(forgetful).rejects.toBe(own);
+    const { ended } = await db.enter(grant, (tx) => ({ ended: tx }));
+    await db.enter(grant, () => expect(async () => await sell(ended)).rejects.toThrow());
+    expect(await customers()).toEqual([]);
+  });
+
+  it('refuses a commit of the work, and reports one that is hidden in a longer text', async () => {
+    const open = db.enter(grant, (tx) => sell(tx).then(() => orm.raw(tx, 'commit')));
+    await expect(open).rejects.toThrow();
+    expect(await customers()).toEqual([]);
+    const message = expect.stringContaining('has ended the transaction');
+    for (const end of ['commit', 'rollback', 'commit; begin', 'commit and chain']) {
+      const hidden = db.enter(grant, (tx) => orm.raw(tx, `select 1; ${end}`));
+      await expect(hidden, end).rejects.toMatchObject({ message, outcome: 'unknown' });
+    }
+  });
+
+  it('keeps the error of a constraint that is checked at the commit', async () => {
+    await owner.query('alter table seat add unique (owner) deferrable initially deferred');
+    const insert = `insert into seat values ('1', 'ann'), ('2', 'ann')`;
+    const error = await db.enter(grant, (tx) => orm.raw(tx, insert)).catch((one) => one);
+    expect(String(error)).toMatch(/unique/i);
+    expect(HoldfastError.is(error)).toBe(false);
+  });
+
+  it.each(['directly', 'through PgBouncer'])('explains a closed connection %s', async (way) => {
+    const hasty = await openAt(way === 'directly' ? url : pooler.url, { idleTimeout: '250ms' });
+    const paused = hasty.enter(grant, async (tx) => {
+      await sell(tx);
+      // psql waits for the lock of the mark, and the event loop waits for psql.
+      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
+    });
+    await expect(paused).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+    const patient = way === 'directly' ? db : await openAt(pooler.url);
+    const end = (tx: unknown) => orm.raw(tx, 'select pg_terminate_backend(pg_backend_pid())');
+    const ended = patient.enter(held('r', 6), (tx) => [end(tx), sell(tx), sell(tx)]);
+    await expect(ended).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    await patient.enter(held('r', 7), (tx) => sell(tx, 'bob'));
+    expect(await customers()).toEqual(['bob']);
+  });
+
+  it('has an unknown outcome after a lost commit, and one effect with `once`', async () => {
+    const cutter = await startCutter();
+    const cut = await openAt(cutter.url);
+    cutter.when = 'after';
+    const unknown = { code: 'unavailable', outcome: 'unknown' };
+    await expect(cut.enter(grant, sell)).rejects.toMatchObject(unknown);
+    for (const when of ['before', 'after']) {
+      cutter.when = when;
+      const work = (tx: unknown) => sell(tx, when).then(() => 'sold');
+      expect(await cut.enter(grant, work, { once: when })).toBe('sold');
+      expect(await cut.enter(grant, work, { once: when })).toBeUndefined();
+    }
+    expect(await customers()).toEqual(['ann', 'before', 'after']);
+  });
+
+  it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
+    await guard.enter(held('r', 4), async () => {
+      const late = { code: 'deadline-exceeded', outcome: 'rejected' };
+      await expect(db.enter(grant, sell, { wait: 0 })).rejects.toMatchObject(late);
+      const signal = AbortSignal.timeout(30);
+      await expect(db.enter(grant, sell, { signal })).rejects.toMatchObject(late);
+    });
+    await db.enter(grant, (tx) => sell(tx, 'bob'));
+    expect(await customers()).toEqual(['bob']);
+  });
+
+  it('has the isolation of its guard, and is not accepted in place of the client', async () => {
+    const strict = await guardPostgres(orm.client, { isolation: 'serializable' });
+    await strict.enter(grant, async (tx) => {
+      await expect(guardPostgres(tx)).rejects.toThrow('takes no open transaction');
+      await orm.raw(
+        tx,
+        `insert into sales values (0, '1', current_setting('transaction_isolation'))`,
+      );
+    });
+    expect(await customers()).toEqual(['serializable']);
+  });
+});
+
+describe.skipIf(lacking)('work that takes effect once', () => {
+  const sell = (tx: pg.PoolClient) =>
+    tx.query(`insert into sales (seat, customer) values ('1', 'ann')`);
+
+  it('runs once for each lock and id, and again after it has failed', async () => {
+    const failure = new HoldfastError('unavailable', 'another service');
+    let runs = 0;
+    const failing = guard.enter(held('r', 5), () => Promise.reject(++runs && failure), {
+      once: 'a',
+    });
+    await expect(failing).rejects.toBe(failure);
+    expect(runs).toBe(1);
+    await Promise.all([...'rrrs'].map((lock) => guard.enter(held(lock, 5), sell, { once: 'a' })));
+    expect(await customers()).toHaveLength(2);
+  });
+
+  it('keeps ids for `rememberFor`', async () => {
+    const brief = await guardPostgres(pool, { rememberFor: '1ms' });
+    await guard.enter(held('r', 5), sell, { once: 'kept' });
+    for (const once of 'abc') await brief.enter(held('r', 5), () => pause(3), { once });
+    const { rows } = await owner.query('select id from holdfast_guard.done order by id');
+    expect(rows).toEqual([{ id: 'c' }, { id: 'kept' }]);
+  });
+
+  it('is given up if it ends its connection each time', async () => {
+    const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
+    const failing = guard.enter(held('r', 5), end, { once: 'a' });
+    await expect(failing).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
+  it('is rolled back at the time limit of its tick, and done if the limit ends during the commit', async () => {
+    await using hf = await connect('memory:', { log: () => {} });
+    const db = await guardPostgres(pool, { hf });
+    const start = (name: string, statement: string) => {
+      const job = (tx: pg.PoolClient) =>
+        sell(tx)
+          .then(() => tx.query(statement))
+          .then(() => 1n);
+      return db.schedule(name, '0 0 1 1 *', job, { timeLimit: '300ms' }).run();
+    };
+    await expect(start('slow', 'select pg_sleep(0.6)')).rejects.toMatchObject({
+      code: 'job-failed',
+    });
+    expect(await customers()).toEqual([]);
+    // PostgreSQL reads the rows of such a cursor during the commit.
+    const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
+    expect(await late).toMatchObject({ state: 'done', result: '"1"' });
+    expect(await customers()).toEqual(['ann']);
+  });
+});
+
+describe.skipIf(lacking)('the particular cases of each client', () => {
+  it('ends a holder that is paused within a statement, but only for a grant of this process', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    const next = await guardPostgres(pool, { idleTimeout: '300ms' });
+    const reading = deferred<void>();
+    const read = async (tx: postgres.TransactionSql) =>
+      await tx`select generate_series(1, 3)`.cursor(() => new Promise(() => reading.resolve()));
+    const paused = enterOn(sqlClient, held('r', 5), read, { idleTimeout: '300ms' }).catch(
+      (one) => one,
+    );
+    await reading.promise;
+    const received = next.fence({ lock: 'r', token: 6 }, { wait: '700ms' });
+    await expect(received).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    await next.fence(held('r', 6), { wait: '10s' });
+    expect(await paused).toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+    await sqlClient.end({ timeout: 0 });
+  });
+
+  it.each(['commit', 'rollback'] as const)('stores nothing after `%s` of Knex', async (end) => {
+    const client = knex({ client: 'pg', connection: url });
+    const ending = enterOn(client, held('r', 5), async (tx) => {
+      await tx('seat').insert({ id: '1' });
+      await tx[end]();
+    });
+    await expect(ending).rejects.toThrow('is not allowed here');
+    expect(await client('seat')).toEqual([]);
+    await client.destroy();
   });
 
   it('reports a connection that fails between two queries, and the process continues', async () => {
-    const work = guard.transaction(pool, held('seats', 5), async (tx) => {
+    const work = guard.enter(held('seats', 5), async (tx) => {
       const { rows } = await tx.query('select pg_backend_pid() as pid');
       await pool.query('select pg_terminate_backend($1)', [rows[0].pid]);
       await new Promise((resolve) => setTimeout(resolve, 100));
@@ -74,13 +347,13 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('admits first, commits, and rolls back after an error', async () => {
-    await protectTable(pool, 'seat', 'seats');
+    await protectTable(owner, 'seat', { lock: 'seats' });
     const sit = (
       token: number,
       id: string,
       then = async (): Promise<void> => {},
     ): Promise<number> =>
-      guard.transaction(pool, held('seats', token), async (tx) => {
+      guard.enter(held('seats', token), async (tx) => {
         const { rowCount } = await tx.query('insert into seat values ($1)', [id]);
         await then();
         return rowCount ?? 0;
@@ -92,59 +365,21 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     });
     await expect(failing).rejects.toThrow('no');
     await expect(
-      guard.transaction(pool, held('tables', 9), (tx) => tx.query('delete from seat')),
+      guard.enter(held('tables', 9), (tx) => tx.query('delete from seat')),
     ).rejects.toMatchObject({ code: 'wrong-lock', message: expect.stringContaining("'seats'") });
     // The work ignores a failed statement. Then the database rolls back even if the client commits.
-    const unseen = guard.transaction(pool, held('seats', 7), async (tx) => {
+    const unseen = guard.enter(held('seats', 7), async (tx) => {
       await tx.query('select 1 / 0').catch(() => {});
     });
     await expect(unseen).rejects.toThrow('rolled the transaction back');
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'a' }]);
-    expect(await guard.mark(pool, 'seats')).toBe(5);
+    expect(await markOf('seats')).toBe(5);
   });
 
-  it('stores no statement that waits while another one fails, or that comes after the work', async () => {
-    type Run = (text: string) => Promise<unknown>;
-    const failing = (run: Run): Promise<unknown> =>
-      Promise.all(
-        ['select 1 / 0', ...[...'abc'].map((id) => `insert into seat values ('${id}')`)].map(run),
-      );
-    const forgetful = async (run: Run): Promise<void> => {
-      const insertAll = async (): Promise<void> => {
-        for (let id = 0; id < 20; id++) await run(`insert into seat values ('${id}')`);
-      };
-      insertAll().catch(() => {});
-      throw new Error('division by zero');
-    };
-    const sqlClient = postgres(server.url, { max: 1 });
-    const db = new Kysely<unknown>({
-      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url, max: 1 }) }),
-    });
-    const lite = await openPGlite();
-    const grant = held('r', 5);
-    for (const work of [failing, forgetful]) {
-      const runs = [
-        () => guard.transaction(pool, grant, (tx) => work((text) => tx.query(text))),
-        () =>
-          guard.transaction(sqlClient, grant, (tx) => work(async (text) => await tx.unsafe(text))),
-        () => guard.transaction(db, grant, (tx) => work((text) => sql.raw(text).execute(tx))),
-        () =>
-          guard.transaction(db, grant, (tx) =>
-            work((text) => sql.raw(text).execute(tx.withoutPlugins())),
-          ),
-        () => guard.transaction(lite, grant, (tx) => work((text) => tx.query(text))),
-      ];
-      for (const run of runs) await expect(run()).rejects.toThrow('division by zero');
-      expect((await sql`select id from seat`.execute(db)).rows).toEqual([]);
-      expect((await lite.query('select id from seat')).rows).toEqual([]);
-    }
-    await Promise.all([sqlClient.end(), db.destroy()]);
-  });
-
-  it('keeps a connection of Kysely from the pool until its rollback was answered', async () => {
-    const impatient = new pg.Pool({ connectionString: server.url, max: 1, query_timeout: 300 });
+  it('reuses no connection of Kysely whose rollback was not answered', async () => {
+    const impatient = new pg.Pool({ connectionString: url, max: 1, query_timeout: 300 });
     const db = new Kysely<unknown>({ dialect: new PostgresDialect({ pool: impatient }) });
-    const slow = guard.transaction(db, held('r', 5), async (tx) => {
+    const slow = enterOn(db, held('r', 5), async (tx) => {
       await sql`insert into seat values ('half')`.execute(tx);
       await sql`select pg_sleep(1.3)`.execute(tx).catch((cause) => {
         throw new Error('too slow', { cause });
@@ -152,31 +387,15 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     });
     await expect(slow).rejects.toThrow('too slow');
     await pool.query('select pg_sleep(0.8)');
-    await guard.transaction(db, held('r', 6), (tx) =>
-      sql`insert into seat values ('next')`.execute(tx),
-    );
+    await enterOn(db, held('r', 6), (tx) => sql`insert into seat values ('next')`.execute(tx));
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
     await db.destroy();
   });
 
-  it('leaves a transaction of Kysely alone that is passed instead of the database', async () => {
-    const db = new Kysely<unknown>({
-      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url }) }),
-    });
-    await db.transaction().execute(async (tx) => {
-      await sql`insert into seat values ('outer')`.execute(tx);
-      await expect(guard.transaction(tx, held('r', 5), async () => {})).rejects.toThrow(
-        'call `admit`',
-      );
-    });
-    expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'outer' }]);
-    await db.destroy();
-  });
-
   it('refuses the statements of postgres.js after its connection was lost', async () => {
-    const sqlClient = postgres(server.url, { max: 1 });
+    const sqlClient = postgres(url, { max: 1 });
     let late!: () => Promise<unknown>;
-    const lost = guard.transaction(sqlClient, held('r', 5), async (tx) => {
+    const lost = enterOn(sqlClient, held('r', 5), async (tx) => {
       late = async () => await tx`insert into seat values ('late')`;
       const [row] = await tx`select pg_backend_pid() as pid`;
       await pool.query('select pg_terminate_backend($1)', [row!.pid]);
@@ -191,7 +410,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   it.each(['returns', 'throws', 'throws in a savepoint'])(
     'leaves the next transaction of postgres.js alone when work whose connection was lost %s',
     async (end) => {
-      const sqlClient = postgres(server.url, { max: 1, onnotice: () => {} });
+      const sqlClient = postgres(url, { max: 1, onnotice: () => {} });
       const goOn = deferred<void>();
       const loseConnection = async (tx: postgres.TransactionSql): Promise<void> => {
         const [row] = await tx`select pg_backend_pid() as pid`;
@@ -199,11 +418,11 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         await goOn.promise;
         if (end !== 'returns') throw new Error('no');
       };
-      const lost = guard.transaction(sqlClient, held('r', 5), (tx) =>
+      const lost = enterOn(sqlClient, held('r', 5), (tx) =>
         end.endsWith('savepoint') ? tx.savepoint(loseConnection) : loseConnection(tx),
       );
       await expect(lost).rejects.toThrow();
-      await guard.transaction(sqlClient, held('r', 6), async (tx) => {
+      await enterOn(sqlClient, held('r', 6), async (tx) => {
         await tx`insert into seat values ('next')`;
         goOn.resolve();
         await tx`select pg_sleep(0.1)`;
@@ -213,59 +432,12 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     },
   );
 
-  const insertTwice = async (insert: (text: string) => Promise<unknown>): Promise<void> => {
-    await insert(`insert into seat values ('a')`);
-    await insert(`insert into seat values ('a')`).catch(() => {});
-  };
-  const rolledBack = {
-    code: 'invalid-argument',
-    message: expect.stringContaining('rolled the transaction back'),
-    outcome: 'rejected',
-  };
-
-  it('reports the rollback after a failed statement whose error the work has caught', async () => {
-    const sqlClient = postgres(server.url, { max: 1 });
-    const db = new Kysely<unknown>({
-      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url }) }),
-    });
-    const runs = [
-      guard.transaction(pool, held('r', 5), (tx) => insertTwice((text) => tx.query(text))),
-      guard.transaction(sqlClient, held('r', 5), (tx) =>
-        insertTwice(async (text) => await tx.unsafe(text)),
-      ),
-      guard.transaction(db, held('r', 5), (tx) => insertTwice((text) => sql.raw(text).execute(tx))),
-    ];
-    expect(await Promise.allSettled(runs)).toMatchObject([
-      { reason: rolledBack },
-      { reason: { code: '23505' } },
-      { reason: rolledBack },
-    ]);
-    expect(await guard.mark(pool, 'r')).toBe(0);
-    await Promise.all([sqlClient.end(), db.destroy()]);
-  });
-
-  it('reports that rollback with PGlite, too, but not one that the work asks for', async () => {
-    const lite = await openPGlite();
-    const failing = guard.transaction(lite, held('r', 5), (tx) =>
-      insertTwice((text) => tx.query(text)),
-    );
-    await expect(failing).rejects.toMatchObject(rolledBack);
-    expect(await guard.mark(lite, 'r')).toBe(0);
-    await guard.transaction(lite, held('r', 5), (tx) => tx.rollback());
-    // Its clock counts whole milliseconds, and some of these transactions take less than one.
-    for (let i = 0; i < 200; i++) {
-      await lite.transaction((tx) => guard.admit(tx, held('r', 5)));
-    }
-    const alone = lite.query(`select holdfast_guard.admit('r', 5)`);
-    await expect(alone).rejects.toMatchObject({ code: 'HF004' });
-  }, 180_000);
-
   it('rolls back if the grant is released before the end, for example by a forgotten await', async () => {
     let isHeld = true;
     const ensureHeld = (): void => {
       if (!isHeld) throw new HoldfastError('grant-lost', 'it was released');
     };
-    const late = guard.transaction(pool, { ...held('seats', 5), ensureHeld }, async (tx) => {
+    const late = guard.enter({ ...held('seats', 5), ensureHeld }, async (tx) => {
       await tx.query(`insert into seat values ('late')`);
       isHeld = false;
     });
@@ -274,7 +446,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('refuses statements that begin or end a transaction, before they do harm', async () => {
-    const sqlClient = postgres(server.url, { max: 1 });
+    const sqlClient = postgres(url, { max: 1 });
     const refused = {
       code: 'invalid-argument',
       message: expect.stringContaining('Use a savepoint'),
@@ -287,11 +459,11 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       for (const text of control) await expect(send(text), text).rejects.toMatchObject(refused);
       for (const text of allowed) await send(text);
     };
-    await guard.transaction(pool, held('r', 5), async (tx) => {
+    await guard.enter(held('r', 5), async (tx) => {
       await tryAll((text) => tx.query(text));
       await tryAll((text) => tx.query({ text }));
     });
-    await guard.transaction(sqlClient, held('r', 5), async (tx) => {
+    await enterOn(sqlClient, held('r', 5), async (tx) => {
       await tryAll(async (text) => await tx.unsafe(text));
       await expect((async () => await tx`commit`)()).rejects.toMatchObject(refused);
     });
@@ -300,7 +472,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
 
   it('reports a refused statement to the callback or the query object that pg would use', async () => {
     const refused = { code: 'invalid-argument' };
-    await guard.transaction(pool, held('r', 5), async (tx) => {
+    await guard.enter(held('r', 5), async (tx) => {
       const reports = await Promise.all([
         new Promise((report) => tx.query('begin', report)),
         new Promise((report) => tx.query('begin', [], report)),
@@ -312,12 +484,12 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('keeps the connection when the work tries to release or end it', async () => {
-    await protectTable(pool, 'seat', 'seats');
-    const single = new pg.Pool({ connectionString: server.url, max: 1 });
+    await protectTable(owner, 'seat', { lock: 'seats' });
+    const single = new pg.Pool({ connectionString: url, max: 1 });
     const refused = { code: 'invalid-argument', outcome: 'rejected' };
     for (const method of ['release', 'end'] as const) {
       let other: Promise<unknown> | undefined;
-      const run = guard.transaction(single, held('seats', 5), async (tx) => {
+      const run = enterOn(single, held('seats', 5), async (tx) => {
         other = single.query(`insert into seat values ('no grant')`);
         other.catch(() => {});
         await (tx as unknown as pg.PoolClient & pg.Client)[method]();
@@ -331,59 +503,24 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   it('ends a transaction that waits for a nested one under the same lock', async () => {
     let inner: Promise<unknown> | undefined;
     const nest = async (): Promise<void> => {
-      inner = guard.transaction(pool, held('r', 5), async () => {});
+      inner = guard.enter(held('r', 5), async () => {});
       await inner;
     };
-    const outer = guard.transaction(pool, held('r', 5), nest, { idleMsMax: 300 });
+    const outer = enterOn(pool, held('r', 5), nest, { idleTimeout: '300ms' });
     await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded' });
     await inner;
   });
 
-  it('reports work that has ended the transaction within a longer text', async () => {
-    const sqlClient = postgres(server.url, { max: 1, onnotice: () => {} });
-    const db = new Kysely<unknown>({
-      dialect: new PostgresDialect({ pool: new pg.Pool({ connectionString: server.url }) }),
-    });
-    const insert = (id: string) => `insert into seat values ('${id}')`;
-    for (const [i, end] of ['commit', 'rollback', 'commit; begin', 'commit and chain'].entries()) {
-      const text = `select 1; ${end}`;
-      const runs = [
-        guard.transaction(pool, held('pg', 5), async (tx) => {
-          await tx.query(text);
-          await tx.query(insert(`pg ${i}`));
-        }),
-        guard.transaction(sqlClient, held('postgres.js', 5), async (tx) => {
-          await tx.unsafe(text);
-          await tx.unsafe(insert(`postgres.js ${i}`));
-        }),
-        guard.transaction(db, held('kysely', 5), async (tx) => {
-          await sql.raw(text).execute(tx);
-          await sql.raw(insert(`kysely ${i}`)).execute(tx);
-        }),
-      ];
-      const reason = {
-        code: 'invalid-argument',
-        message: expect.stringContaining('has ended the transaction'),
-        outcome: 'unknown',
-      };
-      expect(await Promise.allSettled(runs), end).toMatchObject(runs.map(() => ({ reason })));
-    }
-    // Writes in a later transaction that was still open are rolled back.
-    const { rows } = await pool.query(`select id from seat where id like 'pg%' order by id`);
-    expect(rows).toEqual([{ id: 'pg 0' }, { id: 'pg 1' }]);
-    await Promise.all([sqlClient.end(), db.destroy()]);
-  });
-
   it('refuses a statement after the end, for example by a forgotten await', async () => {
-    const own = new pg.Pool({ connectionString: server.url, max: 1 });
-    const sqlClient = postgres(server.url, { max: 1 });
+    const own = new pg.Pool({ connectionString: url, max: 1 });
+    const sqlClient = postgres(url, { max: 1 });
     const late: (() => Promise<unknown>)[] = [];
-    await guard.transaction(own, held('r', 5), async (tx) => {
+    await enterOn(own, held('r', 5), async (tx) => {
       const { query } = tx;
       late.push(() => tx.query(`insert into seat values ('pg')`));
       late.push(() => query(`insert into seat values ('pg, taken out')`));
     });
-    await guard.transaction(sqlClient, held('r', 5), async (tx) => {
+    await enterOn(sqlClient, held('r', 5), async (tx) => {
       late.push(async () => await tx`insert into seat values ('postgres.js')`);
       late.push(async () => await tx.unsafe(`insert into seat values ('postgres.js, unsafe')`));
       await tx.savepoint(async (inner) => {
@@ -391,7 +528,7 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         late.push(async () => await inner`insert into seat values ('postgres.js, savepoint')`);
       });
     });
-    const failing = guard.transaction(own, held('r', 5), async (tx) => {
+    const failing = enterOn(own, held('r', 5), async (tx) => {
       late.push(() => tx.query(`insert into seat values ('pg, failed')`));
       throw new Error('no');
     });
@@ -399,19 +536,19 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     const refuseAll = async (): Promise<void> => {
       for (const run of late) await expect(run()).rejects.toMatchObject({ code: 'closed' });
     };
-    await guard.transaction(own, held('r', 6), refuseAll);
-    await guard.transaction(sqlClient, held('r', 7), refuseAll);
+    await enterOn(own, held('r', 6), refuseAll);
+    await enterOn(sqlClient, held('r', 7), refuseAll);
     await Promise.all([own.end(), sqlClient.end()]);
     expect((await pool.query('select id from seat')).rows).toEqual([]);
   });
 
   it('refuses a query of postgres.js that was created before the end and sent after it', async () => {
-    const sqlClient = postgres(server.url, { max: 1 });
+    const sqlClient = postgres(url, { max: 1 });
     const file = join(tmpdir(), `holdfast-late-${process.pid}.sql`);
     writeFileSync(file, `insert into seat values ('file')`);
     try {
       const run = <T>(token: number, work: (tx: postgres.TransactionSql) => Promise<T>) =>
-        guard.transaction(sqlClient, held('r', token), work);
+        enterOn(sqlClient, held('r', token), work);
       const made = await run(5, async (tx) => ({
         tagged: tx`insert into seat values ('tagged')`,
         unsafe: tx.unsafe(`insert into seat values ('unsafe')`),
@@ -434,8 +571,8 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('ends a transaction of postgres.js only after its savepoints', async () => {
-    const sqlClient = postgres(server.url, { max: 1 });
-    const forgotten = await guard.transaction(sqlClient, held('r', 5), async (tx) => ({
+    const sqlClient = postgres(url, { max: 1 });
+    const forgotten = await enterOn(sqlClient, held('r', 5), async (tx) => ({
       savepoint: tx.savepoint(async (inner) => {
         await inner`insert into seat values ('inner')`;
         await pool.query('select pg_sleep(0.05)');
@@ -448,30 +585,19 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
   });
 
   it('sends the queries in an array that the work returns, as postgres.js does', async () => {
-    const sqlClient = postgres(server.url, { max: 1 });
+    const sqlClient = postgres(url, { max: 1 });
     const insert = (tx: postgres.TransactionSql) => [
       tx`insert into seat values ('a') returning id`,
       tx`insert into seat values ('b') returning id`,
     ];
-    const results = await guard.transaction(sqlClient, held('r', 5), insert as never);
+    const results = await enterOn(sqlClient, held('r', 5), insert as never);
     expect(results).toEqual([[{ id: 'a' }], [{ id: 'b' }]]);
     expect((await pool.query('select id from seat')).rowCount).toBe(2);
     await sqlClient.end();
   });
 
   /** Admits a newer holder that does not wait for long. */
-  const admitNext = async (waitMsMax: number): Promise<void> => {
-    const options = `-c lock_timeout=${waitMsMax}`;
-    const next = new pg.Client({ connectionString: server.url, options });
-    await next.connect();
-    try {
-      await next.query('begin');
-      await guard.admit(next, held('r', 6));
-      await next.query('commit');
-    } finally {
-      await next.end();
-    }
-  };
+  const admitNext = (wait: number) => guard.fence({ lock: 'r', token: 6 }, { wait });
 
   it('does not wait for a holder that is paused within its transaction', async () => {
     let next: Promise<void> | undefined;
@@ -479,45 +605,42 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       next = admitNext(3_000);
       await next;
     };
-    const paused = guard.transaction(pool, held('r', 5), wait, { idleMsMax: 400 });
+    const paused = enterOn(pool, held('r', 5), wait, { idleTimeout: '400ms' });
     await expect(paused).rejects.toMatchObject({
       code: 'deadline-exceeded',
-      message: expect.stringContaining('was idle'),
+      message: expect.stringContaining('idleTimeout'),
       outcome: 'rejected',
     });
     await next;
-    expect(await guard.mark(pool, 'r')).toBe(6);
-    const setting = await guard.transaction(pool, held('r', 7), (tx) =>
+    expect(await markOf('r')).toBe(6);
+    const setting = await guard.enter(held('r', 7), (tx) =>
       tx.query(`select current_setting('idle_in_transaction_session_timeout') as text`),
     );
     expect(setting.rows).toEqual([{ text: '10s' }]);
-    for (const [database, idleMsMax] of [
-      [pool, -1],
-      [pool, 2 ** 31],
-      [{ transaction: async () => {} }, 50],
-    ] as const) {
-      const invalid = guard.transaction(database, held('r', 8), async () => {}, { idleMsMax });
-      await expect(invalid).rejects.toMatchObject({ code: 'invalid-argument' });
+    for (const idleTimeout of [-1, 10, 'long']) {
+      await expect(guardPostgres(pool, { idleTimeout })).rejects.toMatchObject({
+        code: 'invalid-argument',
+      });
     }
   });
 
   it('returns a closed connection to the pool while the work still waits for one', async () => {
-    const single = new pg.Pool({ connectionString: server.url, max: 1 });
+    const single = new pg.Pool({ connectionString: url, max: 1 });
     let late: Promise<unknown> | undefined;
     const wait = async (tx: pg.PoolClient): Promise<void> => {
-      const inner = guard.transaction(single, held('s', 5), async () => {});
+      const inner = enterOn(single, held('s', 5), async () => {});
       late = inner.then(() => tx.query(`insert into seat values ('late')`));
       await late;
     };
-    const outer = guard.transaction(single, held('r', 5), wait, { idleMsMax: 50 });
+    const outer = enterOn(single, held('r', 5), wait, { idleTimeout: '50ms' });
     await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
-    await expect(late).rejects.toThrow('not queryable');
-    expect(await guard.mark(single, 's')).toBe(5);
+    await expect(late).rejects.toMatchObject({ code: 'closed' });
+    expect(await markOf('s')).toBe(5);
     await single.end();
   });
 
   it('does not wait for a holder that is paused while it reads a large result', async () => {
-    const paused = guard.transaction(
+    const paused = enterOn(
       pool,
       held('r', 5),
       async (tx) => {
@@ -527,19 +650,14 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
         await admitNext(20_000).finally(() => stream.resume());
         await reading;
       },
-      { idleMsMax: 200 },
+      { idleTimeout: '200ms' },
     );
     await expect(paused).rejects.toThrow();
-    expect(await guard.mark(pool, 'r')).toBe(6);
-  });
-
-  it('does not take an answer without the token for an admission', async () => {
-    const admission = guard.admit(async () => [], held('r', 5));
-    await expect(admission).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+    expect(await markOf('r')).toBe(6);
   });
 
   it('reuses no connection on which a transaction could not begin', async () => {
-    const single = new pg.Pool({ connectionString: server.url, max: 1 });
+    const single = new pg.Pool({ connectionString: url, max: 1 });
     const client = await single.connect();
     const { query } = client;
     // The first message fails after its first statement.
@@ -548,18 +666,18 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
       return client.query(`${text}; select 1 / 0`);
     }) as typeof query;
     client.release();
-    await expect(guard.transaction(single, held('r', 5), async () => {})).rejects.toThrow('zero');
+    await expect(enterOn(single, held('r', 5), async () => {})).rejects.toThrow('zero');
     expect((await single.query('select 1 as one')).rows).toEqual([{ one: 1 }]);
     await single.end();
   });
 
   it('reports a timeout while it waits for an earlier holder', async () => {
-    const earlier = guard.transaction(pool, held('r', 5), () => admitNext(50));
+    const earlier = guard.enter(held('r', 5), () => admitNext(50));
     await expect(earlier).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 
   it('keeps the reason for which a statement of the work was refused', async () => {
-    const admitOlder = guard.transaction(pool, held('r', 6), (tx) =>
+    const admitOlder = guard.enter(held('r', 6), (tx) =>
       tx.query(`select holdfast_guard.admit('r', 2)`),
     );
     await expect(admitOlder).rejects.toMatchObject({
@@ -570,11 +688,11 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
 
   it('does not wait for ever for an answer when the network is lost', async () => {
     const clock = new ManualClock();
-    const timed = await PostgresGuard.open(pool, { clock });
-    const own = new pg.Pool({ connectionString: server.url, max: 1 });
+    const own = new pg.Pool({ connectionString: url, max: 1 });
+    const timed = await guardPostgres(own, { clock });
     const runLost = async (token: number, work: () => void, waitMs: number): Promise<unknown> => {
       let isLost = false;
-      const run = timed.transaction(own, held('r', token), async (tx) => {
+      const run = timed.enter(held('r', token), async (tx) => {
         (tx as unknown as Wired).connection.stream.pause();
         isLost = true;
         work();
@@ -590,30 +708,8 @@ describe.skipIf(lacking)('a transaction of the PostgreSQL guard (Debian postgres
     expect(await runLost(5, fail, 10_000)).toMatchObject({ message: 'the lock was lost' });
     const unknown = { code: 'unavailable', outcome: 'unknown' };
     expect(await runLost(6, () => {}, 60_000)).toMatchObject(unknown);
-    await timed.transaction(own, held('r', 7), async () => {});
+    await timed.enter(held('r', 7), async () => {});
     expect(clock.pending).toBe(0);
     await own.end();
-  });
-
-  it('reports the outcome as unknown if the answer to the commit was lost', async () => {
-    const own = new pg.Pool({ connectionString: server.url, max: 1 });
-    own.on('connect', (client) => {
-      const query = client.query.bind(client) as (...args: unknown[]) => unknown;
-      const cut = (...args: unknown[]): unknown => {
-        const answer = query(...args);
-        if (String(args[0]).endsWith('commit'))
-          (client as unknown as Wired).connection.stream.destroy();
-        return answer;
-      };
-      Object.assign(client, { query: cut });
-    });
-    const lost = guard.transaction(own, held('r', 5), async () => {});
-    await expect(lost).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
-    await own.end();
-    const refused = guard.transaction(pool, held('r', 6), async (tx) => {
-      await tx.query(`create temporary table once (id int unique deferrable initially deferred);
-        insert into once values (1), (1)`);
-    });
-    await expect(refused).rejects.toMatchObject({ code: '23505' });
   });
 });

@@ -1,0 +1,63 @@
+/** Recognizes the user's database client by its members, so that no client has to be imported. */
+import { invalidArgument } from '../../../model/errors.ts';
+import type { Driver, Foreign } from '../transaction.ts';
+import { kyselyDriver } from './kysely.ts';
+import { knexDriver, poolDriver } from './pg.ts';
+import { postgresJsDriver } from './postgres-js.ts';
+import { prismaDriver } from './prisma.ts';
+
+/** Prisma; Drizzle, Kysely or Knex; the `sql` of postgres.js; a pool of `pg`. */
+export type PostgresClient =
+  | { $transaction: unknown; $connect: unknown }
+  | { transaction: unknown }
+  | { begin: unknown }
+  | { connect: unknown; totalCount: number };
+
+type Callback<Tx> = (tx: Tx) => Foreign;
+
+/** The client's own type of transaction. Of several overloads, TypeScript matches the last ones. */
+export type TransactionOf<C> = C extends { $transaction(work: Callback<infer Tx>): unknown }
+  ? Tx
+  : C extends { connect: { (): Promise<infer Tx>; (callback: Foreign): void } }
+    ? Tx
+    : C extends { begin(options: string, work: Callback<infer Tx>): unknown }
+      ? Tx
+      : C extends { transaction(): { execute(work: Callback<infer Tx>): unknown } }
+        ? Tx
+        : C extends { transaction(work: Callback<infer Tx>): unknown }
+          ? Tx
+          : never;
+
+/** Errors: `invalid-argument`. */
+export function chooseDriver(client: Foreign): Driver {
+  const driver = client && !client.isTransaction ? recognize(client) : undefined;
+  if (driver) return driver;
+  throw invalidArgument(
+    'expected a pool of pg, the sql of postgres.js, Drizzle on one of these, Prisma, Kysely or Knex. ' +
+      'The guard begins its own transactions, so it takes no open transaction, single connection or HTTP driver',
+  );
+}
+
+function recognize(client: Foreign): Driver | undefined {
+  if (client.$transaction) return client.$connect && prismaDriver(client);
+  if (isPool(client)) return poolDriver(client);
+  if (client.begin) return postgresJsDriver(client);
+  if (client.getExecutor) return kyselyDriver(client);
+  if (client.client?.driverName === 'pg') return knexDriver(client);
+  return client.session?.client && drizzleDriver(client.session);
+}
+
+function isPool(client: Foreign): boolean {
+  return typeof client.totalCount === 'number';
+}
+
+/** Drizzle makes its transaction from a copy of its session, which uses the guard's connection. */
+function drizzleDriver(session: Foreign): Driver | undefined {
+  const wrap = (client: Foreign, work: Callback<Foreign>) =>
+    Object.create(session, { client: { value: client } }).transaction(work);
+  if (isPool(session.client)) return poolDriver(session.client, wrap);
+  if (!session.client.begin) return undefined;
+  return postgresJsDriver(session.client, (sql, work) =>
+    wrap({ begin: (run: Callback<Foreign>) => run(sql) }, work),
+  );
+}

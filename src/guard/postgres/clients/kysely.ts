@@ -1,0 +1,96 @@
+/**
+ * Runs a transaction of Kysely. Kysely hides its client of `pg` and does not listen to its errors, so a connection that
+ * the database closes would end the process. The guard catches them one level below, at the protocol connection.
+ */
+import type { EventEmitter } from 'node:events';
+import type { Driver, Foreign, Transaction } from '../transaction.ts';
+import { runOnConnection, unsuitableClient, type Wrap } from './pg.ts';
+
+/** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
+const NO_CHANGE = {
+  transformQuery: ({ node }: Foreign) => node,
+  transformResult: async ({ result }: Foreign) => result,
+};
+
+export function kyselyDriver(db: Foreign): Driver {
+  const wires = new WeakMap<object, EventEmitter>();
+  const wrap: Wrap = (connection, work) => {
+    const own = db.withPlugin(NO_CHANGE);
+    own.getExecutor().provideConnection = (use: Foreign) => use(connection);
+    return own.transaction().execute(work);
+  };
+  return (transaction) =>
+    db.getExecutor().provideConnection(async (connection: Foreign) => {
+      const send = (sql: unknown) => connection.executeQuery(compile(sql));
+      const wire = wires.get(connection) ?? (await findWire(send));
+      wires.set(connection, wire);
+      const stopCatching = catchErrors(wire, transaction.loseConnection);
+      // The pool closes a client that has had an error.
+      const discard = (cause: unknown): void => {
+        transaction.interrupt(cause);
+        wire.emit('error', new Error('the rollback has failed', { cause }));
+      };
+      const checked = checkedConnection(connection, transaction);
+      await runOnConnection(transaction, { send, checked, discard }, wrap).finally(stopCatching);
+    });
+}
+
+function compile(sql: unknown): object {
+  const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] };
+  return { query, sql, parameters: [], queryId: { queryId: 'holdfast' } };
+}
+
+/**
+ * `pg` passes its protocol connection to a query that has `submit`, such as a cursor, and skips the query if that returns
+ * an error. To a logger, this query is a text.
+ */
+async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<EventEmitter> {
+  let wire: EventEmitter | undefined;
+  const query: Foreign = Object('select 1');
+  query.submit = (connection: EventEmitter): Error => {
+    wire = connection;
+    return new Error('there is nothing to send');
+  };
+  // The callback ends the timer of `query_timeout`.
+  query.handleError = () => query.callback?.();
+  await send(query);
+  // The client may have been busy with the end of an earlier query.
+  if (!wire) await send('select 1');
+  if (!wire) throw unsuitableClient();
+  return wire;
+}
+
+/** A client without a listener throws its error into the event of the protocol connection that has caused it. */
+function catchErrors(wire: EventEmitter, onError: (error: unknown) => void): () => void {
+  const { emit } = wire;
+  wire.emit = (event, ...args) => {
+    try {
+      emit.call(wire, event, ...args);
+      if (event === 'error' || event === 'end') onError(args[0] ?? new Error('it was closed'));
+    } catch (error) {
+      onError(error);
+    }
+    return true;
+  };
+  return () => {
+    wire.emit = emit;
+  };
+}
+
+function checkedConnection(connection: Foreign, transaction: Transaction): object {
+  const check = ({ sql }: Foreign): void => {
+    const refusal = transaction.checkStatement(sql);
+    if (refusal) throw refusal;
+  };
+  return {
+    async executeQuery(query: Foreign, ...rest: unknown[]) {
+      if (transaction.isLibraryControl(query.sql)) return { rows: [] };
+      check(query);
+      return await connection.executeQuery(query, ...rest);
+    },
+    async *streamQuery(query: Foreign, ...rest: unknown[]) {
+      check(query);
+      yield* connection.streamQuery(query, ...rest);
+    },
+  };
+}

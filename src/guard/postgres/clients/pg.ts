@@ -1,0 +1,133 @@
+/**
+ * Runs a transaction on a connection of `pg`, with as many round trips as a plain one. Drizzle, Knex and Kysely put
+ * their own transaction object on top of that connection.
+ */
+import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
+import { controlError } from '../errors.ts';
+import type { Driver, Foreign, Transaction } from '../transaction.ts';
+
+/** Calls `work` with a library's transaction object, which sends its statements to `connection`. */
+export type Wrap = (connection: Foreign, work: (tx: Foreign) => Promise<void>) => Promise<unknown>;
+
+export interface Connection {
+  send(text: string): Promise<Foreign>;
+  /** The connection as the work may use it. */
+  readonly checked: Foreign;
+  /** Keeps the pool from using the connection again. */
+  discard(error: unknown): void;
+}
+
+export function poolDriver(pool: Foreign, wrap?: Wrap): Driver {
+  return async (transaction) => {
+    const client = await pool.connect();
+    await runOnClient(transaction, client, { wrap, release: (broken) => client.release(broken) });
+  };
+}
+
+export function knexDriver(knex: Foreign): Driver {
+  const wrap: Wrap = (connection, work) => knex.transaction(work, { connection });
+  return async (transaction) => {
+    const client = await knex.client.acquireConnection();
+    const release = (isBroken: boolean): void => {
+      if (isBroken) {
+        client.__knex__disposed = 'its transaction could not be rolled back';
+        client.end().catch(() => {});
+      }
+      knex.client.releaseConnection(client);
+    };
+    await runOnClient(transaction, client, { wrap, release });
+  };
+}
+
+async function runOnClient(
+  transaction: Transaction,
+  client: Foreign,
+  { wrap, release }: { readonly wrap: Wrap | undefined; release(isBroken: boolean): void },
+): Promise<void> {
+  let isBroken = false;
+  const discard = (): void => {
+    isBroken = true;
+  };
+  const send = (text: string) => client.query(text);
+  // If the connection fails between two queries, the client emits an event, which would otherwise end the process.
+  client.on('error', transaction.loseConnection);
+  try {
+    const checked = checkedClient(client, transaction);
+    await runOnConnection(transaction, { send, checked, discard }, wrap);
+  } finally {
+    if (!isBroken) client.off('error', transaction.loseConnection);
+    release(isBroken);
+  }
+}
+
+export async function runOnConnection(
+  transaction: Transaction,
+  connection: Connection,
+  wrap: Wrap | undefined,
+): Promise<void> {
+  if (!transaction.isOpening) return;
+  if (!wrap) return await transact(transaction, connection, connection.checked);
+  let outcome: Promise<void> | undefined;
+  const work = async (tx: Foreign): Promise<void> => {
+    if (!transaction.hasLibraryBegun) throw unsuitableClient();
+    outcome = transact(transaction, connection, tx);
+    await outcome;
+  };
+  // Knex settles before the work has ended if the work calls `commit` or `rollback`.
+  await wrap(connection.checked, work).finally(() => outcome);
+}
+
+async function transact(transaction: Transaction, connection: Connection, tx: Foreign) {
+  const { opening, closing } = transaction.plan;
+  const send = (...texts: string[]) =>
+    transaction.unlessInterrupted(connection.send(texts.join('; ')));
+  const query = async (text: string) => (await send(text)).rows[0]?.answer;
+  // Knex hides from the work that its `rollback` was refused.
+  const ensureUsable = (): void => {
+    if (tx.isCompleted?.()) throw controlError('commit or rollback');
+  };
+  try {
+    await send('begin', ...opening);
+    await transaction.runWork(tx, query, ensureUsable);
+    await send(...closing, 'commit');
+  } catch (error) {
+    await send('rollback').catch(connection.discard);
+    throw error;
+  }
+}
+
+function checkedClient(client: Foreign, transaction: Transaction): Foreign {
+  const query = (...args: Foreign[]): unknown => {
+    const text = args[0]?.text ?? args[0];
+    if (transaction.isLibraryControl(text)) return answer(args, undefined);
+    const refusal = transaction.checkStatement(text);
+    return refusal ? answer(args, refusal) : client.query(...args);
+  };
+  const own: Foreign = { query, release: refuseRelease, end: refuseRelease };
+  return new Proxy(client, { get: (_, name) => (Object.hasOwn(own, name) ? own : client)[name] });
+}
+
+/** Answers a query that is not sent as `pg` would: to the callback, to the query object, or with a promise. */
+function answer(args: readonly Foreign[], error: HoldfastError | undefined): unknown {
+  const [query] = args;
+  const isObject = typeof query?.submit === 'function';
+  const report =
+    [...args, query?.callback].find((one) => typeof one === 'function') ??
+    (isObject && (() => query.handleError(error)));
+  if (!report) return error ? Promise.reject(error) : Promise.resolve({ rows: [] });
+  process.nextTick(report, error, { rows: [] });
+  return isObject ? query : undefined;
+}
+
+/** After a release, the pool would give the connection to another task, which would write within this transaction. */
+function refuseRelease(): never {
+  const text =
+    '`release` and `end` are not allowed here: the guard returns the connection to the pool when the work has ended';
+  throw invalidArgument(text);
+}
+
+export function unsuitableClient(): HoldfastError {
+  const text =
+    'the guard cannot control the connections of this client: pass a pool of pg, or call holdfast_guard.admit in your own transaction';
+  return new HoldfastError('resource-unsuitable', text);
+}

@@ -1,0 +1,146 @@
+/**
+ * Runs a transaction of postgres.js. After a connection has failed, this client sends the statements of its transaction
+ * on the next connection, or ends the process. So nothing may reach it from then on, not even its own rollback.
+ */
+import { readFile } from 'node:fs/promises';
+import { endedError, findServerError } from '../errors.ts';
+import type { Driver, Foreign, Transaction } from '../transaction.ts';
+import type { Wrap } from './pg.ts';
+
+export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(tx)): Driver {
+  return async (transaction) => {
+    let hasBegun = false;
+    const begin = async (): Promise<void> => {
+      const connection = new Connection(transaction);
+      try {
+        await sql.begin((tx: Foreign) => {
+          hasBegun = true;
+          return connection.run(tx, wrap);
+        });
+      } catch (error) {
+        if (hasBegun) connection.end(error);
+        throw error;
+      }
+    };
+    try {
+      await begin();
+    } catch (error) {
+      // A new connection reports the last error of the previous one to its first statement.
+      if (hasBegun || !findServerError(error)) throw error;
+      await begin();
+    }
+  };
+}
+
+class Connection {
+  readonly #transaction: Transaction;
+  readonly #savepoints: Promise<unknown>[] = [];
+  #isClosed = false;
+  #failure: unknown;
+
+  constructor(transaction: Transaction) {
+    this.#transaction = transaction;
+  }
+
+  async run(tx: Foreign, wrap: Wrap): Promise<void> {
+    const { opening, closing } = this.#transaction.plan;
+    const query = async (text: string) => {
+      // Without `values`, the client may transform the names of columns.
+      const rows = await this.#intercept(tx.unsafe(text).values(), () => undefined);
+      return rows[0]?.[0];
+    };
+    try {
+      await query(opening.join('; '));
+      // The client ends a failed savepoint with a statement, which must be sent before the transaction ends.
+      const endSavepoints = () => Promise.allSettled(this.#savepoints);
+      const work = (own: Foreign) => this.#transaction.runWork(own, query, endSavepoints);
+      await wrap(this.#checked(tx), work).finally(endSavepoints);
+      for (const text of closing) await query(text);
+    } catch (error) {
+      this.#failure = error;
+      throw error;
+    } finally {
+      await this.#hangIfClosed();
+    }
+  }
+
+  /** `begin` has failed. If the connection was lost, the work may still run. */
+  end(error: unknown): void {
+    if (error !== this.#failure) this.#noticeLoss(error);
+    this.#isClosed = true;
+    // The client replaces the error of the guard's last statement with one that the work has caught.
+    if (this.#failure) throw this.#failure;
+  }
+
+  #noticeLoss(error: Foreign): void {
+    if (!error?.syscall && !String(error?.code).startsWith('CONNECTION_')) return;
+    this.#isClosed = true;
+    this.#transaction.loseConnection(error);
+  }
+
+  async #hangIfClosed(): Promise<void> {
+    if (this.#isClosed) await new Promise(() => {});
+  }
+
+  #checked(tx: Foreign): Foreign {
+    const check = (query: Foreign) =>
+      this.#intercept(query, (text) => this.#transaction.checkStatement(text));
+    const own: Foreign = {
+      unsafe: (...args: Foreign[]) => check(tx.unsafe(...args)),
+      file: (...args: Foreign[]) => readFirst(tx.file(...args), args[0], own.unsafe('').handler),
+      savepoint: (...args: Foreign[]) => this.#savepoint(tx, args),
+      prepare: () => {
+        throw this.#transaction.checkStatement('prepare transaction');
+      },
+    };
+    return new Proxy(tx, {
+      apply: (_, self, args) => check(Reflect.apply(tx, self, args)),
+      get: (_, name) => (Object.hasOwn(own, name) ? own : tx)[name],
+    });
+  }
+
+  /** The work of a savepoint gets a separate `sql`. */
+  async #savepoint(tx: Foreign, args: Foreign[]): Promise<unknown> {
+    const refusal = this.#transaction.checkStatement('savepoint');
+    if (refusal) throw refusal;
+    const work = args[0]?.raw ? (sql: Foreign) => sql(...args) : args.at(-1);
+    const savepoint = tx.savepoint((inner: Foreign) =>
+      awaitWork(() => work(this.#checked(inner))).finally(() => this.#hangIfClosed()),
+    );
+    this.#savepoints.push(savepoint);
+    return await this.#transaction.unlessInterrupted(savepoint);
+  }
+
+  /** The client sends a query with its `handler` when it is awaited, which may be long after it was created. */
+  #intercept(query: Foreign, check: (text: string) => Error | undefined): Foreign {
+    // Fragments of queries, such as names and lists of values, have no handler.
+    if (typeof query?.handler !== 'function') return query;
+    const apply = (send: Foreign, _: unknown, [sent]: Foreign[]): void => {
+      const { reject, strings } = sent;
+      const refusal = this.#isClosed ? endedError() : check(strings[0]);
+      sent.reject = (error: unknown): void => {
+        this.#noticeLoss(error);
+        reject(error);
+      };
+      if (refusal) reject(refusal);
+      else send(sent);
+    };
+    query.handler = new Proxy(query.handler, { apply });
+    return query;
+  }
+}
+
+/** Work may return an array of queries, as with `sql.begin`. They are sent only when they are awaited. */
+export async function awaitWork<T>(work: () => T | PromiseLike<T>): Promise<T> {
+  const result = work();
+  return (await (Array.isArray(result) ? Promise.all(result) : result)) as T;
+}
+
+/** Reads the file before the check. The client would read it between the check and the sending. */
+function readFirst(query: Foreign, path: string, send: (query: Foreign) => void): unknown {
+  query.handler = (sent: Foreign): void => {
+    const read = (text: string): void => send(Object.assign(sent, { strings: [text] }));
+    readFile(path, 'utf8').then(read, sent.reject);
+  };
+  return query;
+}

@@ -1,0 +1,44 @@
+/** Runs an interactive transaction of Prisma. */
+import { findServerError } from '../errors.ts';
+import type { Driver, Foreign } from '../transaction.ts';
+
+/** The guard has limits of its own. Those of Prisma, 2 s and 5 s, would end the wait for a paused holder too early. */
+const NO_LIMITS = { maxWait: 2 ** 31 - 1, timeout: 2 ** 31 - 1 };
+
+export function prismaDriver(prisma: Foreign): Driver {
+  return async (transaction) => {
+    const { opening, closing } = transaction.plan;
+    const ownTexts = new Set<unknown>();
+    const running = new Set<Promise<unknown>>();
+    const $allOperations = async ({ args, query }: Foreign): Promise<unknown> => {
+      const text = (args?.strings ?? args)?.[0];
+      const refusal = !ownTexts.has(text) && transaction.checkStatement(text);
+      if (refusal) throw refusal;
+      const operation = Promise.resolve(query(args));
+      running.add(operation);
+      return await operation.finally(() => running.delete(operation));
+    };
+    const run = async (tx: Foreign): Promise<void> => {
+      const query = async (text: string) => {
+        ownTexts.add(text);
+        return (await tx.$queryRawUnsafe(text))[0]?.answer;
+      };
+      try {
+        for (const text of opening) await query(text);
+        // A nested write has several statements, and Prisma would send the rest of them after the rollback.
+        await transaction.runWork(tx, query).finally(() => Promise.allSettled(running));
+        for (const text of closing) await query(text);
+      } catch (error) {
+        // Prisma does not tell whether its connection has failed.
+        const isConnected = await query('select 1').then(() => true, isAborted);
+        if (!isConnected) transaction.loseConnection(error);
+        throw error;
+      }
+    };
+    await prisma.$extends({ query: { $allOperations } }).$transaction(run, NO_LIMITS);
+  };
+}
+
+function isAborted(error: unknown): boolean {
+  return findServerError(error)?.state === '25P02';
+}

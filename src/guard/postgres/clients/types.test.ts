@@ -1,0 +1,33 @@
+/** The compiler checks this file. `prove orms` does the same for Prisma, whose types have to be generated. */
+import type { NodePgDatabase } from 'drizzle-orm/node-postgres';
+import type { PostgresJsDatabase } from 'drizzle-orm/postgres-js';
+import type { Knex } from 'knex';
+import type { Kysely, Transaction } from 'kysely';
+import type pg from 'pg';
+import type postgres from 'postgres';
+import { expectTypeOf, it } from 'vitest';
+import type { PostgresClient, PostgresGuard, TransactionOf } from '../index.ts';
+
+type Tables = { sales: { seat: string } };
+type OfDrizzle<D extends NodePgDatabase<Tables> | PostgresJsDatabase<Tables>> = Parameters<
+  Parameters<D['transaction']>[0]
+>[0];
+
+it("the work gets the client's own type of transaction", () => {
+  expectTypeOf<TransactionOf<pg.Pool>>().toEqualTypeOf<pg.PoolClient>();
+  expectTypeOf<TransactionOf<postgres.Sql>>().toEqualTypeOf<postgres.TransactionSql>();
+  expectTypeOf<TransactionOf<Kysely<Tables>>>().toEqualTypeOf<Transaction<Tables>>();
+  expectTypeOf<TransactionOf<Knex>>().toEqualTypeOf<Knex.Transaction>();
+  type OnPg = NodePgDatabase<Tables>;
+  expectTypeOf<TransactionOf<OnPg>>().toEqualTypeOf<OfDrizzle<OnPg>>();
+  type OnPostgresJs = PostgresJsDatabase<Tables>;
+  expectTypeOf<TransactionOf<OnPostgresJs>>().toEqualTypeOf<OfDrizzle<OnPostgresJs>>();
+  expectTypeOf<pg.Client>().not.toExtend<PostgresClient>();
+});
+
+it('only work with `once` may have no result', () => {
+  const always = (db: PostgresGuard<unknown>) => db.withLock('a', async () => 1, { wait: '1s' });
+  const once = (db: PostgresGuard<unknown>) => db.withLock('a', async () => 1, { once: 'a' });
+  expectTypeOf(always).returns.toEqualTypeOf<Promise<number>>();
+  expectTypeOf(once).returns.toEqualTypeOf<Promise<number | undefined>>();
+});

@@ -1,0 +1,117 @@
+/** Converts the errors of PostgreSQL, however the client has wrapped them. */
+import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
+
+export interface ServerError {
+  /** The SQLSTATE. */
+  readonly state: string;
+  readonly message: string;
+  readonly detail: string | undefined;
+}
+
+interface Wrapper {
+  readonly code?: unknown;
+  readonly message?: string;
+  readonly detail?: string;
+  readonly severity?: string;
+  /** Drizzle keeps the error of its driver here. */
+  readonly cause?: Wrapper;
+  /** The others are those of Prisma. */
+  readonly meta?: { readonly driverAdapterError?: Wrapper };
+  readonly originalCode?: string;
+  readonly originalMessage?: string;
+}
+
+/** Undefined if the error is no answer of the database or its pooler. */
+export function findServerError(error: unknown): ServerError | undefined {
+  for (let at = error as Wrapper | undefined, depth = 0; at && depth < 5; depth++) {
+    const state = at.severity ? at.code : at.originalCode;
+    if (typeof state === 'string') {
+      return { state, message: at.originalMessage ?? String(at.message), detail: at.detail };
+    }
+    at = at.meta?.driverAdapterError ?? at.cause;
+  }
+  return undefined;
+}
+
+/** By SQLSTATE, or by its first two characters. */
+const CODES: Readonly<Record<string, ErrorCode>> = {
+  HF001: 'stale',
+  HF002: 'wrong-lock',
+  HF003: 'token-invalid',
+  HF004: 'invalid-argument',
+  HF005: 'wrong-lock',
+  HF006: 'invalid-argument',
+  HF007: 'resource-unsuitable',
+  HF008: 'too-old',
+  // A value cannot be stored, such as a text with a zero byte.
+  '22': 'invalid-argument',
+  // The transaction is read-only.
+  '25006': 'invalid-argument',
+  '28': 'unauthenticated',
+  // There is no such schema or function.
+  '3F000': 'resource-unsuitable',
+  '42883': 'resource-unsuitable',
+  // A serialization failure, and a deadlock.
+  '40001': 'conflict',
+  '40P01': 'conflict',
+  // There is no such table, column or role.
+  '42': 'invalid-argument',
+  '42501': 'permission-denied',
+  // `lock_timeout` and `statement_timeout`.
+  '55P03': 'deadline-exceeded',
+  '57014': 'deadline-exceeded',
+};
+
+/** Converts the error of a statement of the guard, whose transaction has not committed. */
+export function databaseError(cause: unknown): HoldfastError {
+  if (HoldfastError.is(cause)) return cause;
+  const { state = '', message = describe(cause), detail } = findServerError(cause) ?? {};
+  // PgBouncer has one state for all its errors.
+  const isLogin = state === '08P01' && /authentication failed|no such user/i.test(message);
+  const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
+  if (!code) return new HoldfastError('unavailable', `PostgreSQL: ${message}`, { cause });
+  const { token, mark } = JSON.parse((code === 'stale' && detail) || '{}');
+  const outcome = state === 'HF006' ? 'unknown' : 'rejected';
+  return new HoldfastError(code, message, { cause, outcome, ...(token && { token, mark }) });
+}
+
+/** Converts the error of a commit. The database may have committed before it shut down or the connection failed. */
+export function commitError(cause: unknown): unknown {
+  const state = findServerError(cause)?.state;
+  if (!state || /^(08|5[378]|XX)/.test(state)) return lostCommitError(cause);
+  if (/^(HF|40)/.test(state)) return databaseError(cause);
+  if (state !== '25P02') return cause;
+  const text = 'the database rolled the transaction back, because one of its statements had failed';
+  return new HoldfastError('invalid-argument', text, { cause });
+}
+
+export function lostCommitError(cause: unknown): HoldfastError {
+  const text = `the answer to the commit was lost: ${describe(cause)}`;
+  return new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
+}
+
+export function lostConnectionError(cause: unknown): HoldfastError {
+  const text = `the connection was lost, and the transaction was rolled back: ${describe(cause)}`;
+  return new HoldfastError('unavailable', text, { cause });
+}
+
+export function idleError(cause: unknown): HoldfastError {
+  const text =
+    'the transaction began no statement within `idleTimeout`, and the database rolled it back';
+  return new HoldfastError('deadline-exceeded', text, { cause });
+}
+
+export function endedError(): HoldfastError {
+  const text = 'the transaction has ended: await each of its statements before the work returns';
+  return new HoldfastError('closed', text);
+}
+
+export function controlError(statement: string): HoldfastError {
+  const text = `${JSON.stringify(statement.trim().slice(0, 40))} is not allowed here: the guard commits when the work returns, and rolls back when it throws. Use a savepoint, or run this after the transaction`;
+  return new HoldfastError('invalid-argument', text);
+}
+
+/** Node's error for a host with several addresses has a code and no message. */
+function describe(error: unknown): string {
+  return errorMessage(error) || String((error as Wrapper).code);
+}

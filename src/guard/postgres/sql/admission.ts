@@ -1,0 +1,299 @@
+/** The SQL version of the guards' rule (`marks/mark.ts`). */
+import { TOKEN_MAX } from '../../../model/token.ts';
+
+/** How long a grant waits for the transaction of an earlier holder, without `wait` and `lock_timeout`. */
+export const WAIT_MS = 60_000;
+
+export const ADMISSION: string = String.raw`
+-- Raises the mark of a lock to the token, or raises an error. The row of the mark is locked until the transaction
+-- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised.
+-- Assignments are used in place of "perform", which is slower.
+create function holdfast_guard.enter(
+  lock text, token bigint, rule text, holder text, generation bigint, session text, authority text,
+  wait_ms integer, idle_ms integer
+) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+declare
+  usual_wait text := current_setting('lock_timeout');
+  is_write boolean := rule in ('reusable', 'single-use');
+  present holdfast_guard.mark;
+  place tid;
+  is_new boolean;
+  writer bigint[] := case when is_write then array[token, generation] else '{0,0}' end;
+  pinned text;
+  has_readers boolean;
+  setting text;
+begin
+  if idle_ms > 0 then
+    -- The second limit applies to a process that is paused while it reads a large result.
+    setting := set_config('idle_in_transaction_session_timeout', idle_ms::text, true)
+      || set_config('tcp_user_timeout', idle_ms::text, true);
+  end if;
+  setting := set_config('lock_timeout', coalesce(wait_ms::text, nullif(usual_wait, '0'), '${WAIT_MS}'), true);
+  if rule = 'read' then
+    present := holdfast_guard.share_mark(lock, token);
+  else
+    -- Unlike a search for the row, this does not conflict with serializable writers of other locks.
+    insert into holdfast_guard.mark as m (resource, mark, generation, session, holder, at, writer, passed_in, passed_at)
+    values (lock, token, generation, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now())
+    on conflict on constraint mark_pkey do update
+      set mark = token, generation = enter.generation, at = excluded.at, writer = greatest(m.writer, excluded.writer),
+        holder = enter.holder, passed_in = excluded.passed_in, passed_at = excluded.passed_at,
+        session = coalesce(enter.session, case when (m.mark, m.generation) = (token, enter.generation) then m.session end)
+      where (m.mark, m.generation) < (token, enter.generation)
+        or (m.mark, m.generation) = (token, enter.generation) and (m.session = enter.session) is not false
+          and (rule <> 'single-use' or m.writer < excluded.writer)
+    returning m.ctid, m.xmax = 0 into place, is_new;
+    if is_new then
+      place := holdfast_guard.pass_floor(lock, token, place);
+    end if;
+  end if;
+  -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
+  select (select a.name from holdfast_guard.authority a order by a.at limit 1),
+    exists (select from holdfast_guard.reader r where r.resource = lock) into pinned, has_readers;
+  if pinned <> authority then
+    raise exception using errcode = 'HF005', detail = json_build_object('authority', pinned)::text,
+      message = format('the grant is of the authority %s, and %s was here before: their tokens cannot be compared', authority, pinned);
+  elsif pinned is null and authority is not null then
+    insert into holdfast_guard.authority values (authority, clock_timestamp());
+  end if;
+  if rule = 'read' then
+    perform holdfast_guard.add_reader(present, token, generation, session);
+  elsif place is null then
+    perform holdfast_guard.refuse(m, token) from holdfast_guard.mark m where m.resource = lock;
+    raise exception 'the mark of % has refused a token, but cannot be read', lock;
+  elsif has_readers or current_setting('transaction_isolation') <> 'read committed' then
+    perform holdfast_guard.pass_readers(lock, token, generation, session, place);
+  end if;
+  return set_config('lock_timeout', usual_wait, true) || set_config('holdfast.entered', 'on', true);
+end
+$body$;
+
+-- Locks a mark for a reader.
+create function holdfast_guard.share_mark(lock text, token bigint) returns holdfast_guard.mark
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  present holdfast_guard.mark;
+  place tid;
+begin
+  -- The mark may be forgotten between the two statements.
+  loop
+    insert into holdfast_guard.mark (resource) values (lock) on conflict do nothing returning ctid into place;
+    perform holdfast_guard.pass_floor(lock, token, place) where place is not null;
+    select * into present from holdfast_guard.mark m where m.resource = lock for share;
+    if found then return present; end if;
+  end loop;
+end
+$body$;
+
+-- A new mark begins at the floor, because the guard may have forgotten an earlier one. Returns the place of its row.
+create function holdfast_guard.pass_floor(lock text, token bigint, inout place tid)
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  forgotten bigint;
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    -- Fails with a serialization error if the floor has risen since the snapshot.
+    begin
+      perform from holdfast_guard.floor for share;
+      raise exception using errcode = 'HF009', message = 'undo';
+    exception when sqlstate 'HF009' then null;
+    end;
+  end if;
+  -- The insert has waited for a transaction that was forgetting this mark.
+  select f.token into forgotten from holdfast_guard.floor f;
+  if token <= forgotten then
+    raise exception using errcode = 'HF008', detail = json_build_object('resource', lock, 'mark', forgotten)::text,
+      message = format('token %s is too old, because marks up to %s were forgotten: acquire the lock again', token, forgotten);
+  elsif forgotten > 0 then
+    update holdfast_guard.mark m set mark = greatest(m.mark, forgotten), writer = greatest(m.writer, array[forgotten, 0])
+    where m.ctid = place returning m.ctid into place;
+  end if;
+end
+$body$;
+
+-- Refuses a reader if a newer writer has acted. Otherwise older writers are refused from now on.
+create function holdfast_guard.add_reader(present holdfast_guard.mark, token bigint, generation bigint, session text)
+returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
+begin
+  if array[token, generation] < present.writer or array[token, generation] = present.writer
+    and (token, generation) = (present.mark, present.generation) and session <> present.session
+  then
+    perform holdfast_guard.refuse(present, token);
+  end if;
+  -- Only the newest reader counts. Another reader may be replacing rows, too.
+  with replaced as (
+    delete from holdfast_guard.reader where ctid = any (array(
+      select r.ctid from holdfast_guard.reader r where r.resource = present.resource for update skip locked))
+    returning *
+  ) insert into holdfast_guard.reader
+    select r.resource, r.token, r.generation, r.session, clock_timestamp() from replaced r
+    union all select present.resource, add_reader.token, add_reader.generation, add_reader.session, clock_timestamp()
+    order by 2 desc, 3 desc, 5 limit 1;
+end
+$body$;
+
+-- Refuses a writer if a newer holder has read.
+create function holdfast_guard.pass_readers(lock text, token bigint, generation bigint, session text, place tid)
+returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  newest holdfast_guard.mark;
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    -- The snapshot may lack the newest readers. The foreign key finds their rows, and fails with a serialization error.
+    begin
+      delete from holdfast_guard.mark m where m.ctid = place;
+      raise exception using errcode = 'HF009', message = 'undo';
+    exception when sqlstate 'HF009' then null;
+    end;
+  end if;
+  with removed as (delete from holdfast_guard.reader r where r.resource = lock returning *)
+    select r.resource, r.token, r.generation, r.session into newest.resource, newest.mark, newest.generation, newest.session
+    from removed r order by 2 desc, 3 desc limit 1;
+  if (newest.mark, newest.generation) > (token, generation)
+    or (newest.mark, newest.generation) = (token, generation) and newest.session <> session
+  then
+    perform holdfast_guard.refuse(newest, token);
+  end if;
+end
+$body$;
+
+create function holdfast_guard.refuse(present holdfast_guard.mark, token bigint) returns void
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+begin
+  raise exception using errcode = 'HF001',
+    message = case when token < present.mark then format('stale: token %s < mark %s', token, present.mark)
+      else format('stale: token %s was used up, or another process has acted with it', token) end,
+    detail = json_strip_nulls(json_build_object('resource', present.resource, 'token', token, 'mark', present.mark,
+      'generation', present.generation, 'session', present.session, 'holder', present.holder,
+      'atMs', floor(extract(epoch from present.at) * 1000)))::text;
+end
+$body$;
+
+-- Runs before the commit. It also fails after a failed statement, when the database would answer the commit with a
+-- rollback, which clients ignore.
+create function holdfast_guard.ensure_entered() returns boolean language plpgsql as $body$
+begin
+  if pg_catalog.texteq(pg_catalog.current_setting('holdfast.entered', true), 'on') then return true; end if;
+  raise exception using errcode = 'HF006', message = 'the work has ended the transaction of the guard. What it '
+    'wrote afterwards was not protected, and may be stored. Use savepoints, and let the guard commit';
+end
+$body$;
+
+-- Admits a token in a transaction of the caller. The rule is 'reusable', 'single-use', 'read' or 'fence'.
+create function holdfast_guard.admit(
+  lock text, token bigint, rule text default 'reusable', holder text default null,
+  generation bigint default 0, session text default null, authority text default null
+) returns bigint
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+declare
+  stack text;
+begin
+  if token is null or token not between 1 and ${TOKEN_MAX} then
+    raise exception using errcode = 'HF003', message = format('%s is not a token', token);
+  elsif rule is null or rule not in ('reusable', 'single-use', 'read', 'fence') then
+    raise exception using errcode = 'HF004', message = format('%s is not a rule', rule);
+  elsif lock is null or length(lock) not between 1 and 600 then
+    raise exception using errcode = 'HF004', message = format('%L is not the name of a lock', lock);
+  end if;
+  perform holdfast_guard.enter(lock, token, rule, holder, coalesce(generation, 0), nullif(session, ''),
+    nullif(authority, ''), null, 0);
+  -- A calling function may write in the same statement, and the statements of one text are one transaction even without
+  -- "begin". The pattern removes strings and comments, which may contain semicolons.
+  get diagnostics stack = pg_context;
+  if rule <> 'fence' and strpos(stack, chr(10)) = 0 and regexp_replace(current_query(),
+    $re$'[^']*'|"[^"]*"|--[^\n]*|/\*([^*]|\*+[^*/])*\*+/|[$]\w*[$][^$]*[$]\w*[$]$re$, '', 'g') !~ $re$;\s*\w$re$
+  then
+    declare
+      place tid;
+    begin
+      insert into holdfast_guard.alone values (statement_timestamp()) returning ctid into place;
+      delete from holdfast_guard.alone where ctid = place;
+    end;
+  end if;
+  return token;
+end
+$body$;
+
+-- Runs at the end of a transaction that has called admit. If the present statement is still the one that called it, the
+-- transaction contains nothing else, and the writes of the caller would not be protected.
+create function holdfast_guard.refuse_alone() returns trigger
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  stack text;
+begin
+  -- With "set constraints all immediate" this runs within admit. That setting is only possible in a transaction.
+  get diagnostics stack = pg_context;
+  if new.at = statement_timestamp() and strpos(stack, chr(10)) = 0 then
+    raise exception using errcode = 'HF004',
+      message = 'admit was called outside of a transaction, where it protects nothing',
+      hint = 'Send "begin" first, then admit, your writes and "commit".';
+  end if;
+  return null;
+end
+$body$;
+
+create constraint trigger refuse_alone after insert on holdfast_guard.alone
+  deferrable initially deferred for each row execute function holdfast_guard.refuse_alone();
+
+create function holdfast_guard.mark_of(lock text) returns bigint
+language sql stable security definer set search_path = pg_catalog, pg_temp as $body$
+  select coalesce((select m.mark from holdfast_guard.mark m where m.resource = lock), 0)
+$body$;
+
+-- Folds unused marks into the floor. Returns whether none is left. Needs the isolation level "read committed".
+create function holdfast_guard.forget(unused_ms float8, token_max bigint) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
+declare
+  since timestamptz := clock_timestamp() - unused_ms * interval '1 ms';
+  batch constant integer := 10000;
+  locks text[] := array(select m.resource from holdfast_guard.mark m where m.at < since and m.mark <= token_max
+    and not exists (select from holdfast_guard.reader r where r.resource = m.resource and (r.at >= since or r.token > token_max))
+    limit batch for update skip locked);
+begin
+  -- A reader may have ended just before its mark was locked.
+  with removed as (
+    delete from holdfast_guard.mark m where m.resource = any (locks)
+      and not exists (select from holdfast_guard.reader r where r.resource = m.resource and (r.at >= since or r.token > token_max))
+    returning greatest(m.mark, (select max(r.token) from holdfast_guard.reader r where r.resource = m.resource)) as token
+  ) update holdfast_guard.floor f set token = highest.token
+    from (select max(token) as token from removed) highest where f.token < highest.token;
+  return cardinality(locks) < batch;
+end
+$body$;
+
+-- Records that this transaction does the work with this id. Returns false if another one has committed it.
+create function holdfast_guard.claim(locks text[], id text, keep_ms float8) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = ${WAIT_MS} as $body$
+begin
+  insert into holdfast_guard.done
+  values (sha256(convert_to((locks || id)::text, 'UTF8')), id, clock_timestamp() + keep_ms * interval '1 ms')
+  on conflict do nothing;
+  if not found then return false; end if;
+  -- Each new record removes several expired ones.
+  begin
+    delete from holdfast_guard.done where ctid = any (array(
+      select d.ctid from holdfast_guard.done d where d.expires_at < now() order by d.expires_at limit 8 for update skip locked));
+  exception when serialization_failure then null;
+  end;
+  return true;
+end
+$body$;
+
+-- Tests that the caller may show grants, that an older token is refused, and that the triggers are enabled.
+-- Leaves no data behind.
+create function holdfast_guard.probe() returns text
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  name text := 'holdfast probe ' || pg_current_xact_id()::text;
+begin
+  perform holdfast_guard.admit(name, ${TOKEN_MAX});
+  perform holdfast_guard.admit(name, ${TOKEN_MAX - 1});
+  raise exception using errcode = 'HF007', message = 'this database cannot be guarded: it admitted an older token';
+exception when sqlstate 'HF001' then
+  return (select format('a trigger of the protected table %s is disabled: call protectTable again', t.tgrelid::regclass)
+    from pg_trigger t join pg_class c on c.oid = t.tgrelid and c.relpersistence <> 't'
+    where t.tgname in ('holdfast_guard', 'holdfast_guard_statement') and t.tgenabled in ('D', 'R') limit 1);
+end
+$body$;
+`;

@@ -1,0 +1,66 @@
+/**
+ * The rights on the objects of the guard. They can change by accident: default privileges of the database apply to
+ * every new object, also in a restore, and a dump may lack the rights. So each installation sets them, and the guard
+ * opens only if they are right. Otherwise the application's role could lower a mark. The check runs with the search path
+ * of its caller, so the operands of each operator must have exactly the operator's types; see `base/search-path.ts`.
+ */
+
+const APP_FUNCTIONS = ['admit', 'enter', 'claim', 'forget'];
+const PUBLIC_FUNCTIONS = [
+  ...['mark_of', 'probe', 'ensure_entered', 'require_pass', 'protect_statement', 'protect_row'],
+  ...['protect', 'unprotect', 'lock_table', 'tables_of'],
+];
+
+const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
+const OWNER = `(select relowner from pg_catalog.pg_class where relnamespace = ${SCHEMA} and relname = 'version')`;
+
+/** The rights of other roles than the owners, as rows of kind, name, grantee and privilege. Public is the grantee 0. */
+const GRANTED = `(select o.kind, o.name::text, a.grantee, a.privilege_type as privilege from (
+    select 'schema', nspname, nspowner, nspacl from pg_catalog.pg_namespace where oid = ${SCHEMA}
+    union all select 'function', proname, proowner, coalesce(proacl, pg_catalog.acldefault('f', proowner))
+      from pg_catalog.pg_proc where pronamespace = ${SCHEMA}
+    union all select 'table', c.relname, c.relowner, acl.items from pg_catalog.pg_class c, lateral (
+      select c.relacl union all select attacl from pg_catalog.pg_attribute where attrelid = c.oid
+    ) acl (items) where c.relnamespace = ${SCHEMA}
+  ) o (kind, name, owner, items), pg_catalog.aclexplode(o.items) a
+  where a.grantee <> o.owner and a.grantee <> ${OWNER})`;
+
+/**
+ * The roles that were named in an installation. A role that may also call the private function `refuse` is excluded, because
+ * its rights have another source.
+ */
+const ALLOWED = `(select grantee from ${GRANTED} g where kind = 'function' and name = 'admit' and grantee <> 0::oid
+  except select grantee from ${GRANTED} g where kind = 'function' and name = 'refuse')`;
+
+/** True if a role may do more than it should, or if `public` lacks a right that it needs. Reading is harmless. */
+export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee = 0::oid and kind = 'function')
+      <> ${PUBLIC_FUNCTIONS.length} or count(*) filter (where grantee = 0::oid and kind = 'schema') = 0
+    or bool_or(privilege not in ('USAGE', 'SELECT') and not (kind = 'function' and name = any ('{${PUBLIC_FUNCTIONS}}')) and not (
+      grantee in ${ALLOWED} and kind = 'function' and name = any ('{${APP_FUNCTIONS}}')))
+  from ${GRANTED} g)`;
+
+/** A block of PL/pgSQL that sets the rights. The variable `apps` names further roles that may show grants. */
+export function setRightsSql(apps: string): string {
+  return `declare
+    allowed oid[] := array${ALLOWED} || array(select quote_ident(app)::regrole::oid from unnest(${apps}) app);
+    role text;
+  begin
+    for role in select distinct case grantee when 0 then 'public' else grantee::regrole::text end from ${GRANTED} g
+      where privilege not in ('USAGE', 'SELECT')
+    loop
+      execute format('revoke all on all tables in schema holdfast_guard from %s cascade', role);
+      execute format('revoke all on all functions in schema holdfast_guard from %s cascade', role);
+      execute format('revoke create on schema holdfast_guard from %s cascade', role);
+    end loop;
+    grant select on holdfast_guard.version to public;
+    grant usage on schema holdfast_guard to public;
+    grant execute on function ${qualified(PUBLIC_FUNCTIONS)} to public;
+    for role in select unnest(allowed)::regrole::text loop
+      execute format('grant execute on function ${qualified(APP_FUNCTIONS)} to %s', role);
+    end loop;
+  end;`;
+}
+
+function qualified(names: readonly string[]): string {
+  return names.map((name) => `holdfast_guard.${name}`).join(', ');
+}
