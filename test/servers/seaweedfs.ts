@@ -4,16 +4,16 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { awsSigner } from '../../src/guard/object/index.ts';
+import { awsSigner } from '../../src/guard/object/client.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 
 export interface SeaweedFS extends Daemon {
   /** The URL of a bucket. */
   readonly url: string;
-  readonly sign: (request: Request) => Promise<Request>;
+  readonly credentials: typeof KEYS;
 }
 
-const KEYS = { accessKeyId: 'test', secretAccessKey: 'secret' };
+const KEYS = { accessKeyId: 'test', secretAccessKey: 'secret', region: 'us-east-1' };
 /** Each of its parts needs a port, and another one for gRPC. */
 const PARTS = ['master', 'volume', 'filer', 's3'];
 
@@ -30,7 +30,7 @@ export async function startSeaweedFS(): Promise<SeaweedFS> {
     ports.push(`-${part}.port=${port}`, `-${part}.port.grpc=${await freePort()}`);
   }
   const url = `http://127.0.0.1:${port}/bucket`;
-  const sign = awsSigner({ ...KEYS, region: 'us-east-1' });
+  const sign = awsSigner(KEYS);
   const createBucket = async (): Promise<boolean> => {
     // A request that comes too early may never be answered.
     const signal = AbortSignal.timeout(1_000);
@@ -49,5 +49,5 @@ export async function startSeaweedFS(): Promise<SeaweedFS> {
     ready: () => createBucket().catch(() => false),
     stopSignal: 'SIGKILL',
   });
-  return { ...daemon, url, sign };
+  return { ...daemon, url, credentials: KEYS };
 }

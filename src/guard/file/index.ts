@@ -1,8 +1,3 @@
 export type { FileChange } from './changes.ts';
 export type { FileState } from './file-states.ts';
-export {
-  type CommitOptions,
-  FencedDirectory,
-  type FencedDirectoryOptions,
-  type FileStep,
-} from './guard.ts';
+export { type FileGuard, type FileGuardOptions, type Files, guardFiles } from './guard.ts';

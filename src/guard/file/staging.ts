@@ -128,10 +128,11 @@ export class StagingFolder {
 
   /** Gives a staged file the mode, the owner and the group of the file that it will replace, durably. */
   async copyPermissions(name: string, present: Stats): Promise<void> {
+    const own = statSync(this.pathOf(name));
+    let mode = present.mode & 0o777;
+    if (own.uid === present.uid && own.gid === present.gid && mode === (own.mode & 0o777)) return;
     const file = await open(this.pathOf(name), 'r+');
     try {
-      const own = await file.stat();
-      let mode = present.mode & 0o777;
       // Only root can change the owner. It must do so, or the previous owner could no longer open the file.
       if (own.uid !== present.uid) await file.chown(present.uid, -1).catch(() => {});
       if (own.gid !== present.gid) {
@@ -139,7 +140,7 @@ export class StagingFolder {
           // This process may not assign that group. The staged file keeps another group, which must get no permissions.
           mode &= 0o707;
         });
-      } else if (own.uid === present.uid && mode === (own.mode & 0o777)) return;
+      }
       await file.chmod(mode);
       await file.sync();
     } finally {

@@ -128,7 +128,7 @@ export class FileMarks implements MarkStore {
   async raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict> {
     // Most operations use the token of the mark and change nothing, so they need no lock and no sync.
     const verdict = await this.#table.read((table) =>
-      this.verdictWithoutChange(table, grant, { access, atMs }),
+      this.#verdictWithoutChange(table, grant, { access, atMs }),
     );
     return (
       verdict ?? (await this.#table.update((table) => this.raiseIn(table, grant, { access, atMs })))
@@ -136,7 +136,7 @@ export class FileMarks implements MarkStore {
   }
 
   /** Returns what `raise` would return now, or undefined if it would change a mark. */
-  verdictWithoutChange(
+  #verdictWithoutChange(
     table: TableReader,
     grant: VerifiedGrant,
     use: Use,

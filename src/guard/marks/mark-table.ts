@@ -16,6 +16,8 @@ import type { Change } from './mark-lines.ts';
 
 /** How long a transaction waits for the lock, which other transactions hold for one sync each. */
 const LOCK_MS = 10_000;
+/** Stands for the error, which would be expensive to create for each transaction. */
+const TIME_UP = Symbol('time up');
 /** Limits the time for which a batch of updates occupies the event loop. */
 const BATCH_UPDATES_MAX = 256;
 
@@ -57,9 +59,9 @@ export class MarkTable {
   #batch: Batch | undefined;
   readonly #closing = new AbortController();
   /** Limits the wait for the lock. */
-  readonly #clock: Clock | undefined;
+  readonly #clock: Clock;
 
-  private constructor(directory: string, directoryId: string, clock?: Clock) {
+  private constructor(directory: string, directoryId: string, clock: Clock) {
     this.directory = directory;
     this.directoryId = directoryId;
     this.#clock = clock;
@@ -67,11 +69,8 @@ export class MarkTable {
     this.#file = new MarkFile(directory);
   }
 
-  /**
-   * With a clock, the wait for the lock is limited to `LOCK_MS`, so all transactions must be short. Errors:
-   * `resource-unsuitable`, `storage-failed`.
-   */
-  static open(place: string | URL, clock?: Clock): MarkTable {
+  /** Errors: `resource-unsuitable`, `storage-failed`. */
+  static open(place: string | URL, clock: Clock = systemClock): MarkTable {
     let directory: string;
     let directoryId: string;
     try {
@@ -100,16 +99,13 @@ export class MarkTable {
   /**
    * Runs `work` while no other transaction of any process runs. All values that it reads are durable. Its
    * changes are durable when the promise resolves. If it throws, changes that are not stored yet are dropped. Errors: those
-   * of `work`; `unavailable` if another process does not release the lock.
+   * of `work`; `unavailable` if another process does not release the lock. `signal` ends only the wait.
    */
-  async transact<T>(work: (table: TableTransaction) => T | Promise<T>): Promise<T> {
+  async transact<T>(work: (table: TableTransaction) => T | Promise<T>, signal?: AbortSignal): Promise<T> {
     this.#ensureOpen();
     await this.#file.readAhead();
     let isLocked = false;
-    const closing = this.#closing.signal;
-    const waiting = this.#clock
-      ? abortAfter(this.#clock, LOCK_MS, stillLocked(this.directory), closing)
-      : linkAbort(closing);
+    const waiting = abortAfter(this.#clock, LOCK_MS, TIME_UP, this.#closing.signal, signal);
     try {
       return await this.#lock.run(async () => {
         isLocked = true;
@@ -120,7 +116,8 @@ export class MarkTable {
         }
       }, waiting.signal);
     } catch (error) {
-      throw isLocked ? error : notStored(this.directory, error);
+      if (error === TIME_UP) throw stillLocked(this.directory, LOCK_MS);
+      throw isLocked || error === signal?.reason ? error : notStored(this.directory, error);
     } finally {
       waiting.unlink();
     }
@@ -250,8 +247,8 @@ function closed(): HoldfastError {
   return new HoldfastError('closed', 'the guard has been closed');
 }
 
-function stillLocked(directory: string): HoldfastError {
-  const text = `the marks in ${directory} were locked for ${LOCK_MS / 1_000} s: try again. If that does not help, more processes use them at once than this machine can serve, or one of them is paused: continue or end it`;
+export function stillLocked(directory: string, ms: number): HoldfastError {
+  const text = `the marks in ${directory} were locked for ${ms / 1_000} s: try again. If that does not help, more processes use them at once than this machine can serve, or one of them is paused: continue or end it`;
   return new HoldfastError('unavailable', text);
 }
 

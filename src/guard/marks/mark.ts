@@ -65,9 +65,11 @@ export function compareWithMark(
 ): Comparison {
   const mark = stored ?? { token: NO_MARK };
   ensureComparable(mark, grant);
+  // `stale` comes before `grant-lost`, because it also names the newer holder.
+  const isWritingReader = grant.isReader && access !== 'read';
+  if (!isWritingReader && isRefused(mark, grant, access)) return { admitted: false, raised: false, mark };
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
-  if (isRefused(mark, grant, access)) return { admitted: false, raised: false, mark };
   const isWrite = access !== 'read' && access !== 'admit';
   const isNewest = isOlder(newestHolder(mark), grant);
   if (!(isWrite ? isOlder(mark, grant) : isNewest)) return { admitted: true, raised: false, mark };

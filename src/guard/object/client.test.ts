@@ -55,7 +55,7 @@ describe('the client of an object store', () => {
       });
       return new Response(body, { headers: { 'content-length': String(content.length) } });
     };
-    const store = new ObjectStore({ url: 'http://s3/bucket', fetch, timeoutMs: 20 });
+    const store = new ObjectStore({ url: 'http://s3/bucket', fetch, timeout: '20ms' });
     expect((await store.get('f'))?.body.length).toBe(content.length);
   });
 

@@ -7,16 +7,22 @@ import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
+import { type Duration, parseDurationStrict } from '../../model/duration.ts';
+import { checkOptions } from '../../model/options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 export interface ObjectStoreOptions {
   /** The address of the bucket: `https://s3.eu-central-1.amazonaws.com/bucket`. */
   readonly url: string;
-  /** Signs a request. See `awsSigner`. */
+  readonly accessKeyId?: string | undefined;
+  readonly secretAccessKey?: string | undefined;
+  readonly sessionToken?: string | undefined;
+  readonly region?: string | undefined;
+  /** Signs a request in place of the keys above, for example with credentials that change. */
   readonly sign?: ((request: Request) => Request | Promise<Request>) | undefined;
   readonly fetch?: ((request: Request) => Promise<Response>) | undefined;
-  /** The timeout of a request, plus 10 s per MB. Failed writes are retried for twice this time. @default 30,000 */
-  readonly timeoutMs?: number | undefined;
+  /** The timeout of a request, plus 10 s per MB. Failed writes are retried for twice this time. @default '30s' */
+  readonly timeout?: Duration | undefined;
 }
 
 export interface StoredObject {
@@ -28,7 +34,6 @@ export type PutCondition = { readonly ifMatch: string } | { readonly ifNoneMatch
 /** `refused`: the condition is not met. `again`: the store asks to repeat the request. */
 export type PutOutcome = 'done' | 'refused' | 'again';
 
-export const TIMEOUT_MS = 30_000;
 /** Slower transfers are cut off. */
 const BYTES_PER_MS_MIN = 100;
 
@@ -51,14 +56,18 @@ interface Answer {
 }
 
 export class ObjectStore {
+  readonly timeoutMs: number;
   readonly #options: ObjectStoreOptions;
 
   constructor(options: ObjectStoreOptions) {
+    checkOptions(options, { url: 'string', accessKeyId: 'string', secretAccessKey: 'string', sessionToken: 'string', region: 'string', sign: 'function', fetch: 'function', timeout: true });
     if (!/^https?:\/\//i.test(options.url) || !URL.canParse(options.url)) {
       const text = 'store.url: expected the address of a bucket, with https:// or http://';
       throw invalidArgument(text);
     }
-    this.#options = options;
+    const hasKeys = options.accessKeyId !== undefined || options.secretAccessKey !== undefined;
+    this.#options = { ...options, sign: options.sign ?? (hasKeys ? awsSigner(options) : undefined) };
+    this.timeoutMs = parseDurationStrict(options.timeout ?? '30s', 'timeout');
   }
 
   async get(key: string): Promise<StoredObject | undefined> {
@@ -89,7 +98,7 @@ export class ObjectStore {
   }
 
   async #exchange(method: string, key: string, content: Content = {}): Promise<Answer> {
-    const limit = new TransferLimit(this.#options.timeoutMs);
+    const limit = new TransferLimit(this.timeoutMs);
     try {
       limit.begin(content.body?.length);
       const response = await this.#send(this.#request(method, key, content), limit.signal);
@@ -158,7 +167,7 @@ class TransferLimit {
   readonly #controller = new AbortController();
   #cancel = (): void => {};
 
-  constructor(timeoutMs = TIMEOUT_MS) {
+  constructor(timeoutMs: number) {
     this.#timeoutMs = timeoutMs;
   }
 
@@ -169,7 +178,7 @@ class TransferLimit {
   begin(bytes = 0): void {
     this.end();
     const ms = this.#timeoutMs + bytes / BYTES_PER_MS_MIN;
-    const late = new Error(`${bytes} bytes took longer than ${ms} ms (timeoutMs)`);
+    const late = new Error(`${bytes} bytes took longer than ${ms} ms (timeout)`);
     const abort = (): void => this.#controller.abort(late);
     this.#cancel = systemClock.wakeAt(systemClock.now() + ms, abort, true);
   }
@@ -191,11 +200,7 @@ function failed(message: string, outcome: 'rejected' | 'unknown', cause?: unknow
   return new HoldfastError('unavailable', message, { outcome, cause });
 }
 
-export interface AwsCredentials {
-  readonly accessKeyId: string;
-  readonly secretAccessKey: string;
-  readonly sessionToken?: string | undefined;
-  readonly region: string;
+interface AwsCredentials extends Pick<ObjectStoreOptions, 'accessKeyId' | 'secretAccessKey' | 'sessionToken' | 'region'> {
   readonly clock?: Clock | undefined;
 }
 
@@ -203,7 +208,7 @@ export interface AwsCredentials {
 export function awsSigner(credentials: AwsCredentials): (request: Request) => Promise<Request> {
   const { accessKeyId, secretAccessKey, sessionToken, region } = credentials;
   if (!accessKeyId || !secretAccessKey || !region) {
-    const text = 'awsSigner needs accessKeyId, secretAccessKey and region';
+    const text = 'signed requests need accessKeyId, secretAccessKey and region';
     throw invalidArgument(text);
   }
   const clock = credentials.clock ?? systemClock;

@@ -1,74 +1,18 @@
 /**
- * Guards objects in an S3-like store that supports conditional writes.
- *
- * The object of a name is a small *pointer*, which contains the mark and the key of the content. Each content is
- * written once, under a key of its own. A write stores its content, and then replaces the pointer by compare-and-swap
- * on the pointer's ETag. So the mark and the effect change in one step. An ETag is a hash, which repeats if a former
- * content returns (the ABA problem). A pointer's ETag never repeats, because each pointer contains a random nonce.
- * A delete leaves the pointer as a tombstone, because the mark must not be lost.
+ * Guards objects in an S3-like store that supports conditional writes. No store changes two objects in one step, so
+ * each object has its own mark, which the handle raises before it reads the object.
  */
-import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { checkOptions } from '../../model/options.ts';
-import { parseToken, type Token } from '../../model/token.ts';
-import { attempts } from '../attempts.ts';
-import { checkRule, type TokenRule } from '../fence.ts';
-import {
-  type DeclaredLock,
-  declaredLock,
-  ensureSameLock,
-  lockOfPath,
-} from '../grants/declared-lock.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { declaredLock, lockOfPath } from '../grants/declared-lock.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions, refuseSemaphore } from '../grants/guard-options.ts';
-import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
-import {
-  type Access,
-  compareWithMark,
-  decodeMark,
-  highestToken,
-  type Mark,
-} from '../marks/mark.ts';
-import {
-  ObjectStore,
-  type ObjectStoreOptions,
-  type PutCondition,
-  type PutOutcome,
-  type StoredObject,
-  TIMEOUT_MS,
-} from './client.ts';
-
-const FORMAT = 'holdfast-pointer-1';
-const READS_MAX = 50;
-/**
- * How many pairs of concurrent writes the probe sends, to detect stores that check a condition and write in two steps.
- * With SeaweedFS 4.09, both writes pass in every second pair. The probe uses pairs, because SeaweedFS 4.18 takes
- * seconds when more than two writes compete for one object.
- */
-const RACES = 16;
-/** The probe object is larger than a pointer, because gateways treat short answers differently. */
-const PROBE_BYTES = 4_096;
-const READ_RETRY_MS = 1_000;
-const ABSENT: PutCondition = { ifNoneMatch: '*' };
-/**
- * How many earlier nonces a pointer keeps (about 2 kB). This should exceed the number of writes that other writers make
- * while a writer waits for an answer.
- */
-const EARLIER_MAX = 64;
-/** In place of a content key: change the mark, and keep the content. */
-const KEEP = Symbol('keep');
-
-interface Pointer {
-  readonly mark: Mark;
-  /** The key of the content. Undefined after a delete. */
-  readonly content: string | undefined;
-  readonly nonce: string;
-  /** The nonces of the previous pointers, newest first. They tell a writer whether its pointer was stored. */
-  readonly earlier: readonly string[];
-}
+import type { Guard } from '../guard.ts';
+import { createGuard, ruleOf, type WriteOptions } from '../handle.ts';
+import { GuardedBucket } from './bucket.ts';
+import { ObjectStore, type ObjectStoreOptions } from './client.ts';
 
 export interface ObjectGuardOptions extends GuardOptions {
   /**
@@ -78,376 +22,63 @@ export interface ObjectGuardOptions extends GuardOptions {
    */
   readonly lock: string;
   readonly kind?: 'lock' | 'read-write-lock' | undefined;
-  readonly store: ObjectStoreOptions;
+  /** A store cannot delete a mark and raise a floor in one step. */
+  readonly forgetAfter?: undefined;
   readonly random?: Random | undefined;
   /** The prefix of the keys of contents. @default .holdfast/ */
   readonly prefix?: string | undefined;
 }
 
-export class ObjectGuard {
-  readonly #store: ObjectStore;
-  readonly #verifier: GrantVerifier;
-  readonly #random: Random;
-  readonly #prefix: string;
-  readonly #lock: DeclaredLock;
-  readonly #retryMs: number;
+/**
+ * The objects that a grant protects. Errors: `stale`, `wrong-lock`, `grant-lost`, `unavailable`; `conflict` when other
+ * writers were faster in every attempt.
+ */
+export interface Objects {
+  /** Returns undefined if there is no such object. Afterwards no older holder can write it. */
+  read(name: string): Promise<Buffer | undefined>;
+  write(name: string, data: Uint8Array | string, options?: WriteOptions): Promise<void>;
+  delete(name: string, options?: WriteOptions): Promise<void>;
+}
 
-  private constructor(store: ObjectStore, options: ObjectGuardOptions) {
-    this.#store = store;
-    this.#lock = declaredLock(options, 'this bucket');
-    this.#verifier = new GrantVerifier('object', options);
-    this.#random = options.random ?? systemRandom;
-    this.#prefix = options.prefix ?? '.holdfast/';
-    this.#retryMs = 2 * (options.store.timeoutMs ?? TIMEOUT_MS);
-  }
-
-  /**
-   * Errors: `resource-unsuitable` when the store ignores the conditions of writes, as some do without an error;
-   * `invalid-argument` when another lock was declared, or a semaphore: each permit would need a mark of its own.
-   */
-  static async open(options: ObjectGuardOptions): Promise<ObjectGuard> {
-    checkGuardOptions(options, { store: true, random: true, prefix: 'string' });
-    checkOptions(options.store, {
-      url: 'string',
-      sign: 'function',
-      fetch: 'function',
-      timeoutMs: 'number',
-    });
-    refuseSemaphore(options, 'objects');
-    const guard = new ObjectGuard(new ObjectStore(options.store), options);
-    await guard.#probe();
-    await guard.#declareLock();
-    return guard;
-  }
-
-  /** Errors: `stale`; `conflict` when other writers were faster in every attempt; `unavailable`. */
-  async write(
-    as: PresentedGrant,
-    name: string,
-    data: Uint8Array | string,
-    options: { readonly rule?: TokenRule | undefined } = {},
-  ): Promise<void> {
-    checkOptions(options, { rule: true });
-    if (typeof data !== 'string' && !ArrayBuffer.isView(data)) {
-      throw invalidArgument('data: expected text or bytes');
-    }
-    const rule = checkRule(options.rule);
-    const grant = await this.#verify(as, name);
-    await this.#ensureAdmitted(grant, rule);
-    const nonce = this.#nonce();
-    const content = `${this.#prefix}${name}/${grant.token}-${nonce}`;
-    const body = typeof data === 'string' ? Buffer.from(data) : data;
-    await this.#putContent(content, body);
-    try {
-      await this.#swapPointer(grant, rule, content, nonce);
-    } catch (error) {
-      // After an unknown outcome the content is kept, because the pointer may refer to it.
-      if (HoldfastError.is(error) && error.outcome === 'rejected') await this.#discard(content);
-      throw error;
-    }
-  }
-
-  async delete(as: PresentedGrant, name: string): Promise<void> {
-    const grant = await this.#verify(as, name);
-    await this.#swapPointer(grant, 'reusable', undefined, this.#nonce());
-  }
-
-  /**
-   * Raises the mark of a name and keeps its content, so that older holders can no longer write it. Call it before you
-   * read an object that you are going to change.
-   */
-  async admit(as: PresentedGrant, name: string): Promise<void> {
-    const grant = await this.#verify(as, name);
-    await this.#swapPointer(grant, grant.isReader ? 'read' : 'admit', KEEP, this.#nonce());
-  }
-
-  /** The content, and the token under which it was written. With a grant, it calls `admit` first. */
-  async read(
-    name: string,
-    as?: PresentedGrant,
-  ): Promise<{ readonly data: Buffer; readonly token: Token } | undefined> {
-    if (as !== undefined) await this.admit(as, name);
-    let missing: string | undefined;
-    for (let attempt = 0; attempt < READS_MAX; attempt++) {
-      const pointer = await this.#pointer(name);
-      if (!pointer?.content) return undefined;
-      if (pointer.content === missing) {
-        const text = `the content of ${name} (${missing}) was deleted without the guard, perhaps by a lifecycle rule: write it again`;
-        throw new HoldfastError('corrupt', text);
-      }
-      const found = await this.#get(pointer.content);
-      if (found) return { data: found.body, token: writtenUnder(pointer.content) };
-      // A writer has replaced the content between the two reads.
-      missing = pointer.content;
-    }
-    throw contended(name);
-  }
-
-  /** The newest token that was admitted. */
-  async mark(name: string): Promise<Token> {
-    const mark = (await this.#pointer(name))?.mark;
-    return mark ? highestToken(mark) : 0;
-  }
-
-  #verify(as: PresentedGrant, name: string): Promise<VerifiedGrant> {
-    if (name.startsWith(this.#prefix)) {
-      const text = `the guard keeps its own objects below ${this.#prefix}`;
-      throw invalidArgument(text);
-    }
-    return this.#verifier.verify(as, name, { lock: lockOfPath(this.#lock, name) });
-  }
-
-  /**
-   * Replaces the pointer by compare-and-swap, and repeats that while other writers are faster. Only the answer `done` is
-   * reliable: a proxy may repeat a request that was applied, and pass on the refusal of the second one.
-   */
-  async #swapPointer(
-    grant: VerifiedGrant,
-    access: Access,
-    content: string | typeof KEEP | undefined,
-    nonce: string,
-  ): Promise<void> {
-    /** An attempt that may have succeeded, or still may. */
-    let pending: { readonly replaced: Pointer | undefined } | undefined;
-    let cause: HoldfastError | undefined;
-    try {
-      for await (const _ of this.#attempts()) {
-        const present = await this.#pointer(grant.resource);
-        const isStored = pending && wasStored(nonce, pending.replaced, present, grant.resource);
-        if (isStored) return await this.#concludeSwap(grant, pending?.replaced, content);
-        if (isStored === false) pending = undefined;
-        const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
-        if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
-        // Skips the write, because concurrent readers would compete for a pointer that need not change.
-        if (content === KEEP && !verdict.raised) return this.#verifier.reportAdmitted(grant);
-        const condition = present ? ifUnchanged(present) : ABSENT;
-        pending = { replaced: present };
-        const outcome = await this.#putPointer(grant.resource, condition, {
-          mark: verdict.mark,
-          content: content === KEEP ? present?.content : content,
-          nonce,
-          earlier: historyOf(present).slice(0, EARLIER_MAX),
-        });
-        if (outcome === 'done') return await this.#concludeSwap(grant, present, content);
-        cause = HoldfastError.is(outcome) ? outcome : undefined;
-      }
-      throw cause ?? contended(grant.resource);
-    } catch (error) {
-      throw pending ? withOutcome(error, 'unknown') : error;
-    }
-  }
-
-  async #concludeSwap(
-    grant: VerifiedGrant,
-    replaced: Pointer | undefined,
-    content: string | typeof KEEP | undefined,
-  ): Promise<void> {
-    this.#verifier.reportAdmitted(grant);
-    if (replaced?.content && content !== KEEP) await this.#discard(replaced.content);
-  }
-
-  /** Refuses most stale tokens before the content is sent. */
-  async #ensureAdmitted(grant: VerifiedGrant, rule: TokenRule): Promise<void> {
-    const present = await this.#pointer(grant.resource);
-    const { admitted, mark } = compareWithMark(
-      present?.mark,
-      grant,
-      rule,
-      this.#verifier.clock.wall(),
-    );
-    if (!admitted) throw this.#verifier.reportRefused(grant, mark);
-  }
-
-  async #putContent(key: string, body: Uint8Array): Promise<void> {
-    let cause: HoldfastError | undefined;
-    for await (const _ of this.#attempts()) {
-      const outcome = await this.#attempt(key, body, ABSENT);
-      // No other writer uses this key, so `refused` means that an attempt without an answer has succeeded.
-      if (outcome === 'done' || outcome === 'refused') return;
-      cause = HoldfastError.is(outcome) ? outcome : undefined;
-    }
-    const reason = cause?.message ?? 'the object store asked to repeat the request each time';
-    const text = `the content could not be stored (${reason}): try again later`;
-    throw new HoldfastError('unavailable', text, { cause });
-  }
-
-  async #putPointer(
-    name: string,
-    condition: PutCondition,
-    pointer: Pointer,
-  ): Promise<PutOutcome | HoldfastError> {
-    const { mark, ...more } = pointer;
-    const stored = { format: FORMAT, ...mark, ...more };
-    const body = Buffer.from(JSON.stringify(stored));
-    return await this.#attempt(name, body, condition);
-  }
-
-  #attempts(): AsyncGenerator<void> {
-    return attempts(this.#verifier.clock, this.#retryMs, this.#random);
-  }
-
-  /** Returns the error if the outcome is unknown. */
-  async #attempt(...args: Parameters<ObjectStore['put']>): Promise<PutOutcome | HoldfastError> {
-    try {
-      return await this.#store.put(...args);
-    } catch (error) {
-      if (HoldfastError.is(error) && error.outcome === 'unknown') return error;
-      throw error;
-    }
-  }
-
-  /** Retries a read briefly, because a busy store refuses some requests. */
-  async #get(key: string): Promise<StoredObject | undefined> {
-    let failure: unknown;
-    for await (const _ of attempts(this.#verifier.clock, READ_RETRY_MS, this.#random)) {
-      try {
-        return await this.#store.get(key);
-      } catch (error) {
-        if (!HoldfastError.is(error, 'unavailable')) throw error;
-        failure = error;
-      }
-    }
-    throw withOutcome(failure, 'rejected');
-  }
-
-  async #pointer(name: string): Promise<(Pointer & { readonly etag: string }) | undefined> {
-    const found = await this.#get(name);
-    if (!found) return undefined;
-    try {
-      const stored = JSON.parse(found.body.toString()) as Record<string, unknown>;
-      if (stored.format === FORMAT) {
-        const { content, nonce, earlier = [] } = stored as unknown as Pointer;
-        return { mark: decodeMark(stored)!, content, nonce, earlier, etag: found.etag };
-      }
-    } catch {
-      // Reported below.
-    }
-    throw new HoldfastError(
-      'resource-unsuitable',
-      `${name} was not written by a guard: move it away, and write it with the guard`,
-    );
-  }
-
-  /** Deletes a content without a pointer. An error is ignored, because such a content only uses space. */
-  async #discard(content: string): Promise<void> {
-    await this.#store.delete(content).catch(() => {});
-  }
-
-  #nonce(): string {
-    return toHex(this.#random.bytes(16));
-  }
-
-  async #declareLock(): Promise<void> {
-    const key = `${this.#prefix}lock`;
-    let outcome: PutOutcome | HoldfastError | undefined;
-    for await (const _ of this.#attempts()) {
-      const found = await this.#store.get(key);
-      if (found) {
-        ensureSameLock(JSON.parse(found.body.toString()), this.#lock, 'this bucket');
-        return;
-      }
-      outcome = await this.#attempt(key, Buffer.from(JSON.stringify(this.#lock)), ABSENT);
-    }
-    throw HoldfastError.is(outcome) ? outcome : contended(key);
-  }
-
-  async #probe(): Promise<void> {
-    const key = `${this.#prefix}probe-${this.#nonce()}`;
-    const put = (body: string, condition: PutCondition): Promise<PutOutcome> =>
-      this.#putProbe(key, body.repeat(PROBE_BYTES), condition);
-    try {
-      if ((await put('0', { ifMatch: '"0"' })) === 'done') {
-        throw unsuitable('it accepted If-Match for an object that does not exist');
-      }
-      if ((await put('1', ABSENT)) !== 'done') throw unsuitable('it refused a new object');
-      if ((await put('2', ABSENT)) === 'done') {
-        throw unsuitable('it ignores If-None-Match: a second create-only write passed');
-      }
-      const firstTag = ifUnchanged(await this.#store.get(key));
-      if ((await put('3', { ifMatch: '"0123456789abcdef0123456789abcdef"' })) === 'done') {
-        throw unsuitable('it ignores If-Match: a write with a wrong tag passed');
-      }
-      if ((await put('4', firstTag)) !== 'done') throw unsuitable('it refused the right tag');
-      if ((await put('5', firstTag)) === 'done') throw unsuitable('an old tag still matches');
-      if ((await this.#store.get(key))?.body.toString() !== '4'.repeat(PROBE_BYTES))
-        throw unsuitable('reads are not exact');
-    } finally {
-      await this.#discard(key);
-    }
-    const races = Array.from({ length: RACES }, (_, i) => this.#race(i % 2 === 0));
-    if ((await Promise.all(races)).includes(true)) {
-      throw unsuitable('two concurrent writes with one condition passed');
-    }
-  }
-
-  /** A store that is busy has not checked the condition, so its answer must not count as a refusal. */
-  async #putProbe(key: string, body: string, condition: PutCondition): Promise<PutOutcome> {
-    const outcome = await this.#store.put(key, Buffer.from(body), condition);
-    if (outcome !== 'again') return outcome;
-    throw new HoldfastError('unavailable', 'the object store is too busy for its test: try again');
-  }
-
-  /** Whether two concurrent writes with one condition pass. */
-  async #race(isNew: boolean): Promise<boolean> {
-    const key = `${this.#prefix}probe-${this.#nonce()}`;
-    const put = (condition: PutCondition): Promise<PutOutcome> =>
-      this.#store.put(key, Buffer.from(this.#nonce()), condition);
-    let condition = ABSENT;
-    try {
-      if (!isNew) {
-        await this.#putProbe(key, this.#nonce(), condition);
-        condition = ifUnchanged(await this.#store.get(key));
-      }
-      // Errors are ignored, because some stores limit the rate of writes to one object.
-      const results = await Promise.allSettled([put(condition), put(condition)]);
-      return results.every((one) => one.status === 'fulfilled' && one.value === 'done');
-    } finally {
-      await this.#discard(key);
-    }
-  }
+export interface ObjectGuard extends Guard<Objects> {
+  /** Reads without a grant, for viewers. Never compute a write from the result: an older holder may still change it. */
+  peek(name: string): Promise<Buffer | undefined>;
 }
 
 /**
- * The condition that an object is unchanged. It needs a strong ETag: stores treat an empty tag as no condition, and
- * a weak tag never matches.
+ * Errors: `resource-unsuitable` when the store ignores the conditions of writes, as some do without an error;
+ * `invalid-argument` when another lock was declared.
  */
-function ifUnchanged(object: { readonly etag: string } | undefined): PutCondition {
-  if (object?.etag && !object.etag.startsWith('W/')) return { ifMatch: object.etag };
-  throw unsuitable('it gives no ETag, or a weak one. Does a gateway compress its answers?');
-}
-
-/** The nonces of a pointer and its predecessors, newest first. An empty nonce means that there was no pointer yet. */
-function historyOf(pointer: Pointer | undefined): readonly string[] {
-  return pointer ? [pointer.nonce, ...pointer.earlier] : [''];
-}
-
-/**
- * Whether the pointer with this nonce has replaced `replaced`. Undefined if it still may. Errors: `conflict` when the
- * history no longer goes back that far.
- */
-function wasStored(
-  nonce: string,
-  replaced: Pointer | undefined,
-  present: Pointer | undefined,
-  name: string,
-): boolean | undefined {
-  const history = historyOf(present);
-  if (history.includes(nonce)) return true;
-  const index = history.indexOf(historyOf(replaced)[0]!);
-  if (index < 0) throw contended(name);
-  return index === 0 ? undefined : false;
-}
-
-/** The token is taken from the key, because the mark may have been raised since without a new content. */
-function writtenUnder(content: string): Token {
-  return parseToken(/(\d+)-[0-9a-f]+$/.exec(content)?.[1]);
-}
-
-function unsuitable(why: string): HoldfastError {
-  return new HoldfastError('resource-unsuitable', `this object store cannot be guarded: ${why}`);
-}
-
-function contended(name: string): HoldfastError {
-  const text = `other writers of ${name} were faster in every attempt: try again later`;
-  return new HoldfastError('conflict', text);
+export async function guardObjects(store: ObjectStoreOptions, options: ObjectGuardOptions): Promise<ObjectGuard> {
+  const declared = declaredLock(options ?? {}, 'this bucket');
+  if (options.forgetAfter !== undefined) {
+    throw invalidArgument('an object store cannot forget marks safely: leave out forgetAfter');
+  }
+  checkGuardOptions(options, { random: true, prefix: 'string' });
+  refuseSemaphore(options, 'objects');
+  const { random = systemRandom, prefix = '.holdfast/' } = options;
+  const verifier = new GrantVerifier('object', options);
+  const bucket = new GuardedBucket(new ObjectStore(store), verifier, { random, prefix });
+  await bucket.prepare(declared);
+  const guard = createGuard<Objects>(options.hf, {
+    async open(presented, scope, { lock }) {
+      const [entering] = await verifier.verifyAny(presented, lock);
+      await bucket.pinAuthority(entering!);
+      let last: VerifiedGrant | undefined;
+      const grantFor = async (name: string): Promise<VerifiedGrant> => {
+        if (typeof name !== 'string' || name.startsWith(prefix)) {
+          throw invalidArgument(`expected the name of an object outside the guard's own ${prefix}`);
+        }
+        // A read and the following write of an object share one check.
+        if (last?.resource !== name) last = await verifier.verify(presented, name, { lock: lockOfPath(declared, name) });
+        return last;
+      };
+      return {
+        read: (name) => scope.read(async () => bucket.read(await grantFor(name))),
+        write: (name, data, how) => scope.write(async () => bucket.write(await grantFor(name), data, ruleOf(how))),
+        delete: (name, how) => scope.write(async () => bucket.delete(await grantFor(name), ruleOf(how))),
+      };
+    },
+  });
+  return { ...guard, peek: (name) => bucket.peek(name) };
 }

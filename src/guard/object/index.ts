@@ -1,2 +1,2 @@
-export { type AwsCredentials, awsSigner, type ObjectStoreOptions } from './client.ts';
-export { ObjectGuard, type ObjectGuardOptions } from './guard.ts';
+export type { ObjectStoreOptions } from './client.ts';
+export { guardObjects, type ObjectGuard, type ObjectGuardOptions, type Objects } from './guard.ts';

@@ -1,12 +1,12 @@
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { lateKeys } from '../../test/late-keys.ts';
-import { installed } from '../../test/servers/daemon.ts';
-import { type Redis, startRedis } from '../../test/servers/redis.ts';
-import { systemClock } from '../base/node/system.ts';
-import { RedisGuard } from './redis.ts';
-import { generateSealKey, sealKeySet, sealToken } from './seals/seal.ts';
+import { lateKeys } from '../../../test/late-keys.ts';
+import { installed } from '../../../test/servers/daemon.ts';
+import { type Redis, startRedis } from '../../../test/servers/redis.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { RedisGuard } from './index.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 

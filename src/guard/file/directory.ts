@@ -1,0 +1,428 @@
+/**
+ * Changes the files of a directory and their marks in one atomic step.
+ *
+ * A commit has five steps, and the process may crash between any two:
+ *   1. Write and sync the new contents in a staging folder beside the data.
+ *   2. Take the process lock of the marks. Finish the intent of a crashed process, if there is one. Compare the token,
+ *      link the files that will change, and store the mark *and* the intent. From here on the commit is durable.
+ *   3. Apply the intent to the files, and sync them. If a change fails, undo all of them by means of the links.
+ *   4. Remove the intent, and then the staged files and links.
+ *   5. Release the lock.
+ * So two processes never apply intents at the same time, and after a crash the next process finishes the commit.
+ * Each change can be repeated, also after it was undone. The mark is stored before any file changes.
+ *
+ * A single rename or deletion is atomic by itself. It needs no intent, unless it must also use up a token.
+ */
+import { accessSync, constants, existsSync, lstatSync, renameSync, rmSync, type Stats } from 'node:fs';
+import { open, readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { syncDirectory } from '../../base/node/directories.ts';
+import { diskAdvice } from '../../base/node/disk-advice.ts';
+import { systemRandom } from '../../base/node/system.ts';
+import type { Clock } from '../../base/clock.ts';
+import type { Duration } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { checkOptions } from '../../model/options.ts';
+import type { Token } from '../../model/token.ts';
+import { checkRule, type TokenRule } from '../fence.ts';
+import {
+  type DeclaredLock,
+  declaredLock,
+  ensureSameLock,
+  lockOfPath,
+} from '../grants/declared-lock.ts';
+import { GrantVerifier } from '../grants/grant-verifier.ts';
+import { checkGuardOptions, type GuardOptions, hasLockForEach } from '../grants/guard-options.ts';
+import type { PresentedGrant } from '../grants/presented-grant.ts';
+import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import { type Access, fenceAccess, type MarkVerdict } from '../marks/mark.ts';
+import { FileMarks, restoreMark, type StoredMark, storedMark } from '../marks/mark-store.ts';
+import { MarkTable, type TableTransaction } from '../marks/mark-table.ts';
+import { checkChanges, checkName, type FileChange, foldCase, PRIVATE } from './changes.ts';
+import { type FileState, FileStates } from './file-states.ts';
+import { StagingFolder } from './staging.ts';
+
+const INTENT = 'intent';
+/** The key of the declared lock. */
+const LOCK = 'lock';
+const { O_WRONLY, O_APPEND, O_CREAT, O_NOFOLLOW } = constants;
+const APPEND_FLAGS = O_WRONLY | O_APPEND | O_CREAT | O_NOFOLLOW;
+
+/** A change of the stored intent. */
+interface Action {
+  readonly type: FileChange['type'];
+  readonly path: string;
+  /** The name of the new content in the staging folder. */
+  readonly staged: string;
+  /** The length of the file before the commit. Absent if there was no file. */
+  readonly size?: number;
+}
+
+interface Intent {
+  readonly actions: readonly Action[];
+  /** The marks to restore if the changes are undone: older holders stay refused, and a single-use token stays unused. */
+  readonly unused: readonly StoredMark[];
+}
+
+export type FileStep = 'staged' | 'marked' | 'applying' | 'applied' | 'cleared';
+
+interface DirectoryOptions {
+  readonly declared: DeclaredLock;
+  readonly verifier: GrantVerifier;
+  readonly forgetAfter?: Duration | undefined;
+  readonly onStep?: ((step: FileStep) => void) | undefined;
+}
+
+interface Commit {
+  readonly grants: readonly VerifiedGrant[];
+  readonly changes: readonly FileChange[];
+  readonly rule: TokenRule;
+}
+
+type Data = Uint8Array | string;
+
+export class GuardedDirectory {
+  readonly root: string;
+  readonly clock: Clock;
+  readonly #staging: StagingFolder;
+  readonly #table: MarkTable;
+  readonly #verifier: GrantVerifier;
+  readonly #marks: FileMarks;
+  readonly #states: FileStates;
+  readonly #ignoresCase: boolean;
+  readonly #lock: DeclaredLock;
+  readonly #onStep: (step: FileStep) => void;
+
+  private constructor(table: MarkTable, staging: StagingFolder, options: DirectoryOptions) {
+    this.root = staging.root;
+    this.#staging = staging;
+    this.#table = table;
+    this.#marks = new FileMarks(table, options);
+    this.#lock = options.declared;
+    this.#ignoresCase = existsSync(join(this.root, PRIVATE.toUpperCase()));
+    this.#verifier = options.verifier;
+    this.clock = options.verifier.clock;
+    this.#states = new FileStates(this.root, this.clock);
+    this.#onStep = options.onStep ?? (() => {});
+  }
+
+  static async open(path: string | URL, options: DirectoryOptions): Promise<GuardedDirectory> {
+    const staging = await StagingFolder.open(path, systemRandom);
+    let directory: GuardedDirectory | undefined;
+    try {
+      const table = MarkTable.open(join(staging.root, PRIVATE, 'marks'), options.verifier.clock);
+      directory = new GuardedDirectory(table, staging, options);
+      await directory.#recover();
+      return directory;
+    } catch (error) {
+      await (directory ?? staging).close();
+      throw error;
+    }
+  }
+
+  /** Raises the marks, and finishes the commit of a crashed process. Afterwards no older holder changes a file. */
+  async fence(grants: readonly VerifiedGrant[]): Promise<void> {
+    await Promise.all(grants.map((grant) => this.#admit(grant)));
+    await this.#settle();
+  }
+
+  /** Fails if a newer holder has acted before the read ends. */
+  async read(grant: VerifiedGrant, path: string): Promise<Buffer | undefined> {
+    await this.#settle();
+    const data = await readFile(join(this.root, path)).catch((cause) => {
+      if (cause.code === 'ENOENT') return undefined;
+      throw fileError(cause, path);
+    });
+    await this.#admit(grant);
+    return data;
+  }
+
+  /** `signal` ends the wait for other commits. */
+  async commit(commit: Commit, signal: AbortSignal | undefined): Promise<void> {
+    const { changes, rule } = commit;
+    const isAtomic = changes.length === 1 && changes[0]!.type !== 'append' && rule === 'reusable';
+    const staged = await this.#stageAll(changes, isAtomic);
+    try {
+      this.#onStep('staged');
+      await this.#table.transact(async (table) => {
+        await this.#finishIntent(table);
+        if (isAtomic) await this.#commitAtOnce(table, commit, staged[0]!);
+        else await this.#commitByIntent(table, commit, staged);
+      }, signal);
+    } catch (error) {
+      // If the outcome is unknown, the intent may be stored and need the staged files.
+      if (isAtomic || !HoldfastError.is(error) || error.outcome === 'rejected') this.#staging.remove(staged);
+      throw error;
+    }
+    this.#onStep('cleared');
+  }
+
+  async #commitAtOnce(table: TableTransaction, { grants, changes, rule }: Commit, staged: string): Promise<void> {
+    this.#raise(table, grants, rule);
+    const { type, path } = await this.#plan(changes[0]!, staged, { canUndo: false });
+    await table.store();
+    this.#onStep('marked');
+    const target = join(this.root, path);
+    try {
+      if (type === 'write') renameSync(this.#staging.pathOf(staged), target);
+      else rmSync(target, { force: true });
+    } catch (cause) {
+      throw notReplaced(cause, path);
+    }
+    this.#onStep('applying');
+    const failure = await failureOf(this.root, () => syncDirectory(this.root));
+    if (failure) throw withOutcome(failure, 'unknown');
+    this.#onStep('applied');
+  }
+
+  async #commitByIntent(table: TableTransaction, { grants, changes, rule }: Commit, staged: readonly string[]): Promise<void> {
+    const unused = rule === 'single-use' ? this.#raise(table, grants, 'admit') : [];
+    this.#raise(table, grants, rule);
+    const actions: Action[] = [];
+    for (const [i, change] of changes.entries()) {
+      actions.push(await this.#plan(change, staged[i]!, { canUndo: true }));
+    }
+    if (actions.length > 0) table.put(INTENT, { actions, unused } satisfies Intent);
+    await table.store();
+    // From here on this process or the next one applies the changes.
+    let failure: HoldfastError | undefined;
+    try {
+      this.#onStep('marked');
+      failure = await this.#finishIntent(table);
+    } catch (error) {
+      throw notFinished(error);
+    }
+    if (failure) throw failure;
+  }
+
+  /**
+   * The size and hash of each file, taken between two commits. Commits wait until it returns. Only files that have
+   * changed since the last call are read.
+   */
+  async state(): Promise<readonly FileState[]> {
+    return await this.#table.transact(async (table) => {
+      await this.#finishIntent(table);
+      return await this.#states.read();
+    });
+  }
+
+  async close(): Promise<void> {
+    await this.#table.close();
+    await this.#staging.close();
+  }
+
+  /** Errors: `invalid-argument` for a path that is no plain file directly in the directory. */
+  lockOf(path: string): DeclaredLock {
+    this.#statOf(path);
+    // Otherwise two spellings of the name of one file would have two locks.
+    if (this.#ignoresCase && hasLockForEach(this.#lock) && path !== foldCase(path)) {
+      const text = `this disk ignores case, so ${path} and ${foldCase(path)} are one file: use the latter name`;
+      throw invalidArgument(text);
+    }
+    return { ...this.#lock, lock: lockOfPath(this.#lock, path) };
+  }
+
+  /**
+   * Returns undefined if there is no such file. A symbolic link is refused, because its target may have another lock.
+   */
+  #statOf(path: string): Stats | undefined {
+    checkName(path);
+    try {
+      const present = lstatSync(join(this.root, path), { throwIfNoEntry: false });
+      if (!present || present.isFile()) return present;
+    } catch (cause) {
+      throw fileError(cause, path);
+    }
+    const text = `${path} is a link, a folder or a device: the guard changes plain files only`;
+    throw invalidArgument(text);
+  }
+
+  /** Finishes a stored intent. Without one, it needs no lock. */
+  async #settle(): Promise<void> {
+    if (!(await this.#table.read((table) => table.get(INTENT)))) return;
+    await this.#table.transact((table) => this.#finishIntent(table));
+  }
+
+  async #admit(grant: VerifiedGrant): Promise<void> {
+    const verdict = await this.#marks.raise(grant, fenceAccess(grant), this.clock.wall());
+    this.#ensureAdmitted(verdict, grant);
+  }
+
+  #ensureAdmitted({ admitted, mark }: MarkVerdict, grant: VerifiedGrant): void {
+    if (!admitted) throw this.#verifier.reportRefused(grant, mark);
+  }
+
+  /** Returns the raised marks. */
+  #raise(
+    table: TableTransaction,
+    grants: readonly VerifiedGrant[],
+    access: Access,
+  ): readonly StoredMark[] {
+    return grants.map((grant) => {
+      const verdict = this.#marks.raiseIn(table, grant, { access, atMs: this.clock.wall() });
+      this.#ensureAdmitted(verdict, grant);
+      return storedMark(grant.resource, verdict.mark);
+    });
+  }
+
+  /** Stages the new contents. Returns a name for each change. */
+  async #stageAll(changes: readonly FileChange[], isAtomic: boolean): Promise<readonly string[]> {
+    const staged = changes.map(() => this.#staging.freshName());
+    try {
+      for (const [i, change] of changes.entries()) {
+        if (change.type !== 'delete') await this.#staging.write(staged[i]!, change.data);
+      }
+      // Only an intent needs the names after a crash.
+      if (!isAtomic && changes.some(({ type }) => type !== 'delete')) await this.#staging.sync();
+      return staged;
+    } catch (cause) {
+      this.#staging.remove(staged);
+      const text = `the new content could not be stored: ${diskAdvice(cause)}`;
+      throw new HoldfastError('storage-failed', text, { cause });
+    }
+  }
+
+  /** With `canUndo`, keeps a link to the present file. */
+  async #plan({ type, path }: FileChange, staged: string, { canUndo }: { readonly canUndo: boolean }): Promise<Action> {
+    if (type !== 'delete' && !this.#staging.has(staged)) {
+      const text =
+        'the staged content was removed before the commit: nothing was changed, try again';
+      throw new HoldfastError('unavailable', text);
+    }
+    const present = this.#statOf(path);
+    if (!present) return { type, path, staged };
+    const target = join(this.root, path);
+    try {
+      accessSync(target, constants.W_OK);
+      if (canUndo) this.#staging.keep(staged, target);
+      if (type === 'write') await this.#staging.copyPermissions(staged, present);
+    } catch (cause) {
+      throw notReplaced(cause, path);
+    }
+    return { type, path, staged, size: present.size };
+  }
+
+  /**
+   * Applies the stored intent, if there is one. If that fails, undoes it and returns the reason. Errors: `corrupt`, and
+   * `storage-failed` when it can be neither applied nor undone.
+   */
+  async #finishIntent(table: TableTransaction): Promise<HoldfastError | undefined> {
+    const intent = table.get(INTENT) as Intent | undefined;
+    if (!intent) return undefined;
+    const { actions, unused } = intent;
+    const lost = actions.find(
+      ({ type, staged }) => type !== 'delete' && !this.#staging.has(staged),
+    );
+    if (lost) throw contentLost(lost.path, this.#staging.pathOf(lost.staged));
+    const failure = await this.#changeFiles(actions, (action, target) =>
+      this.#apply(action, target),
+    );
+    if (failure) {
+      const second = await this.#changeFiles(actions, (action, target) =>
+        this.#undo(action, target),
+      );
+      if (second) throw blocked(this.root, failure, second);
+      for (const mark of unused) restoreMark(table, mark);
+    }
+    this.#onStep('applied');
+    table.remove(INTENT);
+    await table.store();
+    this.#staging.remove(actions.map(({ staged }) => staged));
+    return failure;
+  }
+
+  /** Changes files until one fails, and returns its error. */
+  async #changeFiles(
+    actions: readonly Action[],
+    change: (action: Action, target: string) => Promise<void>,
+  ): Promise<HoldfastError | undefined> {
+    for (const action of actions) {
+      this.#onStep('applying');
+      const target = join(this.root, action.path);
+      const failure = await failureOf(action.path, () => change(action, target));
+      if (failure) return failure;
+    }
+    return await failureOf(this.root, () => syncDirectory(this.root));
+  }
+
+  async #apply({ type, staged, size = 0 }: Action, target: string): Promise<void> {
+    if (type === 'delete') rmSync(target, { force: true });
+    else if (type === 'write') this.#staging.install(staged, target);
+    else await append(target, size, await readFile(this.#staging.pathOf(staged)));
+  }
+
+  /** Is safe to call for a change that was never applied. */
+  async #undo({ type, staged, size }: Action, target: string): Promise<void> {
+    const present = lstatSync(target, { throwIfNoEntry: false });
+    if (size === undefined) {
+      if (present?.isFile()) rmSync(target);
+    } else if (type !== 'append') this.#staging.restore(staged, target);
+    else if (present?.size !== size) await append(target, size, '');
+  }
+
+  /** Finishes the commit of a crashed process, and removes the staged files of processes that have ended. */
+  async #recover(): Promise<void> {
+    const abandoned = await this.#staging.abandoned();
+    await this.#table.transact(async (table) => {
+      const declared = table.get(LOCK);
+      if (declared) ensureSameLock(declared, this.#lock, this.root);
+      else table.put(LOCK, this.#lock);
+      await this.#finishIntent(table);
+      // A commit checks its staged files within its own transaction. So it is safe to remove them here, even if
+      // their process has not ended after all.
+      this.#staging.remove(abandoned);
+    });
+  }
+}
+
+/** Truncates the file to `size` bytes, and then appends `data`. */
+async function append(target: string, size: number, data: Data): Promise<void> {
+  const file = await open(target, APPEND_FLAGS, 0o644);
+  try {
+    await file.truncate(size);
+    await file.writeFile(data);
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}
+
+async function failureOf(
+  path: string,
+  change: () => Promise<void>,
+): Promise<HoldfastError | undefined> {
+  try {
+    await change();
+    return undefined;
+  } catch (cause) {
+    const text = `${path} could not be changed: ${diskAdvice(cause)}`;
+    return new HoldfastError('storage-failed', text, { cause });
+  }
+}
+
+function contentLost(path: string, staged: string): HoldfastError {
+  const text = `the new content of ${path} is missing (${staged}): end every process that holds a lock of it, then restore the directory from a backup`;
+  return new HoldfastError('corrupt', text);
+}
+
+/** An intent that can be neither applied nor undone blocks all further commits. */
+function blocked(root: string, failure: HoldfastError, second: HoldfastError): HoldfastError {
+  const text = `an earlier commit is half applied (${failure.message}) and cannot be undone (${second.message}). The next use of ${root} tries again. If the cause cannot be removed, end every process that holds a lock of it, compare its files with a backup, and delete ${join(root, PRIVATE)}`;
+  return new HoldfastError('storage-failed', text, { cause: second });
+}
+
+function notFinished(cause: unknown): HoldfastError {
+  const text = `the changes are stored, but not all applied: ${cause}. The next use of the directory applies or undoes them`;
+  return new HoldfastError('storage-failed', text, { cause, outcome: 'unknown' });
+}
+
+function notReplaced(cause: unknown, path: string): HoldfastError {
+  const { code = '' } = cause as NodeJS.ErrnoException;
+  if (!['EXDEV', 'EPERM', 'EBUSY'].includes(code)) return fileError(cause, path);
+  const text = `${path} cannot be replaced, because it is append-only, mounted as a single file, or of another user`;
+  return new HoldfastError('invalid-argument', text, { cause });
+}
+
+function fileError(cause: unknown, path: string): HoldfastError {
+  return new HoldfastError('storage-failed', `cannot use ${path}: ${diskAdvice(cause)}`, { cause });
+}

@@ -1,0 +1,82 @@
+/** The life of a handle, for the guards whose work is no transaction: files, Redis and objects. */
+import type { Client } from '../client.ts';
+import { abortError, HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+import { checkRule, type TokenRule } from './fence.ts';
+import type { PresentedGrant } from './grants/presented-grant.ts';
+import { type EnterOptions, type Guard, withLockOf } from './guard.ts';
+
+export interface WriteOptions {
+  /** With `single-use` the write is refused if its token has written before. @default 'reusable' */
+  readonly rule?: TokenRule | undefined;
+}
+
+/** Errors: `invalid-argument`. */
+export function ruleOf(options: WriteOptions = {}): TokenRule {
+  checkOptions(options, { rule: true });
+  return checkRule(options.rule);
+}
+
+export interface Resource<Handle> {
+  /** Verifies the grant and fences. The handle makes all its calls through `scope`. */
+  open(presented: PresentedGrant, scope: WorkScope, options: EnterOptions): Promise<Handle>;
+  close?(): Promise<void>;
+}
+
+export function createGuard<Handle>(hf: Client | undefined, resource: Resource<Handle>): Guard<Handle> {
+  const closing = new AbortController();
+  const enter: Guard<Handle>['enter'] = async (presented, work, options = {}) => {
+    checkOptions(options, { lock: 'string', wait: true, signal: true });
+    if (typeof work !== 'function') {
+      throw invalidArgument('expected enter(grant, work, options), with a function as the work');
+    }
+    const scope = new WorkScope([closing.signal, options.signal]);
+    return await scope.run(async () => work(await resource.open(presented, scope, options)));
+  };
+  const close = async (): Promise<void> => {
+    closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+    await resource.close?.();
+  };
+  return { withLock: withLockOf(hf, enter), enter, close, [Symbol.asyncDispose]: close };
+}
+
+/** One run of a work. */
+export class WorkScope {
+  readonly #signals: readonly (AbortSignal | undefined)[];
+  #hasEnded = false;
+  /** The writes that have taken effect, or may. */
+  #writes = 0;
+
+  constructor(signals: readonly (AbortSignal | undefined)[]) {
+    this.#signals = signals;
+  }
+
+  /** Nothing is rolled back, so the outcome of work that fails after a write is unknown. */
+  async run<T>(work: () => Promise<T>): Promise<T> {
+    try {
+      return await this.read(work);
+    } catch (error) {
+      throw this.#writes > 0 ? withOutcome(error, 'unknown') : error;
+    } finally {
+      this.#hasEnded = true;
+    }
+  }
+
+  async read<T>(call: () => Promise<T>): Promise<T> {
+    if (this.#hasEnded) {
+      throw new HoldfastError('closed', 'the work of this handle has ended: await each call of the handle within the work');
+    }
+    for (const signal of this.#signals) if (signal?.aborted) throw abortError(signal, 'rejected');
+    return await call();
+  }
+
+  async write<T>(call: () => Promise<T>): Promise<T> {
+    this.#writes++;
+    try {
+      return await this.read(call);
+    } catch (error) {
+      if (HoldfastError.is(error) && error.outcome === 'rejected') this.#writes--;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,124 @@
+/** Sends commands and scripts through the user's client of Redis. */
+import { errorMessage, HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
+import type { Script } from './scripts.ts';
+
+/** Lua passes at most 8,000 values to a function, some of which the script itself needs. */
+const WORDS_MAX = 7_900;
+/** The common commands that change nothing. All others count as writes. */
+const READS: ReadonlySet<string> = new Set(
+  `EXISTS TYPE TTL PTTL GET MGET GETRANGE GETBIT BITCOUNT STRLEN HGET HMGET HGETALL HEXISTS HKEYS HVALS HLEN HSCAN
+  LINDEX LRANGE LLEN LPOS SCARD SISMEMBER SMISMEMBER SMEMBERS SSCAN ZCARD ZCOUNT ZRANGE ZRANGEBYSCORE ZREVRANGE ZRANK
+  ZSCORE ZSCAN XLEN XRANGE XREVRANGE JSON.GET`.split(/\s+/),
+);
+
+/** A part of a command: its name or an argument. */
+export type RedisWord = string | Buffer;
+
+/** `ioredis`. */
+interface IoRedis {
+  call(command: string, words: RedisWord[]): Promise<unknown>;
+  readonly options?: { readonly keyPrefix?: string | undefined };
+}
+/** `redis` (node-redis). */
+interface NodeRedis {
+  sendCommand(words: RedisWord[]): Promise<unknown>;
+  readonly options?: { readonly keyPrefix?: RedisWord | undefined } | undefined;
+}
+export type RedisClient = IoRedis | NodeRedis | ((words: RedisWord[]) => Promise<unknown>);
+
+export type Send = (words: RedisWord[]) => Promise<unknown>;
+
+export function isReadOnly([name]: readonly RedisWord[]): boolean {
+  return READS.has(String(name).toUpperCase());
+}
+
+/** The caller may reuse its lists for the next run. Errors: `invalid-argument`. */
+export function copyCommands(list: unknown): RedisWord[][] {
+  const commands = listOf(list, 'commands').map((command) => copyWords(command, 'a command'));
+  // Checked here, because in the script such a command would fail after the earlier ones were applied.
+  if (commands.every(({ length }) => length > 0 && length <= WORDS_MAX)) return commands;
+  throw invalidArgument(`a command has 1 to ${WORDS_MAX} words: divide it into several`);
+}
+
+function listOf(list: unknown, what: string): unknown[] {
+  if (Array.isArray(list)) return [...list];
+  throw invalidArgument(`${what}: expected a list, not ${typeof list}`);
+}
+
+/**
+ * The script finds each command by the number of words before it. So a word must not be a list: some clients would
+ * flatten it, and its items would then be run as a command.
+ */
+export function copyWords(list: unknown, what: string): RedisWord[] {
+  return listOf(list, what).map((word) => {
+    if (typeof word === 'string' || Buffer.isBuffer(word)) return word;
+    if (typeof word === 'number' || typeof word === 'bigint') return String(word);
+    const text = `${what} may only contain strings and buffers: convert other values, for example with JSON.stringify`;
+    throw invalidArgument(text);
+  });
+}
+
+export function senderOf(client: RedisClient): Send {
+  if (typeof client === 'function') return client;
+  // ioredis also has a `sendCommand`, with other arguments, so `call` is checked first.
+  const { call, sendCommand, options } = (client ?? {}) as Partial<IoRedis & NodeRedis>;
+  if (options?.keyPrefix?.length) {
+    throw invalidArgument(
+      'the client does not put its `keyPrefix` before the keys in guarded commands: give the guard a ' +
+        "client without one, `client.duplicate({ keyPrefix: '' })`, and write the prefix into the commands",
+    );
+  }
+  if (call) return ([command, ...words]) => call.call(client, String(command), words);
+  if (sendCommand) return (words) => sendCommand.call(client, words);
+  throw invalidArgument(
+    'pass a client of ioredis or node-redis, or a function that sends a command',
+  );
+}
+
+export async function evaluate(send: Send, { sha, source }: Script, { keys, words }: { readonly keys: readonly RedisWord[]; readonly words: readonly RedisWord[] }): Promise<readonly unknown[]> {
+  const rest = [String(keys.length), ...keys, ...words];
+  try {
+    return answersOf(await send(['EVALSHA', sha, ...rest]));
+  } catch (error) {
+    if (!/NOSCRIPT/.test(String(error))) throw effectError(error);
+  }
+  try {
+    return answersOf(await send(['EVAL', source, ...rest]));
+  } catch (error) {
+    throw effectError(error);
+  }
+}
+
+/** Checks that the script has run. Within a `MULTI`, Redis only answers that it will. */
+function answersOf(answer: unknown): readonly unknown[] {
+  if (Array.isArray(answer) && /^\d+$/.test(String(answer[0]))) return answer;
+  const advice = 'give the guard a connection on which nothing else uses MULTI';
+  throw new Error(`it answered ${String(answer)} instead of running the script: ${advice}`);
+}
+
+function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {
+  const message = errorMessage(cause);
+  // The outcome stays unknown, because the client may have sent an earlier copy that has not arrived yet.
+  if (/\bOOM command not allowed/.test(message)) {
+    const text = `Redis is full, and the guard cannot store a mark, also for a delete: raise maxmemory (${message})`;
+    return new HoldfastError('resource-exhausted', text, { cause, outcome });
+  }
+  return new HoldfastError('unavailable', `Redis: ${message}`, { cause, outcome });
+}
+
+export async function probeEviction(send: Send): Promise<void> {
+  const memory = String(
+    await send(['INFO', 'memory']).catch((cause) => Promise.reject(effectError(cause, 'rejected'))),
+  );
+  const policy = /maxmemory_policy:(\S+)/.exec(memory)?.[1] ?? 'noeviction';
+  const bounded = !/^maxmemory:0\s*$/m.test(memory);
+  if (bounded && policy !== 'noeviction' && !policy.startsWith('volatile-')) {
+    throw unsuitable(
+      `maxmemory-policy ${policy} may evict the marks; use noeviction or volatile-*`,
+    );
+  }
+}
+
+export function unsuitable(why: string): HoldfastError {
+  return new HoldfastError('resource-unsuitable', `this Redis cannot be guarded: ${why}`);
+}

@@ -1,0 +1,70 @@
+/** Guards keys in Redis. One script compares the token, raises the mark of its lock, and runs the commands. */
+import { abortable } from '../../base/abort.ts';
+import { abortError } from '../../model/errors.ts';
+import type { Fenceable } from '../../model/grant.ts';
+import { checkOptions } from '../../model/options.ts';
+import { checkRule } from '../fence.ts';
+import { GrantVerifier } from '../grants/grant-verifier.ts';
+import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
+import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import type { Guard } from '../guard.ts';
+import { createGuard, type WriteOptions } from '../handle.ts';
+import { copyCommands, copyWords, isReadOnly, type RedisClient, type RedisWord, senderOf } from './client.ts';
+import { RedisMarks } from './marks.ts';
+
+export interface RedisGuardOptions extends GuardOptions {
+  /**
+   * The key of a lock's mark. In a cluster the guarded keys must be in the same slot. By default the lock is the
+   * hash tag, so `{orders/42}:state` is in the slot of its mark.
+   */
+  readonly markKey?: ((lock: string) => string) | undefined;
+}
+
+export interface RedisRunOptions extends WriteOptions {
+  /** The keys that the commands use, for servers and proxies that let a script use only declared keys. */
+  readonly keys?: readonly RedisWord[] | undefined;
+}
+
+export interface RedisHandle {
+  /**
+   * Runs commands such as `[['SET', '{orders/42}:state', 'paid']]` atomically, and returns their answers. Errors:
+   * `stale`, `grant-lost`, `unavailable`; `invalid-argument` for a command that Redis refuses.
+   */
+  run(commands: readonly (readonly (RedisWord | number)[])[], options?: RedisRunOptions): Promise<readonly unknown[]>;
+}
+
+export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
+
+/**
+ * Tests the server. Errors: `resource-unsuitable` when its scripts do not compare tokens exactly, or when it may evict
+ * marks; `invalid-argument` when the client has a `keyPrefix`.
+ */
+export async function guardRedis(client: RedisClient, options: RedisGuardOptions = {}): Promise<RedisGuard> {
+  checkGuardOptions(options, { markKey: 'function' });
+  const verifier = new GrantVerifier('redis', options);
+  const marks = new RedisMarks(senderOf(client), verifier, options);
+  await marks.probe();
+  const fence = async (grants: readonly VerifiedGrant[], signal: AbortSignal | undefined): Promise<void> => {
+    await abortable(marks.fence(grants), signal).catch((error) => {
+      throw signal?.aborted ? abortError(signal, 'rejected') : error;
+    });
+    for (const grant of grants) verifier.reportAdmitted(grant);
+  };
+  const guard = createGuard<RedisHandle>(options.hf, {
+    async open(presented, scope, { lock, signal }) {
+      const grants = await verifier.verifyEntry(presented, lock);
+      await fence(grants, signal);
+      return {
+        async run(commands, how = {}) {
+          checkOptions(how, { rule: true, keys: true });
+          const rule = checkRule(how.rule);
+          const effect = { commands: copyCommands(commands), keys: copyWords(how.keys ?? [], 'keys') };
+          return rule === 'reusable' && effect.commands.every(isReadOnly)
+            ? await scope.read(() => marks.read(grants, effect))
+            : await scope.write(() => marks.write(grants, rule, effect));
+        },
+      };
+    },
+  });
+  return { ...guard, fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), signal) };
+}

@@ -1,0 +1,2 @@
+export type { RedisClient, RedisWord } from './client.ts';
+export { guardRedis, type RedisGuard, type RedisGuardOptions, type RedisHandle, type RedisRunOptions } from './guard.ts';

@@ -1,0 +1,209 @@
+/** The marks in a Redis: the calls of the scripts, and the meaning of their answers. */
+import { toHex } from '../../base/bytes.ts';
+import { systemRandom } from '../../base/node/system.ts';
+import type { Duration } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { TOKEN_MAX, type Token } from '../../model/token.ts';
+import type { TokenRule } from '../fence.ts';
+import type { GrantVerifier } from '../grants/grant-verifier.ts';
+import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { Forgetting } from '../marks/forgetting.ts';
+import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
+import { evaluate, probeEviction, type RedisWord, type Send, unsuitable } from './client.ts';
+import { ADMIT, ANSWER, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
+
+/** The most unanswered runs that one guard may have for one mark. */
+const RUNS_OPEN_MAX = 32;
+const NUMBERS_OF_MARK = ['token', 'generation', 'readers', 'readersGeneration', 'atMs'];
+
+interface Effect {
+  readonly commands?: readonly (readonly RedisWord[])[];
+  readonly keys?: readonly RedisWord[];
+}
+
+interface Call extends Effect {
+  readonly access: Access;
+  /** Only writes are numbered, because a repeated read does no harm. */
+  readonly run?: Run;
+}
+
+interface Run {
+  readonly field: string;
+  readonly number: number;
+  readonly lowestOpen: number;
+}
+
+interface OpenRun {
+  readonly number: number;
+  /** Settles when this run and all before it for the mark have their answers. */
+  readonly answered: Promise<unknown>;
+}
+
+interface RedisMarksOptions {
+  readonly markKey?: ((lock: string) => string) | undefined;
+  readonly forgetAfter?: Duration | undefined;
+}
+
+/** A list of `grants` is one grant, once for each of its locks. */
+export class RedisMarks {
+  readonly #send: Send;
+  readonly #verifier: GrantVerifier;
+  readonly #markKey: (lock: string) => string;
+  readonly #guardKeys: readonly string[];
+  readonly #forgetting: Forgetting | undefined;
+  readonly #runsField = `runs:${toHex(systemRandom.bytes(8))}`;
+  /** For each mark, the oldest unanswered run and all later runs. */
+  readonly #open = new Map<string, OpenRun[]>();
+  #runs = 0;
+  /** A script cannot use a mark and the guard's keys together. */
+  #isCluster = false;
+
+  constructor(send: Send, verifier: GrantVerifier, { markKey = defaultMarkKey, forgetAfter }: RedisMarksOptions) {
+    this.#send = send;
+    this.#verifier = verifier;
+    this.#markKey = markKey;
+    const guardKey = markKey('.holdfast/guard');
+    this.#guardKeys = [guardKey, `${guardKey}:uses`];
+    this.#forgetting = Forgetting.after(forgetAfter);
+  }
+
+  async probe(): Promise<void> {
+    await probeEviction(this.#send);
+    try {
+      await this.#probeRule();
+    } catch (error) {
+      if (!/CROSSSLOT/.test(String(error))) throw error;
+      if (this.#forgetting) {
+        throw invalidArgument('a cluster cannot compare a mark and the floor in one step: leave out forgetAfter');
+      }
+      this.#isCluster = true;
+      await this.#probeRule();
+    }
+  }
+
+  async fence(grants: readonly VerifiedGrant[]): Promise<void> {
+    const grant = grants[0]!;
+    if (this.#isCluster && grant.authority) {
+      this.#ensureAdmitted(grants, await this.#admit(grant, [], { access: 'read' }));
+    }
+    await this.read(grants, {});
+    // The next fence repeats a sweep that has failed.
+    await this.#sweep().catch(() => {});
+  }
+
+  async read(grants: readonly VerifiedGrant[], effect: Effect): Promise<readonly unknown[]> {
+    const grant = grants[0]!;
+    grant.ensureHeld?.();
+    try {
+      return this.#ensureAdmitted(grants, await this.#admit(grant, grants, { ...effect, access: fenceAccess(grant) }));
+    } catch (error) {
+      throw withOutcome(error, 'rejected');
+    }
+  }
+
+  async write(grants: readonly VerifiedGrant[], rule: TokenRule, effect: Effect): Promise<readonly unknown[]> {
+    const grant = grants[0]!;
+    const answer = await this.#runNumbered(this.#markKey(grant.resource), (run) => {
+      ensureCanWrite(grant);
+      return this.#admit(grant, grants, { ...effect, access: rule, run });
+    });
+    return this.#ensureAdmitted(grants, answer);
+  }
+
+  /** Without `marks`, it only pins the authority. */
+  #admit(grant: VerifiedGrant, marks: readonly VerifiedGrant[], { access, run, commands = [], keys = [] }: Call): Promise<readonly unknown[]> {
+    const hasGuardKeys = !this.#isCluster || marks.length === 0;
+    const call = {
+      token: String(grant.token),
+      generation: String(grant.generation ?? 0),
+      session: grant.session,
+      authority: grant.authority,
+      // A shortened name may end within a character, which the JSON parser of Redis refuses.
+      holder: grant.holder?.toWellFormed(),
+      atMs: String(this.#verifier.clock.wall()),
+      refreshMs: this.#forgetting?.intervalMs,
+      marks: marks.length,
+      hasGuardKeys,
+      access,
+      run,
+    };
+    return evaluate(this.#send, ADMIT, {
+      keys: [...marks.map(({ resource }) => this.#markKey(resource)), ...(hasGuardKeys ? this.#guardKeys : []), ...keys],
+      words: [JSON.stringify(call), ...commands.flatMap((command) => [String(command.length), ...command])],
+    });
+  }
+
+  /** Returns the answers of the commands. */
+  #ensureAdmitted(grants: readonly VerifiedGrant[], answer: readonly unknown[]): readonly unknown[] {
+    const kind = Number(answer[0]);
+    if (kind === ANSWER.admitted) return answer.slice(1);
+    const [, first, second = ''] = answer.map(String);
+    if (kind === ANSWER.refused) throw this.#verifier.reportRefused(grants[Number(first) - 1]!, parseMark(second));
+    if (kind === ANSWER.commandFailed) throw commandError(Number(first), second);
+    if (kind === ANSWER.otherAuthority) ensureComparable({ authority: first }, grants[0]!);
+    const text = `the commands for ${grants[0]!.resource} were carried out, and their answers were lost`;
+    throw new HoldfastError('unavailable', text, { outcome: 'unknown' });
+  }
+
+  /**
+   * Numbers the run, and waits while too many earlier runs are open. This limits the size of the mark, which remembers
+   * every run since the oldest unanswered one.
+   */
+  async #runNumbered<T>(mark: string, send: (run: Run) => Promise<T>): Promise<T> {
+    const open = this.#open.get(mark) ?? [];
+    this.#open.set(mark, open);
+    const number = ++this.#runs;
+    const turn = Promise.resolve(open.at(-RUNS_OPEN_MAX)?.answered);
+    const answer = turn.then(() => send({ field: this.#runsField, number, lowestOpen: open[0]!.number }));
+    const answered = Promise.allSettled([open.at(-1)?.answered, answer]).then(() => {
+      open.shift();
+      if (open.length === 0) this.#open.delete(mark);
+    });
+    open.push({ number, answered });
+    return await answer;
+  }
+
+  async #sweep(): Promise<void> {
+    const wallMs = this.#verifier.clock.wall();
+    const sweep = this.#forgetting?.dueSweep(wallMs);
+    if (!sweep) return;
+    const words = [sweep.beforeMs, sweep.tokenMax, wallMs].map(String);
+    const [count] = await evaluate(this.#send, SWEEP, { keys: this.#guardKeys, words });
+    if (Number(count) < SWEPT_MARKS_MAX) this.#forgetting?.finishSweep(wallMs);
+  }
+
+  async #probeRule(): Promise<void> {
+    // With a fixed hash tag, the probe cannot fall into the slot of the guard's keys by chance and hide a cluster.
+    const resource = `.holdfast/probe/${systemRandom.integer(0, 2 ** 30)}/holdfast-probe`;
+    const admits = async (token: Token, access: TokenRule): Promise<boolean> => {
+      const grant = { resource, token, holder: undefined };
+      return Number((await this.#admit(grant, [grant], { access }))[0]) === ANSWER.admitted;
+    };
+    try {
+      if (!(await admits(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');
+      if (await admits(TOKEN_MAX - 1, 'reusable')) throw unsuitable('it admitted an older token');
+      if (await admits(TOKEN_MAX, 'single-use')) throw unsuitable('it admitted a token twice');
+      if (await admits(99, 'reusable')) throw unsuitable('it compares tokens as text');
+      if (!(await admits(TOKEN_MAX, 'reusable'))) throw unsuitable('it forgot the mark');
+    } finally {
+      // Ignores an error of `DEL`, as on a replica, because it would hide the error of the probe.
+      await this.#send(['DEL', this.#markKey(resource)]).catch(() => {});
+    }
+  }
+}
+
+/** The hash tag is the name of the lock, also in the mark of a permit or a read-write lock. */
+function defaultMarkKey(name: string): string {
+  return name.replace(/^(\.holdfast\/[a-z/-]+?\/\d*\/)?(.*)$/s, 'holdfast:mark:$1{$2}');
+}
+
+function parseMark(text: string): Mark {
+  return JSON.parse(text, (name, value) => (NUMBERS_OF_MARK.includes(name) ? Number(value) : value));
+}
+
+/** Redis rolls back neither the mark nor the commands before the one that failed. */
+function commandError(number: number, reply: string): HoldfastError {
+  const applied = number > 1 ? '; the commands before it were applied' : '';
+  const text = `Redis has refused command ${number}${applied}: ${reply}`;
+  return new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
+}
