@@ -12,11 +12,11 @@ import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import type { Context, Experiment } from '../scripts/experiment.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
 import { guardHttp, guardProxy } from '../src/guard/http/index.ts';
-import { ObjectGuard } from '../src/guard/object/index.ts';
+import { guardObjects } from '../src/guard/object/index.ts';
 import { guardPostgres } from '../src/guard/postgres/index.ts';
-import { RedisGuard } from '../src/guard/redis.ts';
+import { guardRedis } from '../src/guard/redis/index.ts';
 import { guardStream } from '../src/guard/stream/index.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
 import { startPostgres } from '../test/servers/postgres.ts';
@@ -81,8 +81,8 @@ function report(rows: readonly string[]): string {
     'the median time of one. Clients and servers share the cores. What the guards add:',
     '',
     '- PostgreSQL: an update of the row of the mark, and no round trip.',
-    '- Redis: a script that compares the marks, and records the run so that a second copy of it does nothing.',
-    '- File: the mark and the intent are synced before the file changes.',
+    '- Redis: a script that fences, and one that compares the marks and records the run so that a second copy of it does nothing.',
+    '- File: a lock between the processes. A new token is synced twice: for its fence, and for its first write.',
     '- HTTP: a file for each running request, by which other processes find it. By default the proxy also opens a connection for each.',
     '- Object: five requests instead of one.',
     '',
@@ -133,19 +133,18 @@ async function redis(context: Context): Promise<Pair[]> {
   context.cleanup(() => server.stop());
   const client = new Redis(server.url);
   context.cleanup(() => client.disconnect());
-  const guard = await RedisGuard.open(client);
+  const guard = await guardRedis(client);
   const guarded: Cycle = (i) =>
-    guard.run(
-      { lock: `r${i}`, token: TOKEN },
-      { resource: `r${i}`, keys: [`{r${i}}`], commands: [['SET', `{r${i}}`, 'x']] },
-    );
+    guard.enter({ lock: `r${i}`, token: TOKEN }, (redis) => redis.run([['SET', `{r${i}}`, 'x']]), {
+      lock: `r${i}`,
+    });
   const plain: Cycle = (i) => client.set(`{r${i}}`, 'x');
   return [{ name: 'redis', against: '`SET`, `appendfsync always`', plain, guarded }];
 }
 
 async function file(context: Context): Promise<Pair[]> {
   const roots = Array.from({ length: 16 }, (_, i) => `${context.scratch}/files-${i}`);
-  const fenced = await Promise.all(roots.map((root) => FencedDirectory.open(root, { lock: 'r' })));
+  const fenced = await Promise.all(roots.map((root) => guardFiles(root, { lock: 'r' })));
   context.cleanup(() => Promise.all(fenced.map((each) => each.close())));
   const plain: Cycle = async (i) => {
     const path = `${roots[i]}/plain`;
@@ -158,8 +157,15 @@ async function file(context: Context): Promise<Pair[]> {
     await folder.sync();
     await folder.close();
   };
-  const guarded: Cycle = (i) => fenced[i]!.write(GRANT, 'guarded', 'x');
-  return [{ name: 'file', against: 'write, sync, rename, sync', plain, guarded }];
+  const guarded: Cycle = (i) => fenced[i]!.enter(GRANT, (dir) => dir.write('guarded', 'x'));
+  let token = TOKEN;
+  const newHolder: Cycle = (i) =>
+    fenced[i]!.enter({ lock: 'r', token: ++token }, (dir) => dir.write('guarded', 'x'));
+  const against = 'write, sync, rename, sync';
+  return [
+    { name: 'file', against, plain, guarded },
+    { name: 'file, a new token each time', against, plain, guarded: newHolder },
+  ];
 }
 
 async function http(context: Context): Promise<Pair[]> {
@@ -204,11 +210,11 @@ function poster(url: string): Cycle {
 async function object(context: Context): Promise<Pair[]> {
   const server = await ObjectServer.start();
   context.cleanup(() => server.close());
-  const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url } });
+  const guard = await guardObjects({ url: server.url }, { lock: 'r' });
   const plain: Cycle = async (i) => {
     await (await fetch(`${server.url}/plain-${i}`, { method: 'PUT', body: 'x' })).arrayBuffer();
   };
-  const guarded: Cycle = (i) => guard.write(GRANT, `name-${i}`, 'x');
+  const guarded: Cycle = (i) => guard.enter(GRANT, (objects) => objects.write(`name-${i}`, 'x'));
   return [{ name: 'object', against: 'one PUT, in-memory server', plain, guarded }];
 }
 

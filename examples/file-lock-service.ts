@@ -12,7 +12,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { utf8 } from '../src/base/bytes.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
 import { type Client, connect } from '../src/index.ts';
 import { prefixRange } from '../src/model/range.ts';
 import { eventually } from '../src/testing/waiting.ts';
@@ -122,7 +122,7 @@ async function stopDuringGrant(
 ): Promise<string> {
   const lock = guarded ? 'report' : 'report-without-guard';
   const folder = join(context.scratch, lock);
-  const files = await FencedDirectory.open(folder, { lock });
+  const files = await guardFiles(folder, { lock });
   context.cleanup(() => files.close());
   const network = await startCuttableProxy(context, bens.port);
   const ben = grpcClient(context, network.port);
@@ -142,7 +142,7 @@ async function stopDuringGrant(
   context.log(
     `  1. lease waited out: cleo asks another server, and gets the lock after ${seconds} s`,
   );
-  await files.write(grant, 'report', 'cleo');
+  await files.enter(grant, (dir) => dir.write('report', 'cleo'));
   context.log(`  2. new epoch: cleo writes with the token ${grant.token}`);
 
   bens.child.kill('SIGCONT');
@@ -151,7 +151,7 @@ async function stopDuringGrant(
   const token = header!.revision;
   const late = await outcomeOf(() =>
     guarded
-      ? files.write({ lock, token }, 'report', 'ben')
+      ? files.enter({ lock, token }, (dir) => dir.write('report', 'ben'))
       : writeFileSync(join(folder, 'report'), 'ben'),
   );
   const fence = guarded ? 'fence' : 'no fence';

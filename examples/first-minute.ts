@@ -7,14 +7,16 @@
  * this gap. Its write comes after Ben's, but was computed before it. The example runs twice: with a
  * guard at the file and without.
  */
+
 import { type ChildProcess, fork } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Context, Report, Results, Story } from '../scripts/experiment.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
-import { connect, type Engine, HoldfastError, openEngine } from '../src/index.ts';
+import { type Files, guardFiles } from '../src/guard/file/index.ts';
+import { connect, type Engine, type Grant, HoldfastError, openEngine } from '../src/index.ts';
 import { pipedEngine, serveEngine } from './support/piped-engine.ts';
+import { plainFiles } from './support/plain-files.ts';
 
 const TTL_MS = 1_000;
 const START = 100;
@@ -157,25 +159,25 @@ class Worker {
 async function work(folder: string, name: Name, guarded: boolean): Promise<void> {
   const hf = await connect(await pipedEngine(), { ttl: TTL_MS, holder: name });
   const account = guarded
-    ? await FencedDirectory.open(join(folder, 'account'), { lock: 'account' })
+    ? await guardFiles(join(folder, 'account'), { hf, lock: 'account' })
     : undefined;
   const report = (step: Step, detail?: string, token?: number): void => {
     process.send?.({ step, detail, token } satisfies Message | object);
   };
-  const deposit = (pause: boolean): Promise<void> =>
-    hf.lock('account').run(async (grant) => {
-      const balance = String(read(folder) + DEPOSITS[name]);
-      // As text. The guard refuses a lost grant object by itself, without comparing it with the file's mark.
-      const shown = String(grant);
+  const deposit = (pause: boolean): Promise<void> => {
+    const add = async (dir: Pick<Files, 'read' | 'write'>, grant: Grant): Promise<void> => {
+      const balance = String(Number(await dir.read('balance')) + DEPOSITS[name]);
       grant.ensureHeld();
       if (pause) {
         report('about to write', undefined, grant.token);
         waitUntilResumed(folder);
       }
-      if (account) await account.write(shown, 'balance', balance);
-      else writeFileSync(join(folder, 'account', 'balance'), balance);
+      await dir.write('balance', balance);
       report('wrote', balance, grant.token);
-    });
+    };
+    if (account) return account.withLock('account', add);
+    return hf.lock('account').run((grant) => add(plainFiles(join(folder, 'account')), grant));
+  };
   report('ready');
   await receiveOrder();
   try {

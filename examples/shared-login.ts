@@ -6,13 +6,15 @@
  *
  * A void token may have been stolen. So when a process uses it, the provider ends the login, and a person has to log in again.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
+
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { type Files, guardFiles } from '../src/guard/file/index.ts';
 import type { Client, Grant } from '../src/index.ts';
+import { plainFiles } from './support/plain-files.ts';
 import { startProcesses } from './support/takeover.ts';
-import { outcomeOf } from './support/worker.ts';
+import { outcomeOf, underLock } from './support/worker.ts';
 
 const FILE = 'refresh-token';
 
@@ -42,32 +44,28 @@ async function runOnce(context: Context, guarded: boolean): Promise<Results> {
   context.log(guarded ? 'With a guard at the file:' : '\nWith a plain file:');
   const { clients, expire } = await startProcesses(context, 'web', 'worker', 'mailer');
   const folder = join(context.scratch, guarded ? 'guarded' : 'plain');
-  const guard = await FencedDirectory.open(folder, { lock: 'login' });
-  context.cleanup(() => guard.close());
-  const path = join(folder, FILE);
-  writeFileSync(path, '1');
+  mkdirSync(folder);
+  writeFileSync(join(folder, FILE), '1');
   const provider = new Provider();
 
   const refresh = async (hf: Client, pause?: (grant: Grant) => Promise<void>): Promise<boolean> => {
-    const grant = await hf.lock('login').acquire();
-    // As text. The guard refuses a lost grant object by itself, without comparing it with the mark.
-    const shown = String(grant);
-    const old = Number(readFileSync(path, 'utf8'));
-    const token = provider.refresh(old);
-    if (token === undefined) {
-      context.log(`  ${hf.identity.holder} shows token ${old}, and the provider ends the login`);
-      return false;
-    }
-    await pause?.(grant);
-    const verdict = await outcomeOf(async () => {
-      if (guarded) await guard.write(shown, FILE, String(token));
-      else writeFileSync(path, String(token));
-    });
-    context.log(
-      `  ${hf.identity.holder} gets token ${token} for ${old}, and stores it: ${verdict}`,
-    );
-    await grant.release();
-    return true;
+    const renew = async (dir: Pick<Files, 'read' | 'write'>, grant: Grant): Promise<boolean> => {
+      const old = Number(await dir.read(FILE));
+      const token = provider.refresh(old);
+      if (token === undefined) {
+        context.log(`  ${hf.identity.holder} shows token ${old}, and the provider ends the login`);
+        return false;
+      }
+      await pause?.(grant);
+      const verdict = await outcomeOf(() => dir.write(FILE, String(token)));
+      context.log(
+        `  ${hf.identity.holder} gets token ${token} for ${old}, and stores it: ${verdict}`,
+      );
+      return true;
+    };
+    if (!guarded) return await underLock(hf, 'login', (grant) => renew(plainFiles(folder), grant));
+    await using files = await guardFiles(folder, { hf, lock: 'login' });
+    return await files.withLock('login', renew);
   };
   await refresh(clients.web, async (grant) => {
     context.log('  web is paused before it stores the new token');

@@ -8,7 +8,7 @@
  * leader's token with the object.
  */
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { ObjectGuard } from '../src/guard/object/index.ts';
+import { guardObjects, type Objects } from '../src/guard/object/index.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
 import {
   isWorker,
@@ -53,44 +53,41 @@ async function runOnce(
   };
 }
 
-/** Opens the list with or without the guard. */
-async function openList(store: string, guarded: boolean) {
-  const guard = guarded
-    ? await ObjectGuard.open({ lock: 'orders', store: { url: store } })
-    : undefined;
+type Store = Pick<Objects, 'read' | 'write'>;
+
+function plainStore(url: string): Store {
   return {
-    read: async (): Promise<string> => {
-      if (guard) return String((await guard.read(NAME))?.data ?? '');
-      const response = await fetch(`${store}/${NAME}`);
-      return response.ok ? await response.text() : '';
+    read: async (name) => {
+      const response = await fetch(`${url}/${name}`);
+      return response.ok ? Buffer.from(await response.arrayBuffer()) : undefined;
     },
-    write: async (grant: string, body: string): Promise<void> => {
-      if (guard) await guard.write(grant, NAME, body);
-      else await fetch(`${store}/${NAME}`, { method: 'PUT', body });
-    },
+    write: async (name, data) =>
+      void (await fetch(`${url}/${name}`, { method: 'PUT', body: String(data) })),
   };
 }
 
 if (isWorker) {
   await runWorker({
     accept: async ({ hf, name, pause }, { store, guarded, office, pause: pauses }) => {
-      const list = await openList(String(store), Boolean(guarded));
-      const leadership = await hf.election(String(office)).campaign({ value: name });
+      const url = String(store);
+      const bucket = await guardObjects({ url }, { lock: 'orders' });
+      await using leadership = await hf.election(String(office)).campaign({ value: name });
       const { token } = leadership;
-      const before = await list.read();
-      leadership.ensureHeld();
-      // Made before the pause, like a request that is already on its way. Only the mark in the store can refuse it.
-      const grant = String(leadership);
-      if (pauses) pause({ token });
+      const accept = async (objects: Store): Promise<void> => {
+        const before = (await objects.read(NAME)) ?? '';
+        leadership.ensureHeld();
+        if (pauses) pause({ token });
+        await objects.write(NAME, `${before}[an order through ${name}]`);
+      };
       const verdict = await outcomeOf(() =>
-        list.write(grant, `${before}[an order through ${name}]`),
+        guarded ? bucket.enter(leadership, accept) : accept(plainStore(url)),
       );
-      await leadership.release();
       return { token, verdict };
     },
     read: async (_stage, { store, guarded }) => {
-      const list = await openList(String(store), Boolean(guarded));
-      return { list: await list.read() };
+      const url = String(store);
+      const bucket = await guardObjects({ url }, { lock: 'orders' });
+      return { list: String(await (guarded ? bucket.peek(NAME) : plainStore(url).read(NAME))) };
     },
   });
 }

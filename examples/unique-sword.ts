@@ -7,9 +7,11 @@
  * Both servers write with MULTI, so each write is atomic. That does not help, because MULTI does not
  * compare tokens. The guard compares and writes in one atomic step.
  */
+
 import { Redis } from 'ioredis';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { RedisGuard } from '../src/guard/redis.ts';
+import { guardRedis, type RedisHandle } from '../src/guard/redis/index.ts';
+import type { Grant } from '../src/index.ts';
 import { startRedis } from '../test/servers/redis.ts';
 import {
   isWorker,
@@ -17,6 +19,7 @@ import {
   outcomeOf,
   overtake,
   runWorker,
+  underLock,
   Worker,
 } from './support/worker.ts';
 
@@ -69,33 +72,43 @@ const HEROES: Readonly<Record<string, string>> = { night: 'alice', day: 'bob' };
 if (isWorker) {
   await runWorker({
     strike: async ({ hf, name, pause }, { url, zone, guarded, pause: pauses }) => {
-      const redis = new Redis(String(url));
-      const guard = await RedisGuard.open(redis, { lock: 'zone/{name}' });
-      const grant = await hf.lock(`zone/${zone}`).acquire();
-      const { token } = grant;
-      // As text. The guard refuses a lost grant object by itself, without asking Redis.
-      const shown = String(grant);
-      try {
-        const alive = (await redis.get(`{${zone}}:dragon`)) === 'alive';
-        if (!alive) return { token, verdict: 'the dragon is dead already' };
-        grant.ensureHeld();
-        if (pauses) pause({ token });
-        const keys = ['dragon', 'deaths', `bag of ${HEROES[name]}`].map((it) => `{${zone}}:${it}`);
-        const [dragon = '', deaths = '', bag = ''] = keys;
-        const commands = [
-          ['set', dragon, 'dead'],
-          ['incr', deaths],
-          ['rpush', bag, 'the sword'],
-        ];
-        const verdict = await outcomeOf(async () => {
-          if (guarded) await guard.run(shown, { resource: String(zone), keys, commands });
-          else await redis.multi(commands).exec();
-        });
-        return { token, verdict };
-      } finally {
-        await grant.release();
-        redis.disconnect();
-      }
+      const client = new Redis(String(url));
+      let token = 0;
+      // The pause comes after the last check in this process, so that only Redis can refuse the write.
+      const pauseBefore = (words: readonly unknown[]): void => {
+        if (pauses && words.includes('the sword')) pause({ token });
+      };
+      const guard = await guardRedis(
+        ([command, ...words]) => {
+          pauseBefore(words);
+          return client.call(String(command), words);
+        },
+        { hf },
+      );
+      const unguarded: RedisHandle = {
+        run: async (commands) => {
+          pauseBefore(commands.flat());
+          return (await client.multi(commands as unknown[][]).exec())!.map(([, answer]) => answer);
+        },
+      };
+      const strike = async (redis: RedisHandle, grant: Grant): Promise<void> => {
+        token = grant.token;
+        const [dragon] = await redis.run([['get', `{${zone}}:dragon`]]);
+        if (dragon !== 'alive') return;
+        await redis.run([
+          ['set', `{${zone}}:dragon`, 'dead'],
+          ['incr', `{${zone}}:deaths`],
+          ['rpush', `{${zone}}:bag of ${HEROES[name]}`, 'the sword'],
+        ]);
+      };
+      const lock = String(zone);
+      const verdict = await outcomeOf(() =>
+        guarded
+          ? guard.withLock(lock, strike)
+          : underLock(hf, lock, (grant) => strike(unguarded, grant)),
+      );
+      client.disconnect();
+      return { token, verdict };
     },
   });
 }

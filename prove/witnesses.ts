@@ -14,7 +14,7 @@ import { type Bytes, EMPTY } from '../src/base/bytes.ts';
 import { generateEd25519 } from '../src/base/node/ed25519.ts';
 import { systemClock } from '../src/base/node/system.ts';
 import { seededRandom } from '../src/base/random.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
 import {
   generateSealKey,
   type SealKeySet,
@@ -73,7 +73,7 @@ interface Group {
   readonly authority: SealKeySet;
   readonly witnesses: readonly KnownWitness[];
   readonly forms: readonly Form[];
-  readonly guard: FencedDirectory;
+  readonly guard: FileGuard;
   readonly conspiracy: Conspiracy;
   /** Rises with each token of the authority. */
   lastToken: Token;
@@ -104,7 +104,7 @@ async function startGroup(context: Context, liars: number): Promise<Group> {
   const { witnesses } = parsePolicy(policy);
   const keys = witnesses.map(({ key }) => key);
   const one = await thresholdForm(`${policy}\nthreshold ${threshold}`, keys, liars);
-  const guard = await FencedDirectory.open(join(context.scratch, `files-${liars}`), {
+  const guard = await guardFiles(join(context.scratch, `files-${liars}`), {
     lock: LOCK,
     seal: { keys: one.guard, required: true },
   });
@@ -164,7 +164,7 @@ async function attack(group: Group, form: Form, rounds: number): Promise<Found> 
     const other = signedText(seal(authority, token + 1, 'd'), form.keyId);
     const refused = certificates.filter((one) => one !== first);
     const forged = [...sealed, ...weak, ...forge(refused, other), ...old.certificates];
-    if (first) await guard.write(first, 'order.json', `${token}`);
+    if (first) await guard.enter(first, (dir) => dir.write('order.json', `${token}`));
     for (const one of forged) {
       if (one !== first && (await isAdmitted(guard, one))) found.forged++;
     }
@@ -221,9 +221,9 @@ function forge(refused: readonly string[], other: string): string[] {
   });
 }
 
-async function isAdmitted(guard: FencedDirectory, certificate: string): Promise<boolean> {
+async function isAdmitted(guard: FileGuard, certificate: string): Promise<boolean> {
   try {
-    await guard.write(certificate, 'order.json', 'forged');
+    await guard.enter(certificate, (dir) => dir.write('order.json', 'forged'));
     return true;
   } catch (error) {
     if (HoldfastError.is(error, 'token-unsealed') || HoldfastError.is(error, 'stale')) return false;
@@ -244,7 +244,8 @@ async function measure(group: Group, { holder, guard }: Form) {
     verifySeal(guard, certificate, { resource: LOCK }, systemClock.wall());
     checks.push(systemClock.now() - certified);
     grants.push(certified - asked);
-    if (i === 0) await group.guard.write(certificate, 'order.json', 'certified');
+    if (i === 0)
+      await group.guard.enter(certificate, (dir) => dir.write('order.json', 'certified'));
   }
   const median = (values: readonly number[]) => Number(quantile(values, 0.5).toFixed(2));
   return { grants: grants.length, grantMs: median(grants), checkMs: median(checks) };

@@ -9,7 +9,7 @@ import { deferred } from './base/deferred.ts';
 import { type Client, connect } from './client.ts';
 import type { Engine } from './engine/contract.ts';
 import { openMemoryEngine } from './engine/memory/engine.ts';
-import { FencedDirectory } from './guard/file/index.ts';
+import { guardFiles } from './guard/file/index.ts';
 import { type HoldfastMetrics, holdfastMetrics } from './metrics.ts';
 import { HoldfastError } from './model/errors.ts';
 import type { AcquireResult, HoldEnd } from './recipes/instrumentation.ts';
@@ -139,10 +139,10 @@ test('a scheduler that cannot reach the authority is reported, also if no tick i
 
 test('a guard counts what it admits and refuses', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'));
-  const guard = await FencedDirectory.open(path, { lock: 'r', ...metrics.guard });
-  await guard.write(held(34), 'a', 'new');
-  await guard.write(held(33), 'a', 'old').catch(() => {});
-  await guard.write('nonsense', 'a', 'x').catch(() => {});
+  const guard = await guardFiles(path, { lock: 'r', ...metrics.guard });
+  await guard.enter(held(34), (dir) => dir.write('a', 'new'));
+  await guard.enter(held(33), (dir) => dir.write('a', 'old')).catch(() => {});
+  await guard.enter('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
   expect(await value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
   expect(await value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);
   await guard.close();

@@ -3,7 +3,7 @@
  *
  *   const metrics = holdfastMetrics(register);
  *   const hf = await connect('file:./locks', { observer: metrics.observer });
- *   const orders = await FencedDirectory.open('./orders', { lock: 'orders/{name}', ...metrics.guard });
+ *   const orders = await guardFiles('./orders', { lock: 'orders/{name}', ...metrics.guard });
  *
  * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.
  */

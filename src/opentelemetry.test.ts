@@ -10,7 +10,7 @@ import { utf8 } from './base/bytes.ts';
 import { type Client, type ClientOptions, connect } from './client.ts';
 import type { Engine } from './engine/contract.ts';
 import { openMemoryEngine } from './engine/memory/engine.ts';
-import { FencedDirectory } from './guard/file/index.ts';
+import { guardFiles } from './guard/file/index.ts';
 import { GrantVerifier } from './guard/grants/grant-verifier.ts';
 import { HoldfastError } from './model/errors.ts';
 import { openTelemetry } from './opentelemetry.ts';
@@ -246,12 +246,14 @@ describe('a server', () => {
 
 test('a guard makes a span of each check, with the mark that refused', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-spans-'));
-  const guard = await FencedDirectory.open(path, { lock: 'r', tracer });
+  const guard = await guardFiles(path, { lock: 'r', tracer });
   try {
-    await guard.write(held(34), 'a', 'new');
-    const error = await guard.write(held(33), 'a', 'old').catch((caught: unknown) => caught);
+    await guard.enter(held(34), (dir) => dir.write('a', 'new'));
+    const error = await guard
+      .enter(held(33), (dir) => dir.write('a', 'old'))
+      .catch((caught: unknown) => caught);
     expect(HoldfastError.is(error, 'stale')).toBe(true);
-    await guard.write('nonsense', 'a', 'x').catch(() => {});
+    await guard.enter('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
     const [admitted, refused, invalid] = spans.named('holdfast.guard.check');
     expect(admitted?.attributes).toMatchObject({
       'holdfast.guard': 'file',

@@ -7,7 +7,7 @@ import { utf8 } from '../src/base/bytes.ts';
 import { type Client, connect } from '../src/client.ts';
 import { copy } from '../src/engine/copy.ts';
 import { openMemoryEngine } from '../src/engine/memory/engine.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
 import { guardJobs } from '../src/guard/job.ts';
 import { adoptAuthority } from '../src/recipes/authority/authority-name.ts';
 import type { Grant } from '../src/recipes/grant.ts';
@@ -33,19 +33,19 @@ async function client(target: Parameters<typeof connect>[0]): Promise<Client> {
 const store = (): string => `file:${join(root, 'locks')}`;
 
 describe('locks that were deleted while the guarded data stayed', () => {
-  let directory: FencedDirectory;
+  let directory: FileGuard;
   let old: Grant;
   /** Of the time when it was held. */
   let oldText: string;
   beforeEach(async () => {
-    directory = await FencedDirectory.open(join(root, 'data'), { lock: 'orders' });
+    directory = await guardFiles(join(root, 'data'), { lock: 'orders' });
     closing.push(() => directory.close());
     const previous = await client(store());
     // The old store has issued higher tokens than the new one will.
     for (let i = 0; i < 5; i++) await (await previous.lock('orders').acquire()).release();
     old = await previous.lock('orders').acquire();
     oldText = String(old);
-    await directory.write(old, 'a.txt', 'old');
+    await directory.enter(old, (dir) => dir.write('a.txt', 'old'));
     await previous.close();
     rmSync(join(root, 'locks'), { recursive: true });
   });
@@ -54,7 +54,9 @@ describe('locks that were deleted while the guarded data stayed', () => {
     const grant = await (await client(store())).lock('orders').acquire();
     const { lock, authorityName } = grant;
     for (const shown of [grant, { lock, authorityName, token: old.token + 100 }]) {
-      await expect(directory.write(shown, 'a.txt', 'new')).rejects.toMatchObject({
+      await expect(
+        directory.enter(shown, (dir) => dir.write('a.txt', 'new')),
+      ).rejects.toMatchObject({
         code: 'wrong-lock',
         message: expect.stringMatching(
           `holdfast copy OLD NEW.*holdfast adopt STORE ${old.authorityName}`,
@@ -62,7 +64,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
       });
     }
     // Control: without the name of the authority, a higher token is accepted, whoever issued it.
-    await directory.write({ lock, token: old.token + 100 }, 'a.txt', 'new');
+    await directory.enter({ lock, token: old.token + 100 }, (dir) => dir.write('a.txt', 'new'));
   });
 
   it('a new store that took the place of the old one goes on above its tokens', async () => {
@@ -71,8 +73,8 @@ describe('locks that were deleted while the guarded data stayed', () => {
     await operator.close();
     const grant = await (await client(store())).lock('orders').acquire();
     expect(grant.token).toBeGreaterThan(old.token);
-    await directory.write(grant, 'a.txt', 'new');
-    const late = directory.write(oldText, 'a.txt', 'late');
+    await directory.enter(grant, (dir) => dir.write('a.txt', 'new'));
+    const late = directory.enter(oldText, (dir) => dir.write('a.txt', 'late'));
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 });

@@ -11,12 +11,12 @@ import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { CacheAgent } from '../src/guard/cache/agent.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
 import type { SealRule } from '../src/guard/grants/guard-options.ts';
 import { Turnstile } from '../src/guard/http/turnstile.ts';
 import { guardJobs } from '../src/guard/job.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
-import { ObjectGuard } from '../src/guard/object/index.ts';
+import { guardObjects, type ObjectGuard } from '../src/guard/object/index.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../src/guard/seals/seal.ts';
 import { StreamGuard } from '../src/guard/stream/guard.ts';
 import { ObjectServer } from '../src/testing/object-server.ts';
@@ -46,15 +46,15 @@ function sealWithLateKey(): { seal: SealRule; as: string; asked: () => number } 
 }
 
 async function makeDirectory(): Promise<string> {
-  await using plain = await FencedDirectory.open(directory, { lock: 'r' });
-  await plain.write(held(1), 'f', 'x');
+  await using plain = await guardFiles(directory, { lock: 'r' });
+  await plain.enter(held(1), (dir) => dir.write('f', 'x'));
   return directory;
 }
 
 async function openObjectGuard(seal: SealRule): Promise<ObjectGuard> {
   const server = await ObjectServer.start();
   closing.push(() => server.close());
-  return await ObjectGuard.open({ lock: 'r', store: { url: server.url }, seal });
+  return await guardObjects({ url: server.url }, { lock: 'r', seal });
 }
 
 async function connectToDevice(seal: SealRule, as: string): Promise<string> {
@@ -72,15 +72,17 @@ async function connectToDevice(seal: SealRule, as: string): Promise<string> {
 
 const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promise<unknown>>> = {
   'write of a directory': async (seal, as) => {
-    await using guard = await FencedDirectory.open(directory, { lock: 'r', seal });
-    await guard.write(as, 'f', 'x');
+    await using guard = await guardFiles(directory, { lock: 'r', seal });
+    await guard.enter(as, (dir) => dir.write('f', 'x'));
   },
   'read of a directory': async (seal, as) => {
-    await using guard = await FencedDirectory.open(await makeDirectory(), { lock: 'r', seal });
-    return await guard.read('f', as);
+    await using guard = await guardFiles(await makeDirectory(), { lock: 'r', seal });
+    return await guard.enter(as, (dir) => dir.read('f'));
   },
-  'write of an object': async (seal, as) => (await openObjectGuard(seal)).write(as, 'r', 'x'),
-  'deletion of an object': async (seal, as) => (await openObjectGuard(seal)).delete(as, 'r'),
+  'write of an object': async (seal, as) =>
+    (await openObjectGuard(seal)).enter(as, (objects) => objects.write('r', 'x')),
+  'deletion of an object': async (seal, as) =>
+    (await openObjectGuard(seal)).enter(as, (objects) => objects.delete('r')),
   'entry of a request': async (seal, as) => {
     const turnstile = new Turnstile(new MemoryMarks(), { seal });
     (await turnstile.enter(as, 'r')).leave();

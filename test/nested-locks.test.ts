@@ -7,7 +7,7 @@ import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { ManualClock } from '../src/base/clock.ts';
 import { deferred } from '../src/base/deferred.ts';
 import { type Client, connect } from '../src/client.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
 import type { Grant } from '../src/recipes/grant.ts';
 import { EngineWrapper } from '../src/testing/engine-wrapper.ts';
 import { freshDirectory, installed } from './servers/daemon.ts';
@@ -32,19 +32,21 @@ test.each([
 ])(
   'a paused holder that locks again to write leaves $balance (within: $isWithin)',
   async ({ isWithin, balance }) => {
-    await using dir = await FencedDirectory.open(freshDirectory('nested'), { lock: 'account' });
+    await using files = await guardFiles(freshDirectory('nested'), { hf: other, lock: 'account' });
     const save = (client: Client, value: number, options = {}) =>
-      client.lock('account').run((grant) => dir.write(grant, 'balance', `${value}`), options);
+      client
+        .lock('account')
+        .run((grant) => files.enter(grant, (dir) => dir.write('balance', `${value}`)), options);
     await save(other, 100);
     const deposit = hf.lock('account').run(async (within) => {
-      const read = Number(await dir.read('balance', within));
+      const read = Number(await files.enter(within, (dir) => dir.read('balance')));
       clock.skip(60_000);
       await other.engine.revokeLease(within.session.id);
       await save(other, 150);
       await save(hf, read + 1, isWithin ? { within } : {});
     });
     await expect(deposit).rejects.toMatchObject(LOST);
-    expect(String(await dir.read('balance'))).toBe(balance);
+    expect(String(await files.withLock('account', (dir) => dir.read('balance')))).toBe(balance);
   },
 );
 

@@ -17,7 +17,7 @@ import { seededRandom } from '../src/base/random.ts';
 import { type Client, type ClientOptions, connect } from '../src/client.ts';
 import { defaultQuotaBytes, type FileEngine, openFileEngine } from '../src/engine/file/engine.ts';
 import { openMemoryEngine } from '../src/engine/memory/engine.ts';
-import { FencedDirectory } from '../src/guard/file/index.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
 import { HoldfastError } from '../src/model/errors.ts';
 import type { LeaseRenewal } from '../src/model/lease.ts';
 import type { LeaseId } from '../src/model/transaction.ts';
@@ -280,29 +280,35 @@ describe('a guard', () => {
     await older.release();
     texts.push(String(await hf.lock('a').acquire()));
     await hf.close();
-    await using guarded = await FencedDirectory.open(directory, { lock: 'a' });
-    await guarded.write(texts[1]!, 'f', 'new');
-    await expect(guarded.write(texts[0]!, 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await using guarded = await guardFiles(directory, { lock: 'a' });
+    await guarded.enter(texts[1]!, (dir) => dir.write('f', 'new'));
+    await expect(guarded.enter(texts[0]!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
   });
 
   it('whose data was restored lets an older holder write again until a newer one has acted', async () => {
     const [data, backup] = [join(directory, 'data'), join(directory, 'backup')];
-    const open = () => FencedDirectory.open(data, { lock: 'a' });
+    const open = () => guardFiles(data, { lock: 'a' });
     const [before, older, newer] = [1, 2, 3].map((token) => ({ lock: 'a', token }));
     const guarded = await open();
-    await guarded.write(before!, 'f', 'saved');
+    await guarded.enter(before!, (dir) => dir.write('f', 'saved'));
     await guarded.close();
     execFileSync('cp', ['-a', data, backup]);
     const used = await open();
-    await used.write(newer!, 'f', 'new');
-    await expect(used.write(older!, 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await used.enter(newer!, (dir) => dir.write('f', 'new'));
+    await expect(used.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
     await used.close();
     rmSync(data, { recursive: true });
     execFileSync('cp', ['-a', backup, data]);
     await using restored = await open();
-    await restored.write(older!, 'f', 'late');
-    await restored.admit(newer!);
-    await expect(restored.write(older!, 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await restored.enter(older!, (dir) => dir.write('f', 'late'));
+    await restored.fence(newer!);
+    await expect(restored.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
   });
 });
 
@@ -315,8 +321,8 @@ test('sizes and counts have the limits that the page names', async () => {
   const long = await hf.lock('x'.repeat(512)).acquire();
   const names = (count: number) => Array.from({ length: count }, (_, i) => `${i}`);
   await hf.locks(names(32)).run(() => {});
-  await using guarded = await FencedDirectory.open(join(directory, 'g'), { lock: long.name });
-  await guarded.write(long, 'f', '');
+  await using guarded = await guardFiles(join(directory, 'g'), { lock: long.name });
+  await guarded.enter(long, (dir) => dir.write('f', ''));
   const refused = {
     'invalid-argument': [
       () => hf.lock('x'.repeat(513)).acquire(),

@@ -47,8 +47,7 @@ function NoGhosts(): JSX.Element {
   return (
     <>
       No guard has reported a refusal. Guards report them when they are opened with{' '}
-      <code>{'{ onRefuse: hf.reportRefusal }'}</code>. If your client has a namespace, enter it at
-      the top as the prefix.
+      <code>{'{ hf }'}</code>. If your client has a namespace, enter it at the top as the prefix.
     </>
   );
 }

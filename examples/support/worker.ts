@@ -12,7 +12,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Context } from '../../scripts/experiment.ts';
 import { type Deferred, deferred } from '../../src/base/deferred.ts';
-import { type Client, connect, HoldfastError, openEngine } from '../../src/index.ts';
+import { type Client, connect, type Grant, HoldfastError, openEngine } from '../../src/index.ts';
 
 export const TTL_MS = 2_000;
 
@@ -180,6 +180,16 @@ export async function outcomeOf(write: () => unknown): Promise<string> {
     if (!HoldfastError.is(error, 'stale')) throw error;
     return `refused, ${error.message.replace(/ \(raised.*/, '')}`;
   }
+}
+
+/** For the controls: runs work under a lock without a guard, and returns its result even if the lock was lost. */
+export async function underLock<T>(
+  hf: Client,
+  name: string,
+  work: (grant: Grant) => Promise<T>,
+): Promise<T> {
+  await using grant = await hf.lock(name).acquire();
+  return await work(grant);
 }
 
 /** The main function of a worker process: runs the requested tasks until the parent ends. */

@@ -13,12 +13,13 @@ import { type AddressInfo, createConnection } from 'node:net';
 import { Duplex } from 'node:stream';
 import { pathToFileURL } from 'node:url';
 import { guardCache } from '../../src/guard/cache/index.ts';
-import { FencedDirectory } from '../../src/guard/file/index.ts';
+import { guardFiles } from '../../src/guard/file/index.ts';
 import { guardHttp, problemOf } from '../../src/guard/http/index.ts';
 import { refusalOf } from '../../src/guard/http/problems.ts';
 import { FileMarks } from '../../src/guard/marks/mark-store.ts';
 import { guardStream } from '../../src/guard/stream/index.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
+import { markOf } from '../../test/support/marks.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
@@ -56,16 +57,16 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
     steps: ['staged', 'marked', 'applying', 'applied', 'cleared'],
     write: async (directory, token, step) => {
       const onStep = (name: string): void => step(name);
-      const fenced = await FencedDirectory.open(directory, { lock: 'r', onStep });
+      const fenced = await guardFiles(directory, { lock: 'r', onStep });
       try {
-        await fenced.write(held(token), 'data', String(token));
+        await fenced.enter(held(token), (dir) => dir.write('data', String(token)));
       } finally {
         await fenced.close();
       }
     },
     mark: async (directory) => {
-      const fenced = await FencedDirectory.open(directory, { lock: 'r' });
-      const mark = await fenced.mark();
+      const fenced = await guardFiles(directory, { lock: 'r' });
+      const mark = await markOf(fenced.fence);
       await fenced.close();
       return mark;
     },

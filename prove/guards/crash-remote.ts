@@ -2,16 +2,18 @@
  * Crashes during a write through guards that keep their marks on a server. PostgreSQL and Redis are
  * killed; the client of an object store dies before or after each of its requests.
  */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { ObjectGuard } from '../../src/guard/object/index.ts';
+import { guardObjects, type ObjectGuard } from '../../src/guard/object/index.ts';
 import { guardPostgres } from '../../src/guard/postgres/index.ts';
-import { RedisGuard } from '../../src/guard/redis.ts';
+import { guardRedis, type RedisGuard } from '../../src/guard/redis/index.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { ObjectServer } from '../../src/testing/object-server.ts';
 import { startPostgres } from '../../test/servers/postgres.ts';
 import { startRedis } from '../../test/servers/redis.ts';
+import { markOf } from '../../test/support/marks.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
@@ -72,7 +74,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
         const client = new Redis(server.url, { retryStrategy: () => null, lazyConnect: true });
         client.on('error', () => {});
         await client.connect();
-        const guard = await RedisGuard.open(client);
+        const guard = await guardRedis(client);
         // Kills the server at a random moment during a stream of writes.
         const killing = pause(5 + Math.random() * 60).then(() => server.kill());
         try {
@@ -88,8 +90,8 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
         server = await server.restart();
         const after = new Redis(server.url);
         const data = Number((await after.get('{r}')) ?? '0');
-        const reopened = await RedisGuard.open(after);
-        const mark = await reopened.mark('r');
+        const reopened = await guardRedis(after);
+        const mark = await markOf(reopened.fence);
         const stalePassed =
           data > 1 && (await passes(() => writeKey(after, reopened, data - 1, guarded)));
         after.disconnect();
@@ -173,13 +175,13 @@ async function writeKey(
 ): Promise<void> {
   if (guarded) {
     const commands = [['SET', '{r}', String(token)]];
-    await guard.run(held(token), { resource: 'r', keys: ['{r}'], commands });
+    await guard.enter(held(token), (redis) => redis.run(commands), { lock: 'r' });
     return;
   }
-  const mark = await guard.mark('r');
+  const mark = Number(await client.hget('holdfast:mark:{r}', 'token'));
   if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
   await client.set('{r}', String(token));
-  await client.hset('holdfast:mark:{r}', 't', String(token));
+  await client.hset('holdfast:mark:{r}', 'token', String(token));
 }
 
 type Fetch = (request: Request) => Promise<Response>;
@@ -208,10 +210,14 @@ async function writeObject(
   through: Fetch = fetch,
 ): Promise<void> {
   if (guarded) {
-    const guard = await ObjectGuard.open({ lock: 'r', store: { url } });
-    if (through === fetch) await guard.write(held(token), 'r', String(token));
+    const guard = await guardObjects({ url }, { lock: 'r' });
+    if (through === fetch)
+      await guard.enter(held(token), (objects) => objects.write('r', String(token)));
     // The simulated death must occur during the write, not while the guard opens.
-    else await (await openBeforeDeath(url, through)).write(held(token), 'r', String(token));
+    else
+      await (await openBeforeDeath(url, through)).enter(held(token), (objects) =>
+        objects.write('r', String(token)),
+      );
     return;
   }
   const marked = await through(new Request(`${url}/mark`));
@@ -223,19 +229,22 @@ async function writeObject(
 
 async function openBeforeDeath(url: string, through: Fetch): Promise<ObjectGuard> {
   let open = false;
-  const guard = await ObjectGuard.open({
-    lock: 'r',
-    store: { url, fetch: (request) => (open ? through(request) : fetch(request)) },
-  });
+  const guard = await guardObjects(
+    { url, fetch: (request) => (open ? through(request) : fetch(request)) },
+    { lock: 'r' },
+  );
   open = true;
   return guard;
 }
 
 async function objectState(url: string, guarded: boolean): Promise<{ data: number; mark: number }> {
   if (guarded) {
-    const guard = await ObjectGuard.open({ lock: 'r', store: { url } });
-    const found = await guard.read('r');
-    return { data: Number(String(found?.data ?? '0')), mark: await guard.mark('r') };
+    const guard = await guardObjects({ url }, { lock: 'r' });
+    const found = await guard.peek('r');
+    return {
+      data: Number(String(found ?? '0')),
+      mark: await markOf((grant) => guard.enter(grant, (objects) => objects.read('r'))),
+    };
   }
   const value = async (name: string): Promise<number> => {
     const response = await fetch(`${url}/${name}`);

@@ -9,11 +9,11 @@ import { createConnection, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { FencedDirectory } from '../../src/guard/file/index.ts';
+import { guardFiles } from '../../src/guard/file/index.ts';
 import { refusalOf } from '../../src/guard/http/problems.ts';
-import { ObjectGuard } from '../../src/guard/object/index.ts';
+import { guardObjects } from '../../src/guard/object/index.ts';
 import { guardPostgres } from '../../src/guard/postgres/index.ts';
-import { RedisGuard } from '../../src/guard/redis.ts';
+import { guardRedis } from '../../src/guard/redis/index.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 
 export const GUARDS = ['postgres', 'redis', 'file', 'http', 'object', 'stream', 'cache'] as const;
@@ -75,17 +75,11 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
 
     redis: async ({ at, guarded }) => {
       const client = new Redis(at);
-      const guard = await RedisGuard.open(client, { lock: lockOf('redis') });
+      const guard = await guardRedis(client, { lock: lockOf('redis') });
       return {
         read: async () => {
           const text = guarded
-            ? (
-                await guard.run(current.grant, {
-                  resource: 's',
-                  keys: ['{s}:state'],
-                  commands: [['GET', '{s}:state']],
-                })
-              )[0]
+            ? (await guard.enter(current.grant, (redis) => redis.run([['GET', '{s}:state']])))[0]
             : await client.get('{s}:state');
           return text ? JSON.parse(String(text)) : INITIAL_STATE;
         },
@@ -95,8 +89,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
             ['SET', '{s}:state', text],
             ['RPUSH', '{s}:history', text],
           ];
-          const keys = ['{s}:state', '{s}:history'];
-          if (guarded) await guard.run(current.grant, { resource: 's', keys, commands });
+          if (guarded) await guard.enter(current.grant, (redis) => redis.run(commands));
           else await client.multi().set('{s}:state', text).rpush('{s}:history', text).exec();
         },
         close: async () => client.disconnect(),
@@ -104,19 +97,23 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
     },
 
     file: async ({ at, guarded }) => {
-      const directory = await FencedDirectory.open(at, { lock: lockOf('file') });
+      const directory = await guardFiles(at, { lock: lockOf('file') });
       return {
         read: async () => {
           if (!guarded) return JSON.parse(await readFile(`${at}/state`, 'utf8'));
-          return JSON.parse(String(await directory.read('state', current.grant)));
+          return JSON.parse(
+            String(await directory.enter(current.grant, (dir) => dir.read('state'))),
+          );
         },
         write: async (entry) => {
           const data = JSON.stringify(entry);
           if (guarded) {
-            await directory.commit(current.grant, [
-              { type: 'write', path: 'state', data },
-              { type: 'append', path: 'history', data: `${data}\n` },
-            ]);
+            await directory.enter(current.grant, (dir) =>
+              dir.commit([
+                { type: 'write', path: 'state', data },
+                { type: 'append', path: 'history', data: `${data}\n` },
+              ]),
+            );
           } else {
             await writeFile(`${at}/state`, data);
             await appendFile(`${at}/history`, `${data}\n`);
@@ -139,22 +136,20 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
 
     object: async ({ at, guarded }) => {
       const guard = guarded
-        ? await ObjectGuard.open({ lock: lockOf('object'), store: { url: at } })
+        ? await guardObjects({ url: at }, { lock: lockOf('object') })
         : undefined;
       return {
         read: async () => {
           if (guard) {
-            await guard.admit(current.grant, 'state');
-            return JSON.parse(
-              String((await guard.read('state'))?.data ?? JSON.stringify(INITIAL_STATE)),
-            );
+            const data = await guard.enter(current.grant, (objects) => objects.read('state'));
+            return data ? JSON.parse(String(data)) : INITIAL_STATE;
           }
           const response = await fetch(`${at}/state`);
           return response.ok ? ((await response.json()) as Entry) : INITIAL_STATE;
         },
         write: async (entry) => {
           const body = JSON.stringify(entry);
-          if (guard) await guard.write(current.grant, 'state', body);
+          if (guard) await guard.enter(current.grant, (objects) => objects.write('state', body));
           else await fetch(`${at}/state`, { method: 'PUT', body });
         },
         close: async () => {},

@@ -12,7 +12,7 @@ import { join } from 'node:path';
 import { sleep } from '../base/clock.ts';
 import { systemClock as clock, systemRandom as random } from '../base/node/system.ts';
 import { type Client, connect } from '../client.ts';
-import { FencedDirectory } from '../guard/file/index.ts';
+import { guardFiles } from '../guard/file/index.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { openEngine } from '../open-engine.ts';
 import { serve } from '../server/serve.ts';
@@ -110,16 +110,11 @@ async function runWorker(
   });
   // Without a log, each worker would warn of its waits.
   const hf = await connect(server, { holder, ttl: TTL, log: () => {} });
-  const pages = await FencedDirectory.open(printer, {
-    lock: 'printer',
-    onRefuse: hf.reportRefusal,
-  });
+  const pages = await guardFiles(printer, { hf, lock: 'printer' });
   const print = (): Promise<void> =>
-    hf.lock('printer').run(async (grant) => {
-      // Passes the grant as text, as another process would. Then only the mark shows that the grant has expired.
-      const shown = String(grant);
+    pages.withLock('printer', async (dir) => {
       await sleep(clock, random.integer(400, 1_500));
-      await pages.write(shown, 'page.txt', `printed by ${holder}\n`);
+      await dir.write('page.txt', `printed by ${holder}\n`);
     });
   const lead = (): Promise<void> =>
     hf

@@ -23,7 +23,10 @@ export interface Resource<Handle> {
   close?(): Promise<void>;
 }
 
-export function createGuard<Handle>(hf: Client | undefined, resource: Resource<Handle>): Guard<Handle> {
+export function createGuard<Handle>(
+  hf: Client | undefined,
+  resource: Resource<Handle>,
+): Guard<Handle> {
   const closing = new AbortController();
   const enter: Guard<Handle>['enter'] = async (presented, work, options = {}) => {
     checkOptions(options, { lock: 'string', wait: true, signal: true });
@@ -64,7 +67,10 @@ export class WorkScope {
 
   async read<T>(call: () => Promise<T>): Promise<T> {
     if (this.#hasEnded) {
-      throw new HoldfastError('closed', 'the work of this handle has ended: await each call of the handle within the work');
+      throw new HoldfastError(
+        'closed',
+        'the work of this handle has ended: await each call of the handle within the work',
+      );
     }
     for (const signal of this.#signals) if (signal?.aborted) throw abortError(signal, 'rejected');
     return await call();

@@ -7,7 +7,7 @@ import { utf8 } from '../base/bytes.ts';
 import { Client } from '../client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { FencedDirectory } from '../guard/file/index.ts';
+import { type FileGuard, guardFiles } from '../guard/file/index.ts';
 import { prefixRange } from '../model/range.ts';
 import { Share } from '../offline/share.ts';
 import {
@@ -197,31 +197,33 @@ describe('the units of a call without an answer come back', () => {
 
 describe('a share that is taken back', () => {
   /** Each share has a file with the seats that were sold under it. */
-  async function openSales(): Promise<FencedDirectory> {
+  async function openSales(): Promise<FileGuard> {
     const folder = await mkdtemp(join(tmpdir(), 'holdfast-stock-'));
-    const sales = await FencedDirectory.open(folder, { lock: 'hall/seats/{name}' });
+    const sales = await guardFiles(folder, { lock: 'hall/seats/{name}' });
     onTestFinished(async () => {
       await sales.close();
       await rm(folder, { recursive: true, force: true });
     });
     return sales;
   }
-  const count = async (sales: FencedDirectory, fence: Share): Promise<number> =>
-    String(await sales.read(fence.id, fence)).length;
+  const count = async (sales: FileGuard, fence: Share): Promise<number> =>
+    String(await sales.enter(fence, (dir) => dir.read(fence.id))).length;
 
   it('is refused where its units are recorded, and only unrecorded ones come back', async () => {
     const sales = await openSales();
     const seats = hf.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
-    await sales.append(lost, lost.id, 'xxx');
+    await sales.enter(lost, (dir) => dir.append(lost.id, 'xxx'));
     expect(lost.take(5)).toBe(true);
 
     expect(await seats.reclaim(lost.id, (fence) => count(sales, fence))).toBe(5);
     expect(await seats.inspect()).toEqual({ free: 7, shares: [] });
     // The process was paused, and does not know that its share was reclaimed.
     expect(lost.take()).toBe(true);
-    await expect(sales.append(String(lost), lost.id, 'x')).rejects.toMatchObject({ code: 'stale' });
+    await expect(
+      sales.enter(String(lost), (dir) => dir.append(lost.id, 'x')),
+    ).rejects.toMatchObject({ code: 'stale' });
     await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'grant-lost' });
     expect(await seats.reclaim(lost.id, () => 0)).toBe(0);
   });

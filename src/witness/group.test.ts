@@ -11,7 +11,7 @@ import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { FencedDirectory } from '../guard/file/index.ts';
+import { guardFiles } from '../guard/file/index.ts';
 import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../guard/seals/seal.ts';
 import { SIGNER_KEY } from '../model/own-keys.ts';
 import type { SealedToken } from '../model/seal.ts';
@@ -72,17 +72,25 @@ test('a guard accepts what three of four witnesses have signed, and nothing less
   // A clock that stands still: a busy machine does not end the wait for the witnesses.
   const witnesses = witnessGroup(policy, { clock: new ManualClock() });
   const options = { lock: 'orders', seal: { keys: witnesses, required: true } };
-  await using guard = await FencedDirectory.open(join(directory, 'orders'), options);
+  await using guard = await guardFiles(join(directory, 'orders'), options);
   const certified = await witnesses.certify(seal(5));
-  await guard.write(certified, '42.json', 'five');
-  await expect(guard.write(seal(6), '42.json', 'six')).rejects.toThrow('not known here');
+  await guard.enter(certified, (dir) => dir.write('42.json', 'five'));
+  await expect(guard.enter(seal(6), (dir) => dir.write('42.json', 'six'))).rejects.toThrow(
+    'not known here',
+  );
   const end = certified.seal.lastIndexOf('.') + 1;
   const signatures = fromBase64url(certified.seal.slice(end))!;
   const shorter = certified.seal.slice(0, end) + toBase64url(signatures.subarray(68));
-  await expect(guard.write(shorter, '42.json', 'six')).rejects.toThrow('signature is wrong');
+  await expect(guard.enter(shorter, (dir) => dir.write('42.json', 'six'))).rejects.toThrow(
+    'signature is wrong',
+  );
   await expect(witnesses.certify(seal(5, 'b'))).rejects.toMatchObject({ code: 'stale' });
-  await guard.write(await witnesses.certify(seal(7, 'b')), '42.json', 'seven');
-  await expect(guard.write(certified, '42.json', 'five')).rejects.toMatchObject({ code: 'stale' });
+  await guard.enter(await witnesses.certify(seal(7, 'b')), (objects) =>
+    objects.write('42.json', 'seven'),
+  );
+  await expect(guard.enter(certified, (dir) => dir.write('42.json', 'five'))).rejects.toMatchObject(
+    { code: 'stale' },
+  );
 });
 
 test('one silent or lying witness delays nothing, and two make it impossible', async () => {
@@ -106,9 +114,11 @@ test('a quorum that a third of the witnesses could deceive is refused', () => {
 });
 
 test('a proof of a file holds without a connection, and for no other content', async () => {
-  await using guard = await FencedDirectory.open(join(directory, 'files'), { lock: 'files' });
+  await using guard = await guardFiles(join(directory, 'files'), { lock: 'files' });
   for (const [token, name] of ['a', 'b', 'c'].entries()) {
-    await guard.write({ lock: 'files', token: token + 1 }, name, `content of ${name}`);
+    await guard.enter({ lock: 'files', token: token + 1 }, (dir) =>
+      dir.write(name, `content of ${name}`),
+    );
   }
   await log.add(['an earlier entry']);
   const certified = await certifyFiles(log, await guard.state(), policy);

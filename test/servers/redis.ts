@@ -12,6 +12,8 @@ export interface Redis extends Daemon {
 export interface RedisOptions {
   /** Without it, no data survives a restart. */
   readonly appendFsync?: 'always' | 'everysec';
+  /** Starts it as the only node of a cluster, without slots. */
+  readonly cluster?: boolean;
 }
 
 export async function startRedis(options: RedisOptions = {}): Promise<Redis> {
@@ -26,6 +28,9 @@ async function serve(directory: string, port: number, options: RedisOptions): Pr
       ...['--port', String(port), '--bind', '127.0.0.1', '--dir', directory, '--save', ''],
       ...['--appendonly', appendFsync ? 'yes' : 'no'],
       ...(appendFsync ? ['--appendfsync', appendFsync] : []),
+      ...(options.cluster
+        ? ['--cluster-enabled', 'yes', '--cluster-port', String(await freePort())]
+        : []),
     ],
     port,
     directory,

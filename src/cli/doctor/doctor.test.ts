@@ -8,7 +8,7 @@ import { installed } from '../../../test/servers/daemon.ts';
 import { postgresCommands, startPgBouncer, startPostgres } from '../../../test/servers/postgres.ts';
 import { runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { connect } from '../../client.ts';
-import { FencedDirectory } from '../../guard/file/index.ts';
+import { guardFiles } from '../../guard/file/index.ts';
 import { EXIT } from '../exit-codes.ts';
 import { checkClock } from './clock.ts';
 import { checkDisk, checkFileSystem } from './directory.ts';
@@ -39,9 +39,9 @@ const find = (findings: readonly Finding[], check: string): Finding | undefined 
 
 test('a guard that refuses new locks is found, and why', async () => {
   const orders = join(home, 'orders');
-  const guard = await FencedDirectory.open(orders, { lock: 'orders' });
+  const guard = await guardFiles(orders, { lock: 'orders' });
   const hf = await connect(join(home, 'locks'));
-  await hf.lock('orders').run((grant) => guard.write(grant, '42.json', '{}'));
+  await hf.lock('orders').run((grant) => guard.enter(grant, (dir) => dir.write('42.json', '{}')));
   await hf.close();
   const args = ['--guard', orders, '--url'];
   const healthy = await doctor(...args, join(home, 'locks'));

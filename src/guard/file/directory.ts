@@ -13,32 +13,32 @@
  *
  * A single rename or deletion is atomic by itself. It needs no intent, unless it must also use up a token.
  */
-import { accessSync, constants, existsSync, lstatSync, renameSync, rmSync, type Stats } from 'node:fs';
+import {
+  accessSync,
+  constants,
+  existsSync,
+  lstatSync,
+  renameSync,
+  rmSync,
+  type Stats,
+} from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { Clock } from '../../base/clock.ts';
 import { syncDirectory } from '../../base/node/directories.ts';
 import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { systemRandom } from '../../base/node/system.ts';
-import type { Clock } from '../../base/clock.ts';
 import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { checkOptions } from '../../model/options.ts';
-import type { Token } from '../../model/token.ts';
-import { checkRule, type TokenRule } from '../fence.ts';
-import {
-  type DeclaredLock,
-  declaredLock,
-  ensureSameLock,
-  lockOfPath,
-} from '../grants/declared-lock.ts';
-import { GrantVerifier } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, hasLockForEach } from '../grants/guard-options.ts';
-import type { PresentedGrant } from '../grants/presented-grant.ts';
+import type { TokenRule } from '../fence.ts';
+import { type DeclaredLock, ensureSameLock, lockOfPath } from '../grants/declared-lock.ts';
+import type { GrantVerifier } from '../grants/grant-verifier.ts';
+import { hasLockForEach } from '../grants/guard-options.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { type Access, fenceAccess, type MarkVerdict } from '../marks/mark.ts';
 import { FileMarks, restoreMark, type StoredMark, storedMark } from '../marks/mark-store.ts';
 import { MarkTable, type TableTransaction } from '../marks/mark-table.ts';
-import { checkChanges, checkName, type FileChange, foldCase, PRIVATE } from './changes.ts';
+import { checkName, type FileChange, foldCase, PRIVATE } from './changes.ts';
 import { type FileState, FileStates } from './file-states.ts';
 import { StagingFolder } from './staging.ts';
 
@@ -151,13 +151,18 @@ export class GuardedDirectory {
       }, signal);
     } catch (error) {
       // If the outcome is unknown, the intent may be stored and need the staged files.
-      if (isAtomic || !HoldfastError.is(error) || error.outcome === 'rejected') this.#staging.remove(staged);
+      if (isAtomic || !HoldfastError.is(error) || error.outcome === 'rejected')
+        this.#staging.remove(staged);
       throw error;
     }
     this.#onStep('cleared');
   }
 
-  async #commitAtOnce(table: TableTransaction, { grants, changes, rule }: Commit, staged: string): Promise<void> {
+  async #commitAtOnce(
+    table: TableTransaction,
+    { grants, changes, rule }: Commit,
+    staged: string,
+  ): Promise<void> {
     this.#raise(table, grants, rule);
     const { type, path } = await this.#plan(changes[0]!, staged, { canUndo: false });
     await table.store();
@@ -175,7 +180,11 @@ export class GuardedDirectory {
     this.#onStep('applied');
   }
 
-  async #commitByIntent(table: TableTransaction, { grants, changes, rule }: Commit, staged: readonly string[]): Promise<void> {
+  async #commitByIntent(
+    table: TableTransaction,
+    { grants, changes, rule }: Commit,
+    staged: readonly string[],
+  ): Promise<void> {
     const unused = rule === 'single-use' ? this.#raise(table, grants, 'admit') : [];
     this.#raise(table, grants, rule);
     const actions: Action[] = [];
@@ -283,7 +292,11 @@ export class GuardedDirectory {
   }
 
   /** With `canUndo`, keeps a link to the present file. */
-  async #plan({ type, path }: FileChange, staged: string, { canUndo }: { readonly canUndo: boolean }): Promise<Action> {
+  async #plan(
+    { type, path }: FileChange,
+    staged: string,
+    { canUndo }: { readonly canUndo: boolean },
+  ): Promise<Action> {
     if (type !== 'delete' && !this.#staging.has(staged)) {
       const text =
         'the staged content was removed before the commit: nothing was changed, try again';

@@ -17,8 +17,14 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
+import { markOf } from '../../../test/support/marks.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { ProcessLock } from '../../base/node/process-lock.ts';
+import type { WriteOptions } from '../handle.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { type CommitOptions, FencedDirectory, type FileChange, type FileStep } from './index.ts';
+import type { FileStep } from './directory.ts';
+import { type FileChange, type FileGuard, guardFiles } from './index.ts';
 
 const held = (token: number, lock = 'r') => ({ lock, token });
 
@@ -38,24 +44,28 @@ const files = async (): Promise<string[]> =>
 describe('a fenced directory', () => {
   it('admits a reader of a read-write lock, which keeps older writers out', async () => {
     const kind = 'read-write-lock';
-    const guard = await FencedDirectory.open(root, { lock: 'r', kind });
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8 });
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7 });
-    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6 }, 'f', 'late');
+    const guard = await guardFiles(root, { lock: 'r', kind });
+    await guard.fence({ lock: 'r', kind, mode: 'read', token: 8 });
+    await guard.fence({ lock: 'r', kind, mode: 'read', token: 7 });
+    const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (dir) =>
+      dir.write('f', 'late'),
+    );
     await expect(late).rejects.toMatchObject({ code: 'stale' });
     await guard.close();
   });
 
   it('refuses the late write of a client that was paused while its lease expired', async () => {
-    const one = await FencedDirectory.open(root, { lock: 'r' });
-    const two = await FencedDirectory.open(root, { lock: 'r' });
-    await one.write(held(33), 'file', 'from client 1');
+    const one = await guardFiles(root, { lock: 'r' });
+    const two = await guardFiles(root, { lock: 'r' });
+    await one.enter(held(33), (dir) => dir.write('file', 'from client 1'));
     // Client 1 pauses; its lease runs out; client 2 gets token 34 and writes.
-    await two.write({ lock: 'r', token: 34, holder: 'client 2' }, 'file', 'from client 2');
+    await two.enter({ lock: 'r', token: 34, holder: 'client 2' }, (dir) =>
+      dir.write('file', 'from client 2'),
+    );
     for (const late of [
-      () => one.write(held(33), 'file', 'late'),
-      () => one.append(held(33), 'file', 'late'),
-      () => one.delete(held(33), 'file'),
+      () => one.enter(held(33), (dir) => dir.write('file', 'late')),
+      () => one.enter(held(33), (dir) => dir.append('file', 'late')),
+      () => one.enter(held(33), (dir) => dir.delete('file')),
     ]) {
       await expect(late()).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by client 2 at/);
     }
@@ -65,67 +75,126 @@ describe('a fenced directory', () => {
     await two.close();
   });
 
+  it('refuses every call of a handle once a newer holder has entered', async () => {
+    await using guard = await guardFiles(root, { lock: 'r' });
+    await guard.enter(held(33), async (dir) => {
+      await dir.write('f', 'mine');
+      await guard.fence(held(34));
+      for (const call of [
+        () => dir.read('f'),
+        () => dir.write('f', 'late'),
+        () => dir.append('f', 'late'),
+        () => dir.delete('f'),
+      ]) {
+        await expect(call()).rejects.toMatchObject({ code: 'stale', outcome: 'rejected' });
+      }
+    });
+    expect(await content('f')).toBe('mine');
+    expect(await readdir(join(root, '.holdfast/stage'))).toHaveLength(1);
+  });
+
+  it('waits for a paused writer of another file only until a limit, `wait` or `signal`', async () => {
+    const clock = new ManualClock();
+    await using guard = await guardFiles(root, { lock: '{name}', clock });
+    await guard.fence(held(1, 'known'));
+    const [locked, paused] = [deferred<void>(), deferred<void>()];
+    const holding = new ProcessLock(join(root, '.holdfast/marks')).run(() => {
+      locked.resolve();
+      return paused.promise;
+    });
+    await locked.promise;
+    // The first name waits in its write, and the second in its fence.
+    for (const name of ['known', 'new']) {
+      const caller = new AbortController();
+      for (const [options, timers, end, code] of [
+        [{}, 1, () => clock.advance(10_000), 'unavailable'],
+        [{ wait: '2s' }, 2, () => clock.advance(2_000), 'unavailable'],
+        [{ signal: caller.signal }, 1, () => caller.abort(), 'cancelled'],
+      ] as const) {
+        const write = guard.enter(held(1, name), (dir) => dir.write(name, 'x'), options);
+        await expect.poll(() => clock.pending, { interval: 5 }).toBe(timers);
+        end();
+        await expect(write).rejects.toMatchObject({ code, outcome: 'rejected' });
+      }
+    }
+    paused.resolve();
+    await holding;
+    await guard.enter(held(1, 'later'), (dir) => dir.write('later', 'x'));
+    expect(await files()).toEqual(['later']);
+  });
+
   it('lets no other user replace its marks, whatever the umask is', async () => {
     const umask = process.umask(0);
-    const directory = await FencedDirectory.open(root, { lock: 'r' }).finally(() =>
-      process.umask(umask),
-    );
+    const directory = await guardFiles(root, { lock: 'r' }).finally(() => process.umask(umask));
     await directory.close();
     expect(statSync(join(root, '.holdfast')).mode & 0o077).toBe(0);
   });
 
   it('has a mark for each permit of a semaphore', async () => {
-    const directory = await FencedDirectory.open(root, { lock: 'r', kind: 'semaphore' });
-    await directory.write({ lock: 'r', kind: 'semaphore', slot: 1, token: 7 }, 'a', 'x');
-    expect([await directory.mark('a', 0), await directory.mark('a', 1)]).toEqual([0, 7]);
+    const directory = await guardFiles(root, { lock: 'r', kind: 'semaphore' });
+    await directory.enter({ lock: 'r', kind: 'semaphore', slot: 1, token: 7 }, (dir) =>
+      dir.write('a', 'x'),
+    );
+    const marks = [0, 1].map((slot) => markOf(directory.fence, { kind: 'semaphore', slot }));
+    expect(await Promise.all(marks)).toEqual([0, 7]);
     await directory.close();
   });
 
   it.skipIf(process.platform !== 'linux')('names a file whose name is no text', async () => {
-    const directory = await FencedDirectory.open(root, { lock: 'r' });
+    const directory = await guardFiles(root, { lock: 'r' });
     writeFileSync(Buffer.concat([Buffer.from(`${root}/caf`), Buffer.of(0xe9)]), 'x');
     await expect(directory.state()).rejects.toThrow('"caf\uFFFD" is not valid UTF-8: rename it');
     await directory.close();
   });
 
   it('does not list the file with which another process tests the directory', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     const before = await directory.state();
     writeFileSync(join(root, '.holdfast-1'), 'probe');
     expect(await directory.state()).toEqual(before);
-    await expect(directory.write(held(1), '.holdfast-2', '')).rejects.toThrow('is not the name');
+    await expect(directory.enter(held(1), (dir) => dir.write('.holdfast-2', ''))).rejects.toThrow(
+      'is not the name',
+    );
   });
 
   it('is the same when it is named by a URL', async () => {
     const path = join(root, 'my dir');
-    await using one = await FencedDirectory.open(path, { lock: 'r' });
-    await using two = await FencedDirectory.open(pathToFileURL(path).href, { lock: 'r' });
-    await one.write(held(34), 'file', 'new');
-    await expect(two.write(held(33), 'file', 'late')).rejects.toThrow(/^stale/);
+    await using one = await guardFiles(path, { lock: 'r' });
+    await using two = await guardFiles(pathToFileURL(path).href, { lock: 'r' });
+    await one.enter(held(34), (dir) => dir.write('file', 'new'));
+    await expect(two.enter(held(33), (dir) => dir.write('file', 'late'))).rejects.toThrow(/^stale/);
   });
 
   it('writes, appends and deletes, also several files together', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(1), 'draft', 'one');
-    await directory.append(held(1), 'draft', ' two');
-    await directory.append(held(1), 'log', 'x');
-    await directory.commit(held(2), [
-      { type: 'write', path: 'final', data: await directory.read('draft') },
-      { type: 'delete', path: 'draft' },
-      { type: 'append', path: 'log', data: 'y' },
-    ]);
+    await using directory = await guardFiles(root, { lock: 'r' });
+    await directory.enter(held(1), (dir) => dir.write('draft', 'one'));
+    await directory.enter(held(1), (dir) => dir.append('draft', ' two'));
+    await directory.enter(held(1), (dir) => dir.append('log', 'x'));
+    await directory.enter(held(2), (dir) =>
+      dir.commit([
+        { type: 'write', path: 'final', data: readFileSync(join(root, 'draft')) },
+        { type: 'delete', path: 'draft' },
+        { type: 'append', path: 'log', data: 'y' },
+      ]),
+    );
     expect(await files()).toEqual(['final', 'log']);
     expect(await content('final')).toBe('one two');
     expect(await content('log')).toBe('xy');
   });
 
-  it.each<[string, (directory: FencedDirectory, options: CommitOptions) => Promise<void>]>([
-    ['write', (directory, options) => directory.write(held(1), 'a', 'x', options)],
-    ['append', (directory, options) => directory.append(held(1), 'a', 'x', options)],
-    ['delete', (directory, options) => directory.delete(held(1), 'a', options)],
-    ['commit', (directory, options) => directory.commit(held(1), [], options)],
+  it.each<[string, (directory: FileGuard, options: WriteOptions) => Promise<void>]>([
+    [
+      'write',
+      (directory, options) => directory.enter(held(1), (dir) => dir.write('a', 'x', options)),
+    ],
+    [
+      'append',
+      (directory, options) => directory.enter(held(1), (dir) => dir.append('a', 'x', options)),
+    ],
+    ['delete', (directory, options) => directory.enter(held(1), (dir) => dir.delete('a', options))],
+    ['commit', (directory, options) => directory.enter(held(1), (dir) => dir.commit([], options))],
   ])('admits a token once with the rule `single-use`: %s', async (_, change) => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     await change(directory, { rule: 'single-use' });
     await expect(change(directory, { rule: 'single-use' })).rejects.toMatchObject({
       code: 'stale',
@@ -134,13 +203,17 @@ describe('a fenced directory', () => {
   });
 
   it('refuses a mistyped rule, and a single change instead of a list', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     const change: FileChange = { type: 'write', path: 'a', data: 'x' };
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
     const rule = 'single_use' as never;
-    await expect(directory.commit(held(1), [change], { rule })).rejects.toMatchObject(invalid);
-    await expect(directory.commit(held(1), change as never)).rejects.toMatchObject(invalid);
-    expect(await directory.mark()).toBe(0);
+    await expect(
+      directory.enter(held(1), (dir) => dir.commit([change], { rule })),
+    ).rejects.toMatchObject(invalid);
+    await expect(
+      directory.enter(held(1), (dir) => dir.commit(change as never)),
+    ).rejects.toMatchObject(invalid);
+    await directory.enter(held(1), (dir) => dir.commit([change], { rule: 'single-use' }));
   });
 
   it('finishes a commit after a crash at any step, or leaves no trace of it', async () => {
@@ -148,32 +221,38 @@ describe('a fenced directory', () => {
     for (const [i, step] of steps.entries()) {
       for (const nth of step === 'applying' ? [1, 2, 3] : [1]) {
         const path = join(root, `${i}-${nth}`);
-        const base = await FencedDirectory.open(path, { lock: 'r' });
-        await base.write(held(10), 'a', 'old');
-        await base.write(held(10), 'log', 'first\n');
+        const base = await guardFiles(path, { lock: 'r' });
+        await base.enter(held(10), (dir) => dir.write('a', 'old'));
+        await base.enter(held(10), (dir) => dir.write('log', 'first\n'));
         await base.close();
         let seen = 0;
-        const crashing = await FencedDirectory.open(path, {
+        const crashing = await guardFiles(path, {
           lock: 'r',
           onStep: (at) => {
             if (at === step && ++seen === nth) throw new Error('crash');
           },
         });
-        const cut = crashing.commit(held(11), [
-          { type: 'write', path: 'a', data: 'new' },
-          { type: 'append', path: 'log', data: 'second\n' },
-          { type: 'delete', path: 'absent' },
-        ]);
+        const cut = crashing.enter(held(11), (dir) =>
+          dir.commit([
+            { type: 'write', path: 'a', data: 'new' },
+            { type: 'append', path: 'log', data: 'second\n' },
+            { type: 'delete', path: 'absent' },
+          ]),
+        );
         await expect(cut).rejects.toThrow('crash');
         await crashing.close();
 
-        const after = await FencedDirectory.open(path, { lock: 'r' });
+        const after = await guardFiles(path, { lock: 'r' });
         const happened = step !== 'staged';
-        expect((await after.read('a')).toString()).toBe(happened ? 'new' : 'old');
-        expect((await after.read('log')).toString()).toBe(happened ? 'first\nsecond\n' : 'first\n');
-        expect(await after.mark()).toBe(happened ? 11 : 10);
-        if (happened) await expect(after.write(held(10), 'a', 'late')).rejects.toThrow('stale');
-        await after.write(held(12), 'a', 'next');
+        expect(readFileSync(join(path, 'a')).toString()).toBe(happened ? 'new' : 'old');
+        expect(readFileSync(join(path, 'log')).toString()).toBe(
+          happened ? 'first\nsecond\n' : 'first\n',
+        );
+        expect(await markOf(after.fence)).toBe(11);
+        await expect(after.enter(held(10), (dir) => dir.write('a', 'late'))).rejects.toThrow(
+          'stale',
+        );
+        await after.enter(held(12), (dir) => dir.write('a', 'next'));
         await after.close();
       }
     }
@@ -190,36 +269,39 @@ describe('a fenced directory', () => {
       // During this commit, a process that finds the other directory removes abandoned files there.
       rmSync(join(data, '.holdfast/stage'), { recursive: true });
     };
-    await using old = await FencedDirectory.open(data, { lock: 'r', onStep });
-    await old.write(held(1), 'file', 'before');
+    await using old = await guardFiles(data, { lock: 'r', onStep });
+    await old.enter(held(1), (dir) => dir.write('file', 'before'));
     rmSync(link);
     symlinkSync('two', link);
-    const other = await FencedDirectory.open(data, { lock: 'r' });
+    const other = await guardFiles(data, { lock: 'r' });
     await other.close();
-    await old.write(held(1), 'file', 'after');
+    await old.enter(held(1), (dir) => dir.write('file', 'after'));
     expect(await content('one/data/file')).toBe('after');
     expect(await files()).toEqual(['one/data/file']);
   });
 
   it('has the content of the highest token after concurrent writes', async () => {
     const open = await Promise.all(
-      Array.from({ length: 4 }, () => FencedDirectory.open(root, { lock: 'r' })),
+      Array.from({ length: 4 }, () => guardFiles(root, { lock: 'r' })),
     );
     const tokens = Array.from({ length: 32 }, (_, i) => ((i * 7) % 32) + 1);
-    await Promise.allSettled(tokens.map((t, i) => open[i % 4]!.write(held(t), 'f', String(t))));
+    await Promise.allSettled(
+      tokens.map((t, i) => open[i % 4]!.enter(held(t), (dir) => dir.write('f', String(t)))),
+    );
     expect(await content('f')).toBe('32');
-    expect(await open[0]!.mark()).toBe(32);
+    expect(await markOf(open[0]!.fence)).toBe(32);
     for (const each of open) await each.close();
   });
 
   it('commits in more directories at the same time than Node.js has threads', async () => {
     const all = await Promise.all(
-      Array.from({ length: 12 }, (_, i) =>
-        FencedDirectory.open(join(root, `d${i}`), { lock: 'r' }),
-      ),
+      Array.from({ length: 12 }, (_, i) => guardFiles(join(root, `d${i}`), { lock: 'r' })),
     );
     await Promise.all(
-      all.flatMap((each) => [each.write(held(1), 'f', 'x'), each.append(held(1), 'g', 'y')]),
+      all.flatMap((each) => [
+        each.enter(held(1), (dir) => dir.write('f', 'x')),
+        each.enter(held(1), (dir) => dir.append('g', 'y')),
+      ]),
     );
     for (const each of all) await each.close();
   });
@@ -227,55 +309,61 @@ describe('a fenced directory', () => {
   it('can be opened by many guards at the same time, and none removes the test files of another', async () => {
     for (let round = 0; round < 5; round++) {
       const all = await Promise.all(
-        Array.from({ length: 8 }, () => FencedDirectory.open(root, { lock: 'r' })),
+        Array.from({ length: 8 }, () => guardFiles(root, { lock: 'r' })),
       );
       for (const each of all) await each.close();
     }
   });
 
   it('stays open for others when one of them closes it twice', async () => {
-    const [one, other] = await Promise.all(
-      [1, 2].map(() => FencedDirectory.open(root, { lock: 'r' })),
-    );
+    const [one, other] = await Promise.all([1, 2].map(() => guardFiles(root, { lock: 'r' })));
     await one!.close();
     await one!.close();
-    await other!.write(held(1), 'f', 'x');
+    await other!.enter(held(1), (dir) => dir.write('f', 'x'));
     expect(await content('f')).toBe('x');
     await other!.close();
   });
 
   it('fails a read with a grant when a newer holder has written', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(5), 'f', 'x');
-    await directory.read('f', held(5));
-    await directory.write(held(6), 'f', 'y');
-    await expect(directory.read('f', held(5))).rejects.toMatchObject({ code: 'stale' });
+    await using directory = await guardFiles(root, { lock: 'r' });
+    await directory.enter(held(5), (dir) => dir.write('f', 'x'));
+    await directory.enter(held(5), (dir) => dir.read('f'));
+    await directory.enter(held(6), (dir) => dir.write('f', 'y'));
+    await expect(directory.enter(held(5), (dir) => dir.read('f'))).rejects.toMatchObject({
+      code: 'stale',
+    });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(5), 'f', 'x');
-    await directory.admit(held(6));
-    await expect(directory.write(held(5), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
-    await expect(directory.admit(held(5))).rejects.toMatchObject({ code: 'stale' });
-    expect(String(await directory.read('f', held(6)))).toBe('x');
+    await using directory = await guardFiles(root, { lock: 'r' });
+    await directory.enter(held(5), (dir) => dir.write('f', 'x'));
+    await directory.fence(held(6));
+    await expect(directory.enter(held(5), (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    await expect(directory.fence(held(5))).rejects.toMatchObject({ code: 'stale' });
+    expect(String(await directory.enter(held(6), (dir) => dir.read('f')))).toBe('x');
     const once = { rule: 'single-use' } as const;
-    await directory.write(held(6), 'f', 'y', once);
-    await directory.admit(held(6));
-    await expect(directory.write(held(6), 'f', 'z', once)).rejects.toMatchObject({
+    await directory.enter(held(6), (dir) => dir.write('f', 'y', once));
+    await directory.fence(held(6));
+    await expect(
+      directory.enter(held(6), (dir) => dir.write('f', 'z', once)),
+    ).rejects.toMatchObject({
       code: 'stale',
     });
   });
 
   it('checks the grant of a commit without changes', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.commit(held(34), []);
-    await expect(directory.commit(held(33), [])).rejects.toMatchObject({ code: 'stale' });
+    await using directory = await guardFiles(root, { lock: 'r' });
+    await directory.enter(held(34), (dir) => dir.commit([]));
+    await expect(directory.enter(held(33), (dir) => dir.commit([]))).rejects.toMatchObject({
+      code: 'stale',
+    });
   });
 
   it('refuses paths outside of it, in its own folder, and ones that cannot be written', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    await directory.write(held(1), 'file', 'x');
+    await using directory = await guardFiles(root, { lock: 'r' });
+    await directory.enter(held(1), (dir) => dir.write('file', 'x'));
     mkdirSync(join(root, 'folder'));
     symlinkSync('/tmp', join(root, 'out'));
     symlinkSync('/tmp/holdfast-elsewhere', join(root, 'link'));
@@ -298,14 +386,13 @@ describe('a fenced directory', () => {
       // The disk stores this name as a\ufffd.
       'a\ud800',
     ]) {
-      await expect(directory.append(held(2), path, 'x')).rejects.toMatchObject({
+      await expect(directory.enter(held(2), (dir) => dir.append(path, 'x'))).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
-    const absent = { code: 'file-not-found', message: 'there is no file absent' };
-    await expect(directory.read('absent')).rejects.toMatchObject(absent);
-    const tooLong = directory.write(held(2), 'x'.repeat(256), 'x');
+    expect(await directory.enter(held(2), (dir) => dir.read('absent'))).toBeUndefined();
+    const tooLong = directory.enter(held(2), (dir) => dir.write('x'.repeat(256), 'x'));
     await expect(tooLong).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
     // Changes with wrong types, which callers without TypeScript can pass.
     for (const change of [
@@ -314,12 +401,12 @@ describe('a fenced directory', () => {
       { type: 'delete' },
       { type: 'wipe', path: 'a' },
     ] as unknown as FileChange[]) {
-      await expect(directory.commit(held(2), [change])).rejects.toMatchObject({
+      await expect(directory.enter(held(2), (dir) => dir.commit([change]))).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
-    await directory.write(held(2), 'still', 'works');
+    await directory.enter(held(2), (dir) => dir.write('still', 'works'));
   });
 
   it('undoes a commit that cannot be applied, at whichever change and crash, and blocks no other', async () => {
@@ -333,21 +420,22 @@ describe('a fenced directory', () => {
     // Applying takes 6 steps, and undoing takes another 6.
     for (const crashAt of [undefined, 2, 6, 7, 9, 12]) {
       const path = join(root, `${crashAt}`);
-      const base = await FencedDirectory.open(path, { lock: 'r' });
-      for (const name of ['old', 'log', 'gone']) await base.write(held(1), name, name);
+      const base = await guardFiles(path, { lock: 'r' });
+      for (const name of ['old', 'log', 'gone'])
+        await base.enter(held(1), (dir) => dir.write(name, name));
       let steps = 0;
       const onStep = (step: FileStep): void => {
         // No file can replace this folder.
         if (step === 'marked') mkdirSync(join(path, 'folder'));
         if (step === 'applying' && ++steps === crashAt) throw new Error('crash');
       };
-      const directory = await FencedDirectory.open(path, { lock: 'r', onStep });
+      const directory = await guardFiles(path, { lock: 'r', onStep });
       const failing: FileChange = { type: 'write', path: 'folder', data: 'x' };
-      const failed = directory.commit(held(2), [...changes, failing]);
+      const failed = directory.enter(held(2), (dir) => dir.commit([...changes, failing]));
       const outcome = crashAt === undefined ? 'rejected' : 'unknown';
       await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome });
       await directory.close();
-      await base.write(held(2), 'next', 'next');
+      await base.enter(held(2), (dir) => dir.write('next', 'next'));
       expect((await readdir(path)).sort()).toEqual([
         '.holdfast',
         'folder',
@@ -356,7 +444,8 @@ describe('a fenced directory', () => {
         'next',
         'old',
       ]);
-      for (const name of ['old', 'log', 'gone']) expect(String(await base.read(name))).toBe(name);
+      for (const name of ['old', 'log', 'gone'])
+        expect(String(readFileSync(join(path, name)))).toBe(name);
       expect(await readdir(join(path, '.holdfast/stage'))).toHaveLength(1);
       await base.close();
     }
@@ -369,14 +458,18 @@ describe('a fenced directory', () => {
       if (isBlocked && step === 'marked') mkdirSync(join(root, 'folder'), { recursive: true });
     };
     const once = { rule: 'single-use' } as const;
-    await using directory = await FencedDirectory.open(root, { lock: 'r', onStep });
-    await directory.write(held(1), 'a', 'one');
+    await using directory = await guardFiles(root, { lock: 'r', onStep });
+    await directory.enter(held(1), (dir) => dir.write('a', 'one'));
     isBlocked = true;
-    const failed = directory.write(held(3), 'folder', 'x', once);
+    const failed = directory.enter(held(3), (dir) => dir.write('folder', 'x', once));
     await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
-    await expect(directory.write(held(2), 'a', 'two')).rejects.toMatchObject({ code: 'stale' });
-    await directory.write(held(3), 'a', 'three', once);
-    await expect(directory.write(held(3), 'a', 'four', once)).rejects.toMatchObject({
+    await expect(directory.enter(held(2), (dir) => dir.write('a', 'two'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    await directory.enter(held(3), (dir) => dir.write('a', 'three', once));
+    await expect(
+      directory.enter(held(3), (dir) => dir.write('a', 'four', once)),
+    ).rejects.toMatchObject({
       code: 'stale',
     });
     expect(await content('a')).toBe('three');
@@ -386,16 +479,18 @@ describe('a fenced directory', () => {
     const onStep = (step: FileStep): void => {
       if (step === 'marked') throw new Error('killed');
     };
-    const crashing = await FencedDirectory.open(root, { lock: 'r', onStep });
-    const failed = crashing.write(held(5), 'folder', 'x', { rule: 'single-use' });
+    const crashing = await guardFiles(root, { lock: 'r', onStep });
+    const failed = crashing.enter(held(5), (dir) =>
+      dir.write('folder', 'x', { rule: 'single-use' }),
+    );
     await expect(failed).rejects.toMatchObject({ outcome: 'unknown' });
     await crashing.close();
     // No file can replace this folder.
     mkdirSync(join(root, 'folder'));
     writeFileSync(join(root, 'balance'), '100');
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
-    expect(String(await directory.read('balance', held(6)))).toBe('100');
-    const late = directory.write(held(5), 'balance', '150');
+    await using directory = await guardFiles(root, { lock: 'r' });
+    expect(String(await directory.enter(held(6), (dir) => dir.read('balance')))).toBe('100');
+    const late = directory.enter(held(5), (dir) => dir.write('balance', '150'));
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 
@@ -406,17 +501,19 @@ describe('a fenced directory', () => {
       rmSync(join(root, 'b'));
       mkdirSync(join(root, 'b'));
     };
-    await using directory = await FencedDirectory.open(root, { lock: 'r', onStep });
+    await using directory = await guardFiles(root, { lock: 'r', onStep });
     const changes = ['a', 'b'].map((path) => ({ type: 'write', path, data: 'x' }) as const);
-    await directory.commit(held(1), changes);
-    await expect(directory.commit(held(1), changes)).rejects.toMatchObject({ outcome: 'unknown' });
-    await expect(directory.write(held(2), 'c', 'y')).rejects.toMatchObject({
+    await directory.enter(held(1), (dir) => dir.commit(changes));
+    await expect(directory.enter(held(1), (dir) => dir.commit(changes))).rejects.toMatchObject({
+      outcome: 'unknown',
+    });
+    await expect(directory.enter(held(2), (dir) => dir.write('c', 'y'))).rejects.toMatchObject({
       code: 'storage-failed',
       outcome: 'rejected',
       message: expect.stringMatching(/b could not be changed.*tries again.*delete .*\.holdfast$/),
     });
     rmdirSync(join(root, 'b'));
-    await directory.write(held(2), 'c', 'y');
+    await directory.enter(held(2), (dir) => dir.write('c', 'y'));
     expect(await files()).toEqual(['a', 'b', 'c']);
   });
 
@@ -425,27 +522,27 @@ describe('a fenced directory', () => {
     const onStep = (step: FileStep): void => {
       if (isCrashing && step === 'marked') throw new Error('killed');
     };
-    await using reader = await FencedDirectory.open(root, { lock: 'r' });
-    const writer = await FencedDirectory.open(root, { lock: 'r', onStep });
-    await writer.write(held(5), 'f', 'one');
+    await using reader = await guardFiles(root, { lock: 'r' });
+    const writer = await guardFiles(root, { lock: 'r', onStep });
+    await writer.enter(held(5), (dir) => dir.write('f', 'one'));
     isCrashing = true;
-    await expect(writer.write(held(5), 'f', 'two')).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(writer.enter(held(5), (dir) => dir.append('f', ' two'))).rejects.toMatchObject({
+      outcome: 'unknown',
+    });
     await writer.close();
-    expect(String(await reader.read('f', held(9)))).toBe('two');
+    expect(String(await reader.enter(held(9), (dir) => dir.read('f')))).toBe('one two');
   });
 
   it('refuses links to files, which may have another lock', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'd/{name}' });
-    await directory.write({ lock: 'd/conf', token: 5 }, 'conf.json', 'x');
+    await using directory = await guardFiles(root, { lock: 'd/{name}' });
+    await directory.enter({ lock: 'd/conf', token: 5 }, (dir) => dir.write('conf.json', 'x'));
     symlinkSync('conf.json', join(root, 'latest.json'));
     symlinkSync('/etc/hostname', join(root, 'out.json'));
     for (const name of ['latest', 'out']) {
       const grant = { lock: `d/${name}`, token: 9 };
       for (const attempt of [
-        () => directory.read(`${name}.json`),
-        () => directory.read(`${name}.json`, grant),
-        () => directory.admit(grant, `${name}.json`),
-        () => directory.write(grant, `${name}.json`, 'x'),
+        () => directory.enter(grant, (dir) => dir.read(`${name}.json`)),
+        () => directory.enter(grant, (dir) => dir.write(`${name}.json`, 'x')),
       ]) {
         await expect(attempt()).rejects.toThrow('is a link');
       }
@@ -455,18 +552,18 @@ describe('a fenced directory', () => {
   it('accepts only one spelling of a name on a disk that ignores case', async () => {
     // Makes this disk look like one that ignores case.
     mkdirSync(join(root, '.HOLDFAST'));
-    await using directory = await FencedDirectory.open(root, { lock: 'd/{name}' });
+    await using directory = await guardFiles(root, { lock: 'd/{name}' });
     for (const name of ['A', 'οδοσ', 'ſ', 'ß']) {
-      const write = directory.write({ lock: `d/${name}`, token: 1 }, name, 'x');
+      const write = directory.enter({ lock: `d/${name}`, token: 1 }, (dir) => dir.write(name, 'x'));
       await expect(write, name).rejects.toThrow('this disk ignores case');
     }
     for (const name of ['a', 'οδος', 's', 'ss', 'é']) {
-      await directory.write({ lock: `d/${name}`, token: 1 }, name, 'x');
+      await directory.enter({ lock: `d/${name}`, token: 1 }, (dir) => dir.write(name, 'x'));
     }
   });
 
   it('refuses a commit that names a file twice, also in another letter case or encoding', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     for (const [from, to] of [
       ['readme.md', 'readme.md'],
       ['readme.md', 'README.md'],
@@ -476,32 +573,40 @@ describe('a fenced directory', () => {
         { type: 'write', path: to, data: 'x' },
         { type: 'delete', path: from },
       ] as const;
-      await expect(directory.commit(held(1), changes)).rejects.toThrow('more than once');
+      await expect(directory.enter(held(1), (dir) => dir.commit(changes))).rejects.toThrow(
+        'more than once',
+      );
     }
   });
 
   it('commits the changes as they were at the call', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     const batch: FileChange[] = [{ type: 'write', path: 'a', data: '1' }];
-    const committed = directory.commit(held(1), batch);
-    batch.length = 0;
-    await committed;
+    await directory.enter(held(1), (dir) => {
+      const committed = dir.commit(batch);
+      batch.length = 0;
+      return committed;
+    });
     expect(await files()).toEqual(['a']);
   });
 
   it('leaves the files of a folder in it to the guard of that folder', async () => {
-    await using outer = await FencedDirectory.open(root, { lock: 'data' });
-    await using inner = await FencedDirectory.open(join(root, 'eu'), { lock: 'data' });
-    await inner.write(held(6, 'data'), '42', 'from 6');
+    await using outer = await guardFiles(root, { lock: 'data' });
+    await using inner = await guardFiles(join(root, 'eu'), { lock: 'data' });
+    await inner.enter(held(6, 'data'), (dir) => dir.write('42', 'from 6'));
     // A container that mounts only `eu` has no other guard than this one.
-    await expect(outer.write(held(7, 'data'), 'eu/42', 'x')).rejects.toThrow('a guard of its own');
-    await expect(inner.write(held(5, 'data'), '42', 'from 5')).rejects.toThrow('stale');
+    await expect(outer.enter(held(7, 'data'), (dir) => dir.write('eu/42', 'x'))).rejects.toThrow(
+      'a guard of its own',
+    );
+    await expect(inner.enter(held(5, 'data'), (dir) => dir.write('42', 'from 5'))).rejects.toThrow(
+      'stale',
+    );
     expect(await content('eu/42')).toBe('from 6');
   });
 
   it('leaves nothing open if it is refused', async () => {
-    await (await FencedDirectory.open(root, { lock: 'r' })).close();
-    const opening = FencedDirectory.open(root, { lock: 'other' });
+    await (await guardFiles(root, { lock: 'r' })).close();
+    const opening = guardFiles(root, { lock: 'other' });
     await expect(opening).rejects.toMatchObject({ code: 'invalid-argument' });
     expect(await readdir(join(root, '.holdfast/stage'))).toEqual([]);
   });
@@ -509,7 +614,7 @@ describe('a fenced directory', () => {
   it.skipIf(process.getuid?.() !== 0)('refuses an append-only directory', async () => {
     spawnSync('chattr', ['+a', root]);
     try {
-      const opening = FencedDirectory.open(root, { lock: 'r' });
+      const opening = guardFiles(root, { lock: 'r' });
       await expect(opening).rejects.toMatchObject({ code: 'resource-unsuitable' });
     } finally {
       spawnSync('chattr', ['-a', root]);
@@ -518,71 +623,75 @@ describe('a fenced directory', () => {
 
   it('keeps the contents of private files private', async () => {
     mkdirSync(join(root, '.holdfast/stage'), { recursive: true, mode: 0o755 });
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     const modeOf = (path: string): number => statSync(join(root, path)).mode & 0o777;
     writeFileSync(join(root, 'secret'), 'old', { mode: 0o600 });
     writeFileSync(join(root, 'public'), 'old', { mode: 0o644 });
-    for (const name of ['secret', 'public']) await directory.write(held(1), name, 'new');
+    for (const name of ['secret', 'public'])
+      await directory.enter(held(1), (dir) => dir.write(name, 'new'));
     expect(modeOf('secret')).toBe(0o600);
     expect(modeOf('public')).toBe(0o644);
     expect(modeOf('.holdfast/stage')).toBe(0o700);
   });
 
   it.skipIf(process.getuid?.() !== 0)('keeps the group of a file that it replaces', async () => {
-    await using directory = await FencedDirectory.open(root, { lock: 'r' });
+    await using directory = await guardFiles(root, { lock: 'r' });
     writeFileSync(join(root, 'f'), 'old', { mode: 0o640 });
     chownSync(join(root, 'f'), -1, 2_000);
-    await directory.write(held(1), 'f', 'new');
+    await directory.enter(held(1), (dir) => dir.write('f', 'new'));
     expect(statSync(join(root, 'f'))).toMatchObject({ gid: 2_000, mode: 0o100640 });
   });
 
   it('removes the staged files of a killed process', async () => {
-    await (await FencedDirectory.open(root, { lock: 'r' })).close();
+    await (await guardFiles(root, { lock: 'r' })).close();
     writeFileSync(join(root, '.holdfast/stage/999999999-abc'), 'left');
-    await (await FencedDirectory.open(root, { lock: 'r' })).close();
+    await (await guardFiles(root, { lock: 'r' })).close();
     expect(await readdir(join(root, '.holdfast/stage'))).toEqual([]);
   });
 
   it('reports missing staged content as damage, not as applied', async () => {
-    const crashing = await FencedDirectory.open(root, {
+    const crashing = await guardFiles(root, {
       lock: 'r',
       onStep: (step) => {
         if (step === 'marked') throw new Error('crash');
       },
     });
-    await expect(crashing.write(held(1), 'f', 'x')).rejects.toThrow('crash');
+    await expect(crashing.enter(held(1), (dir) => dir.append('f', 'x'))).rejects.toThrow('crash');
     await crashing.close();
     const stage = join(root, '.holdfast/stage');
     for (const name of readdirSync(stage)) rmSync(join(stage, name));
-    await expect(FencedDirectory.open(root, { lock: 'r' })).rejects.toMatchObject({
+    await expect(guardFiles(root, { lock: 'r' })).rejects.toMatchObject({
       code: 'corrupt',
     });
   });
 
   it('changes nothing when staged content was removed before the commit', async () => {
     const stage = join(root, '.holdfast/stage');
-    await using directory = await FencedDirectory.open(root, {
+    await using directory = await guardFiles(root, {
       lock: 'r',
       onStep: (step) => {
         if (step !== 'staged') return;
         for (const name of readdirSync(stage)) rmSync(join(stage, name));
       },
     });
-    const write = directory.write(held(1), 'f', 'x');
+    const write = directory.enter(held(1), (dir) => dir.write('f', 'x'));
     await expect(write).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    expect(await directory.mark()).toBe(0);
     expect(await files()).toEqual([]);
   });
 
   it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const seal = { keys, required: true };
-    await using directory = await FencedDirectory.open(root, { seal, lock: 'disk' });
-    await expect(directory.write(held(2 ** 52), 'f', 'x')).rejects.toMatchObject({
+    await using directory = await guardFiles(root, { seal, lock: 'disk' });
+    await expect(
+      directory.enter(held(2 ** 52), (dir) => dir.write('f', 'x')),
+    ).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'disk', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await directory.write(sealToken(keys, { ...claims, token: 3 }), 'f', 'sealed');
+    await directory.enter(sealToken(keys, { ...claims, token: 3 }), (dir) =>
+      dir.write('f', 'sealed'),
+    );
     expect(await content('f')).toBe('sealed');
   });
 });
@@ -590,11 +699,12 @@ describe('a fenced directory', () => {
 /** Tries to change `b`, which is a mount point, after `a`. Then changes `a` alone. */
 const MOUNTED = `
 const [, guard, directory] = process.argv;
-const { FencedDirectory } = await import(guard);
-const fenced = await FencedDirectory.open(directory, { lock: 'r' });
+const { guardFiles } = await import(guard);
+const fenced = await guardFiles(directory, { lock: 'r' });
 const changes = ['a', 'b'].map((path) => ({ type: 'write', path, data: 'new' }));
-await fenced.commit({ lock: 'r', token: 1 }, changes).catch(({ code }) => console.log(code));
-await fenced.write({ lock: 'r', token: 2 }, 'a', 'next');
+await fenced.enter({ lock: 'r', token: 1 }, (dir) => dir.commit(changes)).catch(({ code }) => console.log(code));
+await fenced.enter({ lock: 'r', token: 1 }, (dir) => dir.write('b', 'new')).catch(({ code }) => console.log(code));
+await fenced.enter({ lock: 'r', token: 2 }, (dir) => dir.write('a', 'next'));
 await fenced.close();
 `;
 
@@ -604,18 +714,18 @@ it.skipIf(process.getuid?.() !== 0)('refuses to replace a file that is mounted a
   const flags = ['--input-type=module', '--eval', MOUNTED];
   const program = [process.execPath, ...flags, bundled('src/guard/file/index.ts'), root];
   const ran = spawnSync('unshare', ['--mount', 'sh', '-c', script, root, ...program]);
-  expect(`${ran.stdout}${ran.stderr}`).toBe('invalid-argument\n');
+  expect(`${ran.stdout}${ran.stderr}`).toBe('invalid-argument\n'.repeat(2));
   expect(readFileSync(join(root, 'a'), 'utf8')).toBe('next');
 });
 
 /** Opens the directory again and again, and writes a new file each time. Prints the names. */
 const WRITER = `
 const [, guard, directory, name] = process.argv;
-const { FencedDirectory } = await import(guard);
+const { guardFiles } = await import(guard);
 for (let i = 0; i < 12; i++) {
-  const fenced = await FencedDirectory.open(directory, { lock: 'r' });
+  const fenced = await guardFiles(directory, { lock: 'r' });
   const files = Array.from({ length: 4 }, (_, k) => [name, i, k].join('-'));
-  await Promise.all(files.map((file) => fenced.write({ lock: 'r', token: 1 }, file, file)));
+  await Promise.all(files.map((file) => fenced.enter({ lock: 'r', token: 1 }, (dir) => dir.write(file, file))));
   console.log(files.join('\\n'));
   await fenced.close();
 }

@@ -2,7 +2,7 @@
  * Guards the plain files of one folder, for the processes of one machine. Every program can read the files. Folders in
  * it are not covered: each can have a guard of its own.
  */
-import { abortable, linkAbort } from '../../base/abort.ts';
+import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { abortError, invalidArgument } from '../../model/errors.ts';
@@ -54,7 +54,10 @@ export interface FileGuard extends Guard<Files>, Fenceable {
  * Creates the directory if it is missing, and finishes the commit of a crashed process. Errors: `resource-unsuitable`
  * on file systems without reliable locks or links; `invalid-argument` when another lock was declared.
  */
-export async function guardFiles(path: string | URL, options: FileGuardOptions): Promise<FileGuard> {
+export async function guardFiles(
+  path: string | URL,
+  options: FileGuardOptions,
+): Promise<FileGuard> {
   const declared = declaredLock(options ?? {}, `${path}`);
   checkGuardOptions(options, { onStep: 'function' });
   const verifier = new GrantVerifier('file', options);
@@ -84,21 +87,31 @@ function createHandle(
   const grantFor = (path: string): LockGrant => {
     const needed = directory.lockOf(path);
     const held = grants.map(({ lockName }) => lockName);
-    return grants[held.indexOf(needed.lock)] ?? refuse(grants[0]!, wrongLock(needed, needed.kind, held));
+    return (
+      grants[held.indexOf(needed.lock)] ?? refuse(grants[0]!, wrongLock(needed, needed.kind, held))
+    );
   };
   const commit: Files['commit'] = (wanted, options) =>
     scope.write(() => {
       const rule = ruleOf(options);
-      if (!Array.isArray(wanted)) throw invalidArgument("commit: expected a list such as [{ type: 'write', path, data }]");
+      if (!Array.isArray(wanted))
+        throw invalidArgument("commit: expected a list such as [{ type: 'write', path, data }]");
       // A copy, because the caller may reuse the list for its next commit.
       const changes = wanted.map((change) => ({ ...change }));
       checkChanges(changes);
-      const used = changes.length > 0 ? [...new Set(changes.map(({ path }) => grantFor(path)))] : grants;
-      return withinLimits(directory, entry, (signal) => directory.commit({ grants: used, changes, rule }, signal));
+      const used =
+        changes.length > 0 ? [...new Set(changes.map(({ path }) => grantFor(path)))] : grants;
+      return withinLimits(directory, entry, (signal) =>
+        directory.commit({ grants: used, changes, rule }, signal),
+      );
     });
   return {
     read: (path) =>
-      scope.read(() => withinLimits(directory, entry, (signal) => abortable(directory.read(grantFor(path), path), signal))),
+      scope.read(() =>
+        withinLimits(directory, entry, (signal) =>
+          abortable(directory.read(grantFor(path), path), signal),
+        ),
+      ),
     write: (path, data, options) => commit([{ type: 'write', path, data }], options),
     append: (path, data, options) => commit([{ type: 'append', path, data }], options),
     delete: (path, options) => commit([{ type: 'delete', path }], options),
@@ -112,8 +125,10 @@ async function withinLimits<T>(
   { wait, signal }: EnterOptions,
   call: (signal: AbortSignal | undefined) => Promise<T>,
 ): Promise<T> {
-  const waitMs = wait === undefined ? undefined : Math.max(WAIT_MS_MIN, parseDuration(wait, 'wait'));
-  const limit = waitMs === undefined ? undefined : abortAfter(clock, waitMs, stillLocked(root, waitMs), signal);
+  const waitMs =
+    wait === undefined ? undefined : Math.max(WAIT_MS_MIN, parseDuration(wait, 'wait'));
+  const limit =
+    waitMs === undefined ? undefined : abortAfter(clock, waitMs, stillLocked(root, waitMs), signal);
   try {
     return await call(limit?.signal ?? signal);
   } catch (error) {

@@ -10,7 +10,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { FencedDirectory } from './index.ts';
+import { guardFiles } from './index.ts';
 
 /** The mode, the owner and the group with which each file was last synced, by its inode. */
 const synced = vi.hoisted(
@@ -37,9 +37,9 @@ test('the permissions of a replaced file are durable before the content is', asy
   writeFileSync(path, 'old', { mode: 0o600 });
   if (process.getuid?.() === 0) chownSync(path, 1_000, 2_000);
   const { uid, gid } = statSync(path);
-  const directory = await FencedDirectory.open(root, { lock: 'r' });
+  const directory = await guardFiles(root, { lock: 'r' });
   // After a power cut, a file has the permissions with which it was last synced.
-  await directory.write({ lock: 'r', token: 1 }, 'secret', 'new');
+  await directory.enter({ lock: 'r', token: 1 }, (dir) => dir.write('secret', 'new'));
   expect(synced.get(statSync(path).ino)).toEqual([0o600, uid, gid]);
   await directory.close();
   rmSync(root, { recursive: true });
@@ -50,6 +50,6 @@ test('a link in the place of the private folder is refused, and its target keeps
   onTestFinished(() => rmSync(root, { recursive: true }));
   chmodSync(root, 0o755);
   symlinkSync(root, join(root, '.holdfast'));
-  await expect(FencedDirectory.open(root, { lock: 'r' })).rejects.toThrow('is a symbolic link');
+  await expect(guardFiles(root, { lock: 'r' })).rejects.toThrow('is a symbolic link');
   expect(statSync(root).mode & 0o777).toBe(0o755);
 });

@@ -7,16 +7,12 @@ import { type AddressInfo, createConnection } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
-import { Redis } from 'ioredis';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
-import { installed } from '../../../test/servers/daemon.ts';
-import { type Redis as RedisServer, startRedis } from '../../../test/servers/redis.ts';
-import { FencedDirectory } from '../file/index.ts';
+import { guardFiles } from '../file/index.ts';
 import { guardHttp, HttpGuard } from '../http/guard.ts';
 import { guardJobs } from '../job.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
-import { RedisGuard } from '../redis.ts';
 import { guardStream } from '../stream/guard.ts';
 import type { GuardOptions } from './guard-options.ts';
 
@@ -115,29 +111,6 @@ describe.each(Object.entries(KINDS))('a guard (%s)', (kind, start) =>
   refusesAnotherLock(start, kind === 'stream'),
 );
 
-describe.skipIf(!installed('redis-server'))('a guard (redis, on a real server)', () => {
-  let server: RedisServer;
-  let client: Redis;
-  beforeAll(async () => {
-    server = await startRedis();
-    client = new Redis(server.url);
-  });
-  beforeEach(async () => void (await client.flushall()));
-  afterAll(async () => {
-    client?.disconnect();
-    await server?.stop();
-  });
-
-  refusesAnotherLock(() => async (options, grant) => {
-    const guard = await RedisGuard.open(client, options);
-    const effect = { resource: 'printer', keys: ['n'], commands: [['INCR', 'n']] };
-    const before = Number(await client.get('n'));
-    const outcome = await guard.run(grant as never, effect).catch((error: unknown) => error);
-    expect(Number(await client.get('n'))).toBe(before + (outcome instanceof Error ? 0 : 1));
-    if (outcome instanceof Error) throw outcome;
-  });
-});
-
 it('locks for many resources with the same name and different kinds are independent', async () => {
   const marks = new MemoryMarks();
   const offices = { lock: 'office' };
@@ -158,7 +131,7 @@ it('a placeholder that no guard knows is refused', async () => {
   const options = { lock: 'orders/{id}' };
   expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow('{id} in "orders/{id}"');
   expect(() => new HttpGuard(new MemoryMarks(), { lock: `orders/\${name}` })).toThrow('not known');
-  await expect(FencedDirectory.open(join(root, 'files'), options)).rejects.toThrow('write {name}');
+  await expect(guardFiles(join(root, 'files'), options)).rejects.toThrow('write {name}');
   expect(existsSync(join(root, 'files'))).toBe(false);
 });
 

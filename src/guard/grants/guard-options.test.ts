@@ -4,14 +4,13 @@ import { expect, test } from 'vitest';
 import { freshDirectory } from '../../../test/servers/daemon.ts';
 import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
-import { FencedDirectory } from '../file/guard.ts';
+import { guardFiles } from '../file/guard.ts';
 import { guardHttp } from '../http/guard.ts';
 import { guardProxy } from '../http/proxy.ts';
 import { guardJobs } from '../job.ts';
-import { awsSigner } from '../object/client.ts';
-import { ObjectGuard } from '../object/guard.ts';
+import { guardObjects } from '../object/guard.ts';
 import { guardPostgres } from '../postgres/guard.ts';
-import { RedisGuard } from '../redis.ts';
+import { guardRedis } from '../redis/index.ts';
 import { fetchSealKeys } from '../seals/fetched-seal-keys.ts';
 import { sealKeySet } from '../seals/seal.ts';
 import { guardStream } from '../stream/guard.ts';
@@ -23,10 +22,10 @@ const store = { url: 'http://127.0.0.1:1/bucket', fetch: unreachable };
 
 /** Opens each guard with these options beside its own. */
 const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
-  file: (options) => FencedDirectory.open('/nowhere/at/all', { lock: 'a', ...options }),
-  object: (options) => ObjectGuard.open({ lock: 'a', store, ...options }),
   postgres: (options) => guardPostgres({ begin: unreachable }, options),
-  redis: (options) => RedisGuard.open(unreachable, options),
+  file: (options) => guardFiles('/nowhere/at/all', { lock: 'a', ...options }),
+  object: (options) => guardObjects(store, { lock: 'a', ...options }),
+  redis: (options) => guardRedis(unreachable, options),
   http: (options) => guardHttp(marks, options),
   proxy: (options) => guardProxy('http://a', { marks, ...options }),
   stream: (options) => guardStream(device, { marks, resource: 'a', ...options }),
@@ -47,7 +46,7 @@ test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_na
 
 test.each<[string, string, () => unknown]>([
   ['a route', 'method', () => proxy({ resource: 'a', method: ['PUT'] })],
-  ['an object store', 'timeout', () => GUARDS.object!({ store: { ...store, timeout: 1 } })],
+  ['an object store', 'time', () => guardObjects({ ...store, time: 1 } as never, { lock: 'a' })],
   ['nginx', 'level', () => nginxCache({ url: 'http://a', directory: 'a', level: '1' } as never)],
   ['keys', 'secure', () => fetchSealKeys('http://127.0.0.1:1', { secure: true } as never)],
 ])('%s: an unknown option is refused', async (_name, option, open) => {
@@ -79,8 +78,13 @@ test.each<[string, () => unknown]>([
   ['resource:', () => GUARDS.stream!({ resource: undefined })],
   ['device:', () => guardStream(new Writable() as never, { marks, resource: 'a' })],
   ['caches:', () => GUARDS.cache!({ caches: ['http://a'] })],
-  ['store.url:', () => GUARDS.object!({ store: { url: 's3://bucket' } })],
-  ['secretAccessKey', () => awsSigner({ accessKeyId: 'a', region: 'b' } as never)],
+  ['store.url:', () => guardObjects({ url: 's3://bucket' }, { lock: 'a' })],
+  [
+    'secretAccessKey',
+    () => guardObjects({ ...store, accessKeyId: 'a', region: 'b' }, { lock: 'a' }),
+  ],
+  ['leave out forgetAfter', () => GUARDS.object!({ forgetAfter: '1d' })],
+  ['a lock for each name', () => GUARDS.file!({ forgetAfter: '1d' })],
 ])('a wrong argument is refused when the guard is made: %s', async (problem, open) => {
   const refusal = { code: 'invalid-argument', message: expect.stringContaining(problem) };
   await expect((async () => open())()).rejects.toMatchObject(refusal);

@@ -3,7 +3,6 @@
  * (`mark-file.ts`), which changes only under the lock of its directory (`base/node/process-lock.ts`).
  */
 import { realpathSync, statSync } from 'node:fs';
-import { linkAbort } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { makeDirectory, toPath } from '../../base/node/directories.ts';
 import { diskAdvice } from '../../base/node/disk-advice.ts';
@@ -101,7 +100,10 @@ export class MarkTable {
    * changes are durable when the promise resolves. If it throws, changes that are not stored yet are dropped. Errors: those
    * of `work`; `unavailable` if another process does not release the lock. `signal` ends only the wait.
    */
-  async transact<T>(work: (table: TableTransaction) => T | Promise<T>, signal?: AbortSignal): Promise<T> {
+  async transact<T>(
+    work: (table: TableTransaction) => T | Promise<T>,
+    signal?: AbortSignal,
+  ): Promise<T> {
     this.#ensureOpen();
     await this.#file.readAhead();
     let isLocked = false;

@@ -67,7 +67,8 @@ export function compareWithMark(
   ensureComparable(mark, grant);
   // `stale` comes before `grant-lost`, because it also names the newer holder.
   const isWritingReader = grant.isReader && access !== 'read';
-  if (!isWritingReader && isRefused(mark, grant, access)) return { admitted: false, raised: false, mark };
+  if (!isWritingReader && isRefused(mark, grant, access))
+    return { admitted: false, raised: false, mark };
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
   const isWrite = access !== 'read' && access !== 'admit';

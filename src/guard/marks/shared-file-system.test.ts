@@ -2,14 +2,14 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
-import { FencedDirectory } from '../file/index.ts';
+import { guardFiles } from '../file/index.ts';
 import { FileMarks } from './mark-store.ts';
 
 vi.mock('../../base/node/file-system.ts', () => ({ sharedFileSystem: () => ({ shared: 'Ceph' }) }));
 
 test('a directory that other machines may write to is refused', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));
-  await expect(FencedDirectory.open(directory, { lock: 'x' })).rejects.toMatchObject({
+  await expect(guardFiles(directory, { lock: 'x' })).rejects.toMatchObject({
     code: 'resource-unsuitable',
     message: expect.stringContaining('Ceph'),
   });

@@ -8,22 +8,12 @@
  * A delete leaves the pointer as a tombstone, because the mark must not be lost.
  */
 import { toHex } from '../../base/bytes.ts';
-import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { checkOptions } from '../../model/options.ts';
-import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
-import { checkRule, type TokenRule } from '../fence.ts';
-import {
-  type DeclaredLock,
-  declaredLock,
-  ensureSameLock,
-  lockOfPath,
-} from '../grants/declared-lock.ts';
-import { GrantVerifier } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, refuseSemaphore } from '../grants/guard-options.ts';
-import type { PresentedGrant } from '../grants/presented-grant.ts';
+import type { TokenRule } from '../fence.ts';
+import { type DeclaredLock, ensureSameLock } from '../grants/declared-lock.ts';
+import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import {
   type Access,
@@ -33,14 +23,7 @@ import {
   fenceAccess,
   type Mark,
 } from '../marks/mark.ts';
-import {
-  ObjectStore,
-  type ObjectStoreOptions,
-  type PutCondition,
-  type PutOutcome,
-  type StoredObject,
-  TIMEOUT_MS,
-} from './client.ts';
+import type { ObjectStore, PutCondition, PutOutcome, StoredObject } from './client.ts';
 
 const FORMAT = 'holdfast-pointer-1';
 const READS_MAX = 50;
@@ -79,7 +62,11 @@ export class GuardedBucket {
   readonly #prefix: string;
   #authority: string | undefined;
 
-  constructor(store: ObjectStore, verifier: GrantVerifier, { random, prefix }: { readonly random: Random; readonly prefix: string }) {
+  constructor(
+    store: ObjectStore,
+    verifier: GrantVerifier,
+    { random, prefix }: { readonly random: Random; readonly prefix: string },
+  ) {
     this.#store = store;
     this.#verifier = verifier;
     this.#random = random;
@@ -123,14 +110,19 @@ export class GuardedBucket {
 
   /** Raises the mark, and returns the content at that moment. */
   read(grant: VerifiedGrant): Promise<Buffer | undefined> {
-    return this.#follow(grant.resource, () => this.#swapPointer(grant, fenceAccess(grant), KEEP, this.#nonce()));
+    return this.#follow(grant.resource, () =>
+      this.#swapPointer(grant, fenceAccess(grant), KEEP, this.#nonce()),
+    );
   }
 
   peek(name: string): Promise<Buffer | undefined> {
     return this.#follow(name, () => this.#pointer(name));
   }
 
-  async #follow(name: string, findPointer: () => Promise<Pointer | undefined>): Promise<Buffer | undefined> {
+  async #follow(
+    name: string,
+    findPointer: () => Promise<Pointer | undefined>,
+  ): Promise<Buffer | undefined> {
     let missing: string | undefined;
     for (let attempt = 0; attempt < READS_MAX; attempt++) {
       const pointer = await findPointer();
@@ -170,7 +162,8 @@ export class GuardedBucket {
         const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
         if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
         // Skips the write, because concurrent readers would compete for a pointer that need not change.
-        if (content === KEEP && !verdict.raised) return await this.#concludeSwap(grant, present, KEEP);
+        if (content === KEEP && !verdict.raised)
+          return await this.#concludeSwap(grant, present, KEEP);
         const condition = present ? ifUnchanged(present) : ABSENT;
         pending = { replaced: present };
         const outcome = await this.#putPointer(grant.resource, condition, {

@@ -112,6 +112,6 @@ describe('AWS Signature Version 4', () => {
   });
 
   it.each(['accessKeyId', 'secretAccessKey', 'region'])('needs %s', (name) => {
-    expect(() => awsSigner({ ...credentials, [name]: '' })).toThrow('awsSigner needs');
+    expect(() => awsSigner({ ...credentials, [name]: '' })).toThrow('signed requests need');
   });
 });

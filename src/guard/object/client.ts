@@ -8,8 +8,8 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
-import { checkOptions } from '../../model/options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkOptions } from '../../model/options.ts';
 
 export interface ObjectStoreOptions {
   /** The address of the bucket: `https://s3.eu-central-1.amazonaws.com/bucket`. */
@@ -60,13 +60,25 @@ export class ObjectStore {
   readonly #options: ObjectStoreOptions;
 
   constructor(options: ObjectStoreOptions) {
-    checkOptions(options, { url: 'string', accessKeyId: 'string', secretAccessKey: 'string', sessionToken: 'string', region: 'string', sign: 'function', fetch: 'function', timeout: true });
+    checkOptions(options, {
+      url: 'string',
+      accessKeyId: 'string',
+      secretAccessKey: 'string',
+      sessionToken: 'string',
+      region: 'string',
+      sign: 'function',
+      fetch: 'function',
+      timeout: true,
+    });
     if (!/^https?:\/\//i.test(options.url) || !URL.canParse(options.url)) {
       const text = 'store.url: expected the address of a bucket, with https:// or http://';
       throw invalidArgument(text);
     }
     const hasKeys = options.accessKeyId !== undefined || options.secretAccessKey !== undefined;
-    this.#options = { ...options, sign: options.sign ?? (hasKeys ? awsSigner(options) : undefined) };
+    this.#options = {
+      ...options,
+      sign: options.sign ?? (hasKeys ? awsSigner(options) : undefined),
+    };
     this.timeoutMs = parseDurationStrict(options.timeout ?? '30s', 'timeout');
   }
 
@@ -200,7 +212,8 @@ function failed(message: string, outcome: 'rejected' | 'unknown', cause?: unknow
   return new HoldfastError('unavailable', message, { outcome, cause });
 }
 
-interface AwsCredentials extends Pick<ObjectStoreOptions, 'accessKeyId' | 'secretAccessKey' | 'sessionToken' | 'region'> {
+interface AwsCredentials
+  extends Pick<ObjectStoreOptions, 'accessKeyId' | 'secretAccessKey' | 'sessionToken' | 'region'> {
   readonly clock?: Clock | undefined;
 }
 

@@ -1,11 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { markOf } from '../../../test/support/marks.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { ObjectServer } from '../../testing/object-server.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { ObjectGuard } from './index.ts';
+import { guardObjects, type ObjectGuard } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
@@ -15,66 +16,83 @@ beforeEach(async () => {
 });
 afterEach(async () => await server.close());
 
-const open = (): Promise<ObjectGuard> =>
-  ObjectGuard.open({ lock: 'r', store: { url: server.url } });
+const open = (): Promise<ObjectGuard> => guardObjects({ url: server.url }, { lock: 'r' });
 const text = async (guard: ObjectGuard, name: string): Promise<string | undefined> =>
-  (await guard.read(name))?.data.toString();
+  (await guard.peek(name))?.toString();
+const mark = (guard: ObjectGuard, name: string): Promise<number> =>
+  markOf((grant) => guard.enter(grant, (objects) => objects.read(name)));
 
 describe('the object store guard', () => {
   it('refuses writes and deletes with an older token, also after the content was deleted', async () => {
     const guard = await open();
-    await guard.write(held(33), 'reports/a', 'one');
-    await guard.write({ lock: 'r', token: 34, holder: 'worker-2' }, 'reports/a', 'two');
-    await expect(guard.write(held(33), 'reports/a', 'late')).rejects.toThrow(
-      /^stale: token 33 < mark 34 \(raised by worker-2 at/,
+    await guard.enter(held(33), (objects) => objects.write('reports/a', 'one'));
+    await guard.enter({ lock: 'r', token: 34, holder: 'worker-2' }, (objects) =>
+      objects.write('reports/a', 'two'),
     );
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
+    ).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at/);
     expect(await text(guard, 'reports/a')).toBe('two');
-    await guard.delete(held(34), 'reports/a');
-    expect(await guard.read('reports/a')).toBeUndefined();
-    await expect(guard.write(held(33), 'reports/a', 'late')).rejects.toMatchObject({
+    await guard.enter(held(34), (objects) => objects.delete('reports/a'));
+    expect(await guard.peek('reports/a')).toBeUndefined();
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
+    ).rejects.toMatchObject({
       code: 'stale',
     });
-    expect(await guard.mark('reports/a')).toBe(34);
+    expect(await mark(guard, 'reports/a')).toBe(34);
   });
 
   it('refuses older holders after a read with a grant', async () => {
     const guard = await open();
-    await guard.write(held(33), 'f', 'one');
-    expect(await guard.read('f', held(34))).toMatchObject({ token: 33 });
-    await expect(guard.write(held(33), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
+    await guard.enter(held(33), (objects) => objects.write('f', 'one'));
+    expect(await guard.enter(held(34), (objects) => objects.read('f'))).toEqual(Buffer.from('one'));
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('f', 'late')),
+    ).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
     const guard = await open();
-    await guard.write(held(33), 'f', 'one');
-    await guard.admit(held(34), 'f');
-    await expect(guard.write(held(33), 'f', 'late')).rejects.toMatchObject({ code: 'stale' });
-    await expect(guard.admit(held(33), 'f')).rejects.toMatchObject({ code: 'stale' });
+    await guard.enter(held(33), (objects) => objects.write('f', 'one'));
+    await guard.enter(held(34), (objects) => objects.read('f'));
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('f', 'late')),
+    ).rejects.toMatchObject({ code: 'stale' });
+    await expect(guard.enter(held(33), (objects) => objects.read('f'))).rejects.toMatchObject({
+      code: 'stale',
+    });
     expect(await text(guard, 'f')).toBe('one');
     const once = { rule: 'single-use' } as const;
-    await guard.write(held(34), 'f', 'two', once);
-    await guard.admit(held(34), 'f');
-    await expect(guard.write(held(34), 'f', 'x', once)).rejects.toMatchObject({ code: 'stale' });
+    await guard.enter(held(34), (objects) => objects.write('f', 'two', once));
+    await guard.enter(held(34), (objects) => objects.read('f'));
+    await expect(
+      guard.enter(held(34), (objects) => objects.write('f', 'x', once)),
+    ).rejects.toMatchObject({ code: 'stale' });
     expect(await text(guard, 'f')).toBe('two');
-    // `admit` also works for a name without content.
-    await guard.admit(held(7), 'new');
-    expect(await guard.read('new')).toBeUndefined();
-    await guard.write(held(7), 'new', 'x');
-    await guard.admit(held(8), 'new');
-    expect(await guard.read('new')).toMatchObject({ token: 7 });
-    expect(await guard.mark('new')).toBe(8);
-    await expect(guard.write(held(6), 'new', 'late')).rejects.toMatchObject({ code: 'stale' });
+    // A read also fences a name without content.
+    await guard.enter(held(7), (objects) => objects.read('new'));
+    expect(await guard.peek('new')).toBeUndefined();
+    await guard.enter(held(7), (objects) => objects.write('new', 'x'));
+    await guard.enter(held(8), (objects) => objects.read('new'));
+    expect(await guard.peek('new')).toEqual(Buffer.from('x'));
+    expect(await mark(guard, 'new')).toBe(8);
+    await expect(
+      guard.enter(held(6), (objects) => objects.write('new', 'late')),
+    ).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('admits a reader of a read-write lock, which keeps older writers out', async () => {
     const kind = 'read-write-lock';
-    const guard = await ObjectGuard.open({ lock: 'r', kind, store: { url: server.url } });
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 8 }, 'f');
+    const guard = await guardObjects({ url: server.url }, { lock: 'r', kind });
+    await guard.enter({ lock: 'r', kind, mode: 'read', token: 8 }, (objects) => objects.read('f'));
     const pointer = server.objects.get('f');
-    await guard.admit({ lock: 'r', kind, mode: 'read', token: 7 }, 'f');
+    await guard.enter({ lock: 'r', kind, mode: 'read', token: 7 }, (objects) => objects.read('f'));
     // Otherwise many readers would compete for the pointer.
     expect(server.objects.get('f')).toBe(pointer);
-    const late = guard.write({ lock: 'r', kind, mode: 'write', token: 6 }, 'f', 'late');
+    const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (objects) =>
+      objects.write('f', 'late'),
+    );
     await expect(late).rejects.toMatchObject({ code: 'stale' });
   });
 
@@ -96,38 +114,52 @@ describe('the object store guard', () => {
       'a\0',
     ]) {
       const invalid = { code: 'invalid-argument' };
-      await expect(guard.write(held(1), name, 'x'), name).rejects.toMatchObject(invalid);
-      await expect(guard.delete(held(1), name), name).rejects.toMatchObject(invalid);
+      await expect(
+        guard.enter(held(1), (objects) => objects.write(name, 'x')),
+        name,
+      ).rejects.toMatchObject(invalid);
+      await expect(
+        guard.enter(held(1), (objects) => objects.delete(name)),
+        name,
+      ).rejects.toMatchObject(invalid);
     }
     expect([...server.objects.keys()]).toEqual(before);
   });
 
   it('detects a change even if a former content returns (ABA), because the ETags of pointers never repeat', async () => {
     const guard = await open();
-    for (const content of ['A', 'B', 'A']) await guard.write(held(5), 'f', content);
+    for (const content of ['A', 'B', 'A'])
+      await guard.enter(held(5), (objects) => objects.write('f', content));
     const tags = server.writes.filter(({ key }) => key === 'f').map(({ etag }) => etag);
     expect(new Set(tags).size).toBe(3);
   });
 
   it('reports a content that was deleted without the guard', async () => {
     const guard = await open();
-    await guard.write(held(1), 'f', 'one');
+    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
     const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
     await fetch(`${server.url}/${content}`, { method: 'DELETE' });
-    await expect(guard.read('f')).rejects.toMatchObject({ code: 'corrupt' });
+    await expect(guard.peek('f')).rejects.toMatchObject({ code: 'corrupt' });
   });
 
   it('deletes contents that have been replaced', async () => {
     const guard = await open();
-    for (let i = 1; i < 5; i++) await guard.write(held(i), 'f', String(i));
-    await expect(guard.write(held(1), 'f', 'x')).rejects.toMatchObject({ code: 'stale' });
+    for (let i = 1; i < 5; i++)
+      await guard.enter(held(i), (objects) => objects.write('f', String(i)));
+    await expect(guard.enter(held(1), (objects) => objects.write('f', 'x'))).rejects.toMatchObject({
+      code: 'stale',
+    });
     expect([...server.objects.keys()]).toHaveLength(3);
   });
 
   it('has the content of the highest token after a race, and never an older content after a newer one', async () => {
     const guard = await open();
     const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
-    await Promise.allSettled(tokens.map((token) => guard.write(held(token), 'f', String(token))));
+    await Promise.allSettled(
+      tokens.map((token) =>
+        guard.enter(held(token), (objects) => objects.write('f', String(token))),
+      ),
+    );
     expect(await text(guard, 'f')).toBe('24');
     const moved = server.writes
       .filter(({ key, body }) => key === 'f' && body)
@@ -145,7 +177,7 @@ describe('the object store guard', () => {
       if (request.method !== 'GET' || !compresses(request)) return answer;
       return new Response(answer.body, { status: answer.status, headers: etag ? { etag } : {} });
     };
-    return ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    return guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
   };
 
   it.each([
@@ -157,8 +189,8 @@ describe('the object store guard', () => {
       const isRefused = request.method === method && request.url.endsWith('/f') && refusals++ < 2;
       return isRefused ? new Response('', { status }) : await fetch(request);
     };
-    const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
-    await guard.write(held(1), 'f', 'one');
+    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
     expect(await text(guard, 'f')).toBe('one');
   });
 
@@ -167,7 +199,7 @@ describe('the object store guard', () => {
       request.headers.get('if-match') === '"0"'
         ? new Response('', { status: 429 })
         : fetch(request);
-    const opening = ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    const opening = guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     await expect(opening).rejects.toMatchObject({ code: 'unavailable' });
   });
 
@@ -176,15 +208,18 @@ describe('the object store guard', () => {
       '',
       ({ headers }) => headers.get('accept-encoding') !== 'identity',
     );
-    for (const token of [1, 2]) await guard.write(held(token), 'f', String(token));
+    for (const token of [1, 2])
+      await guard.enter(held(token), (objects) => objects.write('f', String(token)));
     expect(await text(guard, 'f')).toBe('2');
   });
 
   it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
     const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
-    await guard.write(held(1), 'f', 'one');
+    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
     const unsuitable = { code: 'resource-unsuitable', outcome: 'rejected' };
-    await expect(guard.write(held(2), 'f', 'two')).rejects.toMatchObject(unsuitable);
+    await expect(
+      guard.enter(held(2), (objects) => objects.write('f', 'two')),
+    ).rejects.toMatchObject(unsuitable);
     expect(await text(guard, 'f')).toBe('one');
     await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
   });
@@ -195,16 +230,16 @@ describe('the object store guard', () => {
       if (byteLength > 500_000) await pause(5_100, undefined, { signal: request.signal });
       return await fetch(request);
     };
-    const store = { url: server.url, fetch: slow, timeoutMs: 5_000 };
-    const guard = await ObjectGuard.open({ lock: 'r', store });
-    await guard.write(held(5), 'f', 'x'.repeat(1_000_000));
+    const store = { url: server.url, fetch: slow, timeout: 5_000 };
+    const guard = await guardObjects(store, { lock: 'r' });
+    await guard.enter(held(5), (objects) => objects.write('f', 'x'.repeat(1_000_000)));
   });
 
   it('writes once when answers are lost or the store asks to repeat', async () => {
     const guard = await open();
     server.faults.loseAnswers = 3;
     server.faults.conflicts = 2;
-    await guard.write(held(7), 'f', 'x', { rule: 'single-use' });
+    await guard.enter(held(7), (objects) => objects.write('f', 'x', { rule: 'single-use' }));
     expect(await text(guard, 'f')).toBe('x');
     const moves = server.writes.filter(({ key }) => key === 'f');
     expect(moves.length).toBe(1);
@@ -219,27 +254,27 @@ describe('the object store guard', () => {
         failures.shift();
         return new Response('<Error><Code>NoSuchBucket</Code></Error>', { status: 404 });
       };
-      return ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+      return guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     };
 
     it('stores the content and the pointer', async () => {
       const guard = await openBehindGateway('PUT');
-      await guard.write(held(5), 'f', 'one');
+      await guard.enter(held(5), (objects) => objects.write('f', 'one'));
       failures.push(/f\/5-/, /f$/);
-      await guard.write(held(5), 'f', 'two');
+      await guard.enter(held(5), (objects) => objects.write('f', 'two'));
       expect(failures).toEqual([]);
       expect(await text(guard, 'f')).toBe('two');
     });
 
     it('does not report that an object is missing', async () => {
       const guard = await openBehindGateway('GET');
-      await guard.write(held(5), 'f', 'one');
+      await guard.enter(held(5), (objects) => objects.write('f', 'one'));
       failures.push(/f$/, /f\/5-/);
       expect(await text(guard, 'f')).toBe('one');
       expect(failures).toEqual([]);
       failures.push(...Array<RegExp>(1_000).fill(/f$/));
       const error = { code: 'unavailable', message: expect.stringContaining('404 NoSuchBucket') };
-      await expect(guard.read('f')).rejects.toMatchObject(error);
+      await expect(guard.peek('f')).rejects.toMatchObject(error);
       failures.length = 0;
     });
   });
@@ -274,10 +309,10 @@ describe('the object store guard', () => {
       const store = { url: server.url, fetch: send };
       // Without jitter, the pauses have their full length.
       const random = { ...systemRandom, next: () => 0 };
-      const guard = await ObjectGuard.open({ lock: 'r', store, clock: quick, random });
+      const guard = await guardObjects(store, { lock: 'r', clock: quick, random });
       for (const [work, outcome] of [
-        [() => guard.write(held(5), 'f', 'x'), 'rejected'],
-        [() => guard.admit(held(5), 'f'), 'unknown'],
+        [() => guard.enter(held(5), (objects) => objects.write('f', 'x')), 'rejected'],
+        [() => guard.enter(held(5), (objects) => objects.read('f')), 'unknown'],
       ] as const) {
         writes = 0;
         const message = expect.stringContaining(reason);
@@ -310,19 +345,21 @@ describe('the object store guard', () => {
         await fetch(request);
         if (trouble !== 'a newer holder') return new Response('', { status: 500 });
         // The transport retries the request without the guard's knowledge.
-        await newer.admit(held(9), 'f');
+        await newer.enter(held(9), (objects) => objects.read('f'));
         return await fetch(again);
       };
-      const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
-      await guard.write(held(5), 'f', 'old');
+      const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+      await guard.enter(held(5), (objects) => objects.write('f', 'old'));
       isOn = true;
       const ensureHeld = (): void => {
         if (isOver && trouble === 'a late request') throw new HoldfastError('grant-lost', 'lost');
       };
-      const outcome = await guard.write({ ...held(5), ensureHeld }, 'f', 'new').then(
-        () => 'done',
-        (error) => error.outcome,
-      );
+      const outcome = await guard
+        .enter({ ...held(5), ensureHeld }, (objects) => objects.write('f', 'new'))
+        .then(
+          () => 'done',
+          (error) => error.outcome,
+        );
       expect(outcome).toBe(trouble === 'a newer holder' ? 'done' : 'unknown');
       await late;
       expect(await text(newer, 'f')).toBe('new');
@@ -344,14 +381,14 @@ describe('the object store guard', () => {
         await others();
         return await fetch(again);
       };
-      return await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+      return await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     };
 
     it('keeps the newer content when another write has replaced it meanwhile', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       for (const [i, token] of [5, 5, 9].entries()) {
-        meanwhile = () => other.write(held(token), 'f', `newer ${i}`);
-        await guard.write(held(5), 'f', 'older');
+        meanwhile = () => other.enter(held(token), (objects) => objects.write('f', `newer ${i}`));
+        await guard.enter(held(5), (objects) => objects.write('f', 'older'));
         expect(await text(guard, 'f')).toBe(`newer ${i}`);
       }
       // The lock, the pointer and the newest content.
@@ -361,10 +398,12 @@ describe('the object store guard', () => {
     it('reports an unknown outcome after more other writes than a pointer remembers', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       meanwhile = async () => {
-        for (let i = 0; i < 65; i++) await other.admit(held(6 + i), 'f');
+        for (let i = 0; i < 65; i++) await other.enter(held(6 + i), (objects) => objects.read('f'));
       };
       const unknown = { code: 'conflict', outcome: 'unknown' };
-      await expect(guard.write(held(5), 'f', 'mine')).rejects.toMatchObject(unknown);
+      await expect(
+        guard.enter(held(5), (objects) => objects.write('f', 'mine')),
+      ).rejects.toMatchObject(unknown);
       expect(await text(guard, 'f')).toBe('mine');
     });
   });
@@ -398,7 +437,7 @@ describe('the object store guard', () => {
       if (body === digit.repeat(4_096)) return new Response('', { status });
       return body === '5'.repeat(4_096) ? new Response('', { status: 412 }) : await fetch(request);
     };
-    const opening = ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
+    const opening = guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     const unsuitable = { code: 'resource-unsuitable', message: expect.stringContaining(why) };
     await expect(opening).rejects.toMatchObject(unsuitable);
     expect([...server.objects.keys()]).toEqual([]);
@@ -406,11 +445,13 @@ describe('the object store guard', () => {
 
   it('stores bytes unchanged, and refuses data that is neither text nor bytes', async () => {
     const guard = await open();
-    const parsed = guard.write(held(9), 'f', { paid: true } as never);
+    const parsed = guard.enter(held(9), (objects) => objects.write('f', { paid: true } as never));
     await expect(parsed).rejects.toMatchObject({ code: 'invalid-argument' });
-    expect(await guard.mark('f')).toBe(0);
-    await guard.write(held(5), 'f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3));
-    expect(await guard.read('f')).toEqual({ data: Buffer.of(0xff, 0), token: 5 });
+    expect(await mark(guard, 'f')).toBe(0);
+    await guard.enter(held(5), (objects) =>
+      objects.write('f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3)),
+    );
+    expect(await guard.peek('f')).toEqual(Buffer.of(0xff, 0));
   });
 
   it('needs no right to delete, and does not repeat a write that the store forbids', async () => {
@@ -421,35 +462,48 @@ describe('the object store guard', () => {
       const isAllowed = !isForbidden && request.method !== 'DELETE';
       return isAllowed ? await fetch(request) : new Response('', { status: 403 });
     };
-    const guard = await ObjectGuard.open({ lock: 'r', store: { url: server.url, fetch: send } });
-    for (const content of ['one', 'two']) await guard.write(held(5), 'f', content);
+    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    for (const content of ['one', 'two'])
+      await guard.enter(held(5), (objects) => objects.write('f', content));
     expect(await text(guard, 'f')).toBe('two');
-    await expect(guard.write(held(5), 'secret', 'x')).rejects.toThrow('answered PUT with 403');
+    await expect(guard.enter(held(5), (objects) => objects.write('secret', 'x'))).rejects.toThrow(
+      'answered PUT with 403',
+    );
     expect(forbidden).toBe(1);
   });
 
+  it('pins one authority for all names', async () => {
+    const write = async (authorityName: string, name: string) =>
+      (await open()).enter({ ...held(5), authorityName }, (objects) => objects.write(name, 'x'));
+    await write('real', 'old');
+    await expect(write('other', 'new')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await write('real', 'new');
+  });
+
   it('refuses to be opened for a semaphore', async () => {
-    const options = { lock: 'r', kind: 'semaphore' as 'lock', store: { url: server.url } };
-    await expect(ObjectGuard.open(options)).rejects.toThrow('use a lock');
+    const options = { lock: 'r', kind: 'semaphore' as 'lock' };
+    await expect(guardObjects({ url: server.url }, options)).rejects.toThrow('use a lock');
   });
 
   it('refuses a name whose object was not written by a guard', async () => {
     const guard = await open();
     await fetch(`${server.url}/plain`, { method: 'PUT', body: 'mine' });
-    await expect(guard.write(held(1), 'plain', 'x')).rejects.toMatchObject({
+    await expect(
+      guard.enter(held(1), (objects) => objects.write('plain', 'x')),
+    ).rejects.toMatchObject({
       code: 'resource-unsuitable',
     });
   });
 
   it('refuses another lock for an object, also with another prefix or address', async () => {
     const url = server.url;
-    const first = await ObjectGuard.open({ lock: 'a/{name}', store: { url } });
-    await first.write({ lock: 'a/eu/f', token: 5 }, 'eu/f', 'first');
-    const prefixed = await ObjectGuard.open({ lock: 'b/{name}', store: { url }, prefix: '.b/' });
-    const below = await ObjectGuard.open({ lock: '{name}', store: { url: `${url}/eu` } });
+    const first = await guardObjects({ url }, { lock: 'a/{name}' });
+    await first.enter({ lock: 'a/eu/f', token: 5 }, (objects) => objects.write('eu/f', 'first'));
+    const prefixed = await guardObjects({ url }, { lock: 'b/{name}', prefix: '.b/' });
+    const below = await guardObjects({ url: `${url}/eu` }, { lock: '{name}' });
     for (const late of [
-      prefixed.write({ lock: 'b/eu/f', token: 6 }, 'eu/f', 'second'),
-      below.write({ lock: 'f', token: 6 }, 'f', 'third'),
+      prefixed.enter({ lock: 'b/eu/f', token: 6 }, (objects) => objects.write('eu/f', 'second')),
+      below.enter({ lock: 'f', token: 6 }, (objects) => objects.write('f', 'third')),
     ]) {
       await expect(late).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     }
@@ -458,16 +512,19 @@ describe('the object store guard', () => {
 
   it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
-    const guard = await ObjectGuard.open({
-      lock: 'r',
-      store: { url: server.url },
-      seal: { keys, required: true },
-    });
-    await expect(guard.write(held(2 ** 52), 'f', 'x')).rejects.toMatchObject({
+    const guard = await guardObjects(
+      { url: server.url },
+      { lock: 'r', seal: { keys, required: true } },
+    );
+    await expect(
+      guard.enter(held(2 ** 52), (objects) => objects.write('f', 'x')),
+    ).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await guard.write(sealToken(keys, { ...claims, token: 3 }), 'f', 'sealed');
+    await guard.enter(sealToken(keys, { ...claims, token: 3 }), (objects) =>
+      objects.write('f', 'sealed'),
+    );
     expect(await text(guard, 'f')).toBe('sealed');
   });
 });

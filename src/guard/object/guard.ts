@@ -49,7 +49,10 @@ export interface ObjectGuard extends Guard<Objects> {
  * Errors: `resource-unsuitable` when the store ignores the conditions of writes, as some do without an error;
  * `invalid-argument` when another lock was declared.
  */
-export async function guardObjects(store: ObjectStoreOptions, options: ObjectGuardOptions): Promise<ObjectGuard> {
+export async function guardObjects(
+  store: ObjectStoreOptions,
+  options: ObjectGuardOptions,
+): Promise<ObjectGuard> {
   const declared = declaredLock(options ?? {}, 'this bucket');
   if (options.forgetAfter !== undefined) {
     throw invalidArgument('an object store cannot forget marks safely: leave out forgetAfter');
@@ -70,13 +73,16 @@ export async function guardObjects(store: ObjectStoreOptions, options: ObjectGua
           throw invalidArgument(`expected the name of an object outside the guard's own ${prefix}`);
         }
         // A read and the following write of an object share one check.
-        if (last?.resource !== name) last = await verifier.verify(presented, name, { lock: lockOfPath(declared, name) });
+        if (last?.resource !== name)
+          last = await verifier.verify(presented, name, { lock: lockOfPath(declared, name) });
         return last;
       };
       return {
         read: (name) => scope.read(async () => bucket.read(await grantFor(name))),
-        write: (name, data, how) => scope.write(async () => bucket.write(await grantFor(name), data, ruleOf(how))),
-        delete: (name, how) => scope.write(async () => bucket.delete(await grantFor(name), ruleOf(how))),
+        write: (name, data, how) =>
+          scope.write(async () => bucket.write(await grantFor(name), data, ruleOf(how))),
+        delete: (name, how) =>
+          scope.write(async () => bucket.delete(await grantFor(name), ruleOf(how))),
       };
     },
   });

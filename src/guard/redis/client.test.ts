@@ -1,6 +1,6 @@
 /** The Redis guard with clients that give prepared answers, as unsuitable or failing servers do. */
 import { expect, it } from 'vitest';
-import { RedisGuard, type RedisWord } from './index.ts';
+import { guardRedis, type RedisWord } from './index.ts';
 
 /** The verdicts of a correct server for the five tokens of the probe: 1 admits, and 0 refuses. */
 const CORRECT = [1, 0, 0, 0, 1];
@@ -26,7 +26,7 @@ it.each([
   ['forgot the mark', [1, 0, 0, 0, 0]],
 ])('a Redis that %s is refused, and the mark of the probe is deleted', async (why, verdicts) => {
   const { send, sent } = prepared(verdicts);
-  await expect(RedisGuard.open(send)).rejects.toMatchObject({
+  await expect(guardRedis(send)).rejects.toMatchObject({
     code: 'resource-unsuitable',
     message: expect.stringContaining(why),
   });
@@ -36,24 +36,29 @@ it.each([
 it('a replica is refused with the error of the script, and not that of the cleanup', async () => {
   const { send } = prepared([], { EVALSHA: 'NOSCRIPT', EVAL: 'READONLY', DEL: 'cleanup' });
   const failure = { code: 'unavailable', message: 'Redis: READONLY' };
-  await expect(RedisGuard.open(send)).rejects.toMatchObject(failure);
+  await expect(guardRedis(send)).rejects.toMatchObject(failure);
 });
 
-it('a failed read of a mark is an error that has changed nothing', async () => {
-  const guard = await RedisGuard.open(prepared(CORRECT, { HGET: 'ECONNRESET' }).send);
-  await expect(guard.mark('r')).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+it('a failed fence is an error that has changed nothing', async () => {
+  const failing: Record<string, string> = {};
+  const guard = await guardRedis(prepared(CORRECT, failing).send);
+  failing.EVALSHA = 'ECONNRESET';
+  await expect(guard.fence({ lock: 'r', token: 5 })).rejects.toMatchObject({
+    code: 'unavailable',
+    outcome: 'rejected',
+  });
 });
 
 it('numbers in a command are sent as exact decimal text', async () => {
   const { send, sent } = prepared(CORRECT);
-  const guard = await RedisGuard.open(send);
+  const guard = await guardRedis(send);
   const commands = [['HSET', '{r}', 7, 2n ** 53n + 1n]] as never;
-  await guard.run({ lock: 'r', token: 5 }, { resource: 'r', keys: ['{r}'], commands });
+  await guard.enter({ lock: 'r', token: 5 }, (redis) => redis.run(commands), { lock: 'r' });
   expect(sent.at(-1)!.slice(-5)).toEqual(['4', 'HSET', '{r}', '7', '9007199254740993']);
 });
 
 it('an object that is no client of Redis is refused', async () => {
-  await expect(RedisGuard.open({ host: 'localhost' } as never)).rejects.toMatchObject({
+  await expect(guardRedis({ host: 'localhost' } as never)).rejects.toMatchObject({
     code: 'invalid-argument',
     message: expect.stringContaining('ioredis or node-redis'),
   });

@@ -75,7 +75,11 @@ export function senderOf(client: RedisClient): Send {
   );
 }
 
-export async function evaluate(send: Send, { sha, source }: Script, { keys, words }: { readonly keys: readonly RedisWord[]; readonly words: readonly RedisWord[] }): Promise<readonly unknown[]> {
+export async function evaluate(
+  send: Send,
+  { sha, source }: Script,
+  { keys, words }: { readonly keys: readonly RedisWord[]; readonly words: readonly RedisWord[] },
+): Promise<readonly unknown[]> {
   const rest = [String(keys.length), ...keys, ...words];
   try {
     return answersOf(await send(['EVALSHA', sha, ...rest]));

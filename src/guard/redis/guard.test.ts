@@ -4,11 +4,25 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { lateKeys } from '../../../test/late-keys.ts';
 import { installed } from '../../../test/servers/daemon.ts';
 import { type Redis, startRedis } from '../../../test/servers/redis.ts';
+import { markOf } from '../../../test/support/marks.ts';
+import { grantOfStep, RULE_CASES } from '../../../test/support/rule-cases.ts';
+import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { RedisGuard } from './index.ts';
+import type { GrantData } from '../../model/grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import type { RedisRunOptions, RedisWord } from './index.ts';
+import { guardRedis, type RedisGuard } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
+
+function runWith(
+  guard: RedisGuard,
+  grant: GrantData | string,
+  { commands, ...options }: RedisRunOptions & { commands: RedisWord[][] },
+): Promise<readonly unknown[]> {
+  const lock = typeof grant === 'string' ? 'r' : String(grant.lock);
+  return guard.enter(grant, (redis) => redis.run(commands, options), { lock });
+}
 
 describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (Debian)', () => {
   let server: Redis;
@@ -18,7 +32,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   beforeAll(async () => {
     server = await startRedis();
     client = new IoRedis(server.url, { lazyConnect: true });
-    guard = await RedisGuard.open(client);
+    guard = await guardRedis(client);
   });
   beforeEach(async () => void (await client.flushall()));
   afterAll(async () => {
@@ -27,65 +41,81 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   const set = (value: string, rule: 'reusable' | 'single-use' = 'reusable') => ({
-    resource: 'r',
     rule,
     keys: ['{r}'],
     commands: [['SET', '{r}', value]],
   });
 
   it('refuses an older token, names the holder of the mark, and changes nothing', async () => {
-    await guard.run({ lock: 'r', token: 34, holder: 'worker-2' }, set('new'));
-    await expect(guard.run(held(33), set('stale'))).rejects.toThrow(
+    await runWith(guard, { lock: 'r', token: 34, holder: 'worker-2' }, set('new'));
+    await expect(runWith(guard, held(33), set('stale'))).rejects.toThrow(
       /^stale: token 33 < mark 34 \(raised by worker-2 at 20/,
     );
     expect(await client.get('{r}')).toBe('new');
-    expect(await guard.mark('r')).toBe(34);
-    expect(await guard.mark('other')).toBe(0);
+    expect(await markOf(guard.fence)).toBe(34);
+    expect(await markOf(guard.fence, { lock: 'other' })).toBe(0);
   });
 
   it('refuses a mistyped rule, which would admit a token again', async () => {
     const ticket = set('sold', 'single_use' as never);
-    await expect(guard.run(held(5), ticket)).rejects.toMatchObject({ code: 'invalid-argument' });
+    await expect(runWith(guard, held(5), ticket)).rejects.toMatchObject({
+      code: 'invalid-argument',
+    });
     expect(await client.get('{r}')).toBeNull();
   });
 
   it('compares tokens as numbers, exactly, up to the highest', async () => {
-    await guard.run(held(9), set('a'));
-    await guard.run(held(10), set('b'));
-    await expect(guard.run(held(9), set('c'))).rejects.toMatchObject({ code: 'stale' });
-    await guard.run(held(Number.MAX_SAFE_INTEGER - 1), set('d'));
-    await expect(guard.run(held(Number.MAX_SAFE_INTEGER - 2), set('e'))).rejects.toMatchObject({
-      code: 'stale',
-      details: { mark: Number.MAX_SAFE_INTEGER - 1 },
-    });
-    await guard.run(held(Number.MAX_SAFE_INTEGER), set('f'));
-    await expect(guard.run(held(2 ** 53), set('g'))).rejects.toMatchObject({
+    await runWith(guard, held(9), set('a'));
+    await runWith(guard, held(10), set('b'));
+    await expect(runWith(guard, held(9), set('c'))).rejects.toMatchObject({ code: 'stale' });
+    await runWith(guard, held(Number.MAX_SAFE_INTEGER - 1), set('d'));
+    await expect(runWith(guard, held(Number.MAX_SAFE_INTEGER - 2), set('e'))).rejects.toMatchObject(
+      {
+        code: 'stale',
+        details: { mark: Number.MAX_SAFE_INTEGER - 1 },
+      },
+    );
+    await runWith(guard, held(Number.MAX_SAFE_INTEGER), set('f'));
+    await expect(runWith(guard, held(2 ** 53), set('g'))).rejects.toMatchObject({
       code: 'token-invalid',
     });
-    expect(await guard.mark('r')).toBe(Number.MAX_SAFE_INTEGER);
+    expect(await markOf(guard.fence)).toBe(Number.MAX_SAFE_INTEGER);
   });
 
   it('runs the commands as they were at the call', async () => {
     const [commands, keys] = [[['SET', '{r}', 'paid']], ['{r}']];
-    const run = guard.run(held(7), { resource: 'r', commands, keys });
-    commands[0]!.length = 0;
-    commands.length = 0;
-    keys.length = 0;
+    const run = guard.enter(
+      held(7),
+      (redis) => {
+        const answers = redis.run(commands, { keys });
+        commands[0]!.length = 0;
+        commands.length = 0;
+        keys.length = 0;
+        return answers;
+      },
+      { lock: 'r' },
+    );
     expect(await run).toEqual(['OK']);
     expect(await client.get('{r}')).toBe('paid');
   });
 
   it('does not take the answer within a MULTI of the same connection for success', async () => {
-    await client.multi({ pipeline: false });
-    const [run] = await Promise.allSettled([guard.run(held(7), set('queued'))]);
+    const entering = guard.enter(
+      held(7),
+      async (redis) => {
+        await client.multi({ pipeline: false });
+        await redis.run(set('queued').commands);
+      },
+      { lock: 'r' },
+    );
+    const [run] = await Promise.allSettled([entering]);
     await client.call('DISCARD');
     expect(run).toMatchObject({ reason: { code: 'unavailable', outcome: 'unknown' } });
     expect(await client.get('{r}')).toBe(null);
   });
 
   it('reports a command that Redis refuses as an error that a retry does not mend', async () => {
-    const run = (...commands: string[][]) =>
-      guard.run(held(7), { resource: 'r', keys: ['{r}'], commands });
+    const run = (...commands: string[][]) => runWith(guard, held(7), { keys: ['{r}'], commands });
     await expect(run(['SET', '{r}', 'text'], ['INCR', '{r}'])).rejects.toMatchObject({
       code: 'invalid-argument',
       outcome: 'unknown',
@@ -98,32 +128,32 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('reports a full Redis as exhausted, and changes nothing', async () => {
+    await guard.fence(held(7));
     await client.call('CONFIG', 'SET', 'maxmemory', '1');
     try {
       const refusal = { code: 'resource-exhausted', outcome: 'unknown' };
-      await expect(guard.run(held(7), set('more'))).rejects.toMatchObject(refusal);
+      await expect(runWith(guard, held(7), set('more'))).rejects.toMatchObject(refusal);
     } finally {
       await client.call('CONFIG', 'SET', 'maxmemory', '0');
     }
-    expect(await guard.mark('r')).toBe(0);
+    expect(await client.get('{r}')).toBeNull();
   });
 
   it('runs more commands than a function can have arguments', async () => {
     const commands = Array.from({ length: 50_000 }, () => ['INCR', '{r}']);
-    await guard.run(held(7), { resource: 'r', keys: ['{r}'], commands });
+    await runWith(guard, held(7), { keys: ['{r}'], commands });
     expect(await client.get('{r}')).toBe('50000');
   });
 
   it('reports a client without a connection as unavailable', async () => {
-    const opening = RedisGuard.open(() => Promise.reject(new Error('The client is closed')));
+    const opening = guardRedis(() => Promise.reject(new Error('The client is closed')));
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
   it('refuses a word that is a list, whose items could run as a command', async () => {
     await client.set('{r}other', 'kept');
     for (const command of [['SET', '{r}', ['x', '2', 'DEL', '{r}other']], 'PING']) {
-      const run = guard.run(held(5), {
-        resource: 'r',
+      const run = runWith(guard, held(5), {
         keys: ['{r}'],
         commands: [command as never],
       });
@@ -133,33 +163,32 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('carries out a run once if the client repeats it after a lost answer', async () => {
-    const repeating = await RedisGuard.open(async ([command, ...words]) => {
+    const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) await send();
       return await send();
     });
     for (const rule of ['reusable', 'single-use'] as const) {
       const effect = {
-        resource: rule,
         rule,
         keys: [`{${rule}}`],
         commands: [['INCR', `{${rule}}`]],
       };
-      const run = repeating.run({ lock: rule, token: 5 }, effect);
+      const run = runWith(repeating, { lock: rule, token: 5 }, effect);
       await expect(run).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
       expect(await client.get(`{${rule}}`)).toBe('1');
     }
   });
 
-  const count = { resource: 'r', keys: ['{r}'], commands: [['INCR', '{r}']] };
+  const count = { keys: ['{r}'], commands: [['INCR', '{r}']] };
 
   it('carries out each of many runs once if all their answers are lost', async () => {
-    const repeating = await RedisGuard.open(async ([command, ...words]) => {
+    const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) await send();
       return await send();
     });
-    const runs = Array.from({ length: 100 }, () => repeating.run(held(5), count));
+    const runs = Array.from({ length: 100 }, () => runWith(repeating, held(5), count));
     for (const ended of await Promise.allSettled(runs)) {
       expect(ended).toMatchObject({ status: 'rejected', reason: { outcome: 'unknown' } });
     }
@@ -167,22 +196,22 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('recognises a repeated run after many runs of another guard', async () => {
-    const repeating = await RedisGuard.open(async ([command, ...words]) => {
+    const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) {
         await send();
-        await Promise.all(Array.from({ length: 100 }, () => guard.run(held(5), count)));
+        await Promise.all(Array.from({ length: 100 }, () => runWith(guard, held(5), count)));
       }
       return await send();
     });
-    await expect(repeating.run(held(5), count)).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(runWith(repeating, held(5), count)).rejects.toMatchObject({ outcome: 'unknown' });
     expect(await client.get('{r}')).toBe('101');
   });
 
   /** A guard whose client keeps a copy of each run, as a slow network may. */
   const openRecorded = async (failing = 0) => {
     const copies: (() => Promise<unknown>)[] = [];
-    const recorded = await RedisGuard.open(async ([command, ...words]) => {
+    const recorded = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('SET') && copies.push(send) <= failing) throw new Error('lost');
       return await send();
@@ -192,7 +221,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses a copy that arrives after any number of later runs', async () => {
     const { recorded, copies } = await openRecorded();
-    for (let i = 0; i < 100; i++) await recorded.run(held(5), set(String(i)));
+    for (let i = 0; i < 100; i++) await runWith(recorded, held(5), set(String(i)));
     for (const arrive of copies) expect(await arrive()).toEqual([3]);
     expect(await client.get('{r}')).toBe('99');
     expect(await client.hvals('holdfast:mark:{r}')).toContainEqual(
@@ -202,9 +231,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses a run that its caller has given up and that arrives after a later one', async () => {
     const { recorded, copies } = await openRecorded(1);
-    const lost = recorded.run(held(5), set('lost'));
+    const lost = runWith(recorded, held(5), set('lost'));
     await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
-    await recorded.run(held(5), set('later'));
+    await runWith(recorded, held(5), set('later'));
     expect(await copies[0]!()).toEqual([3]);
     expect(await client.get('{r}')).toBe('later');
   });
@@ -214,12 +243,12 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     const delayed = new Promise<void>((resolve) => {
       release = resolve;
     });
-    const slow = await RedisGuard.open(async ([command, ...words]) => {
+    const slow = await guardRedis(async ([command, ...words]) => {
       if (words.includes('first')) await delayed;
       return await client.call(String(command), ...words);
     });
-    const first = slow.run(held(5), set('first'));
-    const later = Array.from({ length: 31 }, () => slow.run(held(5), set('later')));
+    const first = runWith(slow, held(5), set('first'));
+    const later = Array.from({ length: 31 }, () => runWith(slow, held(5), set('later')));
     await Promise.all(later);
     release();
     expect(await first).toEqual(['OK']);
@@ -229,7 +258,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     const mark = 'holdfast:mark:{r}';
     const runWithClock = async (aheadMs: number): Promise<void> => {
       const clock = { ...systemClock, wall: () => Date.now() + aheadMs };
-      await (await RedisGuard.open(client, { clock })).run(held(5), count);
+      await runWith(await guardRedis(client, { clock }), held(5), count);
     };
     const runLists = async (): Promise<string[]> =>
       (await client.hkeys(mark)).filter((key) => key.startsWith('runs:'));
@@ -255,7 +284,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await client.hset(mark, Object.fromEntries(old));
     let left = await client.hlen(mark);
     for (let i = 0; i < 3; i++) {
-      await (await RedisGuard.open(client)).run(held(5), count);
+      await runWith(await guardRedis(client), held(5), count);
       const now = await client.hlen(mark);
       expect(now).toBeLessThan(left);
       expect(now).toBeGreaterThan(left - 200);
@@ -265,93 +294,152 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses a client with a key prefix, which would separate the marks from the data', async () => {
     const prefixed = client.duplicate({ keyPrefix: 'shop:' });
-    await expect(RedisGuard.open(prefixed)).rejects.toMatchObject({
+    await expect(guardRedis(prefixed)).rejects.toMatchObject({
       code: 'invalid-argument',
       message: expect.stringContaining('keyPrefix'),
     });
     prefixed.disconnect();
   });
 
-  it('refuses another authority for every resource if one lock protects everything', async () => {
-    const one = await RedisGuard.open(client, { lock: 'shop' });
-    const write = (resource: string, token: number, authorityName: string): Promise<unknown> =>
-      one.run(
-        { lock: 'shop', token, authorityName },
-        { resource, keys: [resource], commands: [['SET', resource, authorityName]] },
+  it('pins one authority for all locks', async () => {
+    await guard.fence({ lock: 'a', token: 5, authorityName: 'first' });
+    await expect(
+      guard.fence({ lock: 'b', token: 9, authorityName: 'second' }),
+    ).rejects.toMatchObject({ code: 'wrong-lock' });
+    await guard.fence({ lock: 'b', token: 6, authorityName: 'first' });
+  });
+
+  it.each(RULE_CASES)('$name', async ({ floor, steps }) => {
+    if (floor) await client.hset('holdfast:mark:{.holdfast/guard}', 'floor', floor);
+    const shared = await guardRedis(client, { kind: 'read-write-lock' });
+    const results: string[] = [];
+    for (const step of steps) {
+      const [{ access }, grant] = [step, grantOfStep('r', step)];
+      const effect =
+        access === 'read' || access === 'admit' ? { commands: [['GET', '{r}']] } : set('x', access);
+      results.push(
+        await runWith(shared, grant, effect).then(
+          () => 'admitted',
+          ({ code }) => code,
+        ),
       );
-    await write('a', 5, 'first');
-    await expect(write('b', 9, 'second')).rejects.toMatchObject({ code: 'wrong-lock' });
-    await write('a', 6, 'first');
-    await write('b', 6, 'first');
+    }
+    expect(results).toEqual(steps.map(({ expected }) => expected));
+  });
+
+  it('lets a reader not write', async () => {
+    const kind = 'read-write-lock';
+    const write = runWith(
+      await guardRedis(client, { kind }),
+      { ...held(5), kind, mode: 'read' },
+      set('x'),
+    );
+    await expect(write).rejects.toThrow('for reading');
+  });
+
+  it('folds marks into a floor, unless they are in use or ahead of the clock', async () => {
+    const clock = new ManualClock({ wallMs: Date.now() });
+    const { fence } = await guardRedis(client, { forgetAfter: '4s', clock });
+    for (const [lock, token] of Object.entries({ busy: 3, idle: 9, lower: 7, invented: 2 ** 52 }))
+      await fence({ lock, token });
+    clock.advance(3_000);
+    await fence({ lock: 'busy', token: 3 });
+    clock.advance(3_000);
+    await fence({ lock: 'other', token: 20 });
+    expect(await client.exists('holdfast:mark:{idle}', 'holdfast:mark:{lower}')).toBe(0);
+    await expect(guard.fence({ lock: 'idle', token: 8 })).rejects.toMatchObject({
+      code: 'too-old',
+      details: { mark: 9 },
+    });
+    await fence({ lock: 'busy', token: 3 });
+    await fence({ lock: 'idle', token: 10 });
   });
 
   it('refuses another authority for every permit of a semaphore', async () => {
-    const permits = await RedisGuard.open(client, { kind: 'semaphore' });
+    const permits = await guardRedis(client, { kind: 'semaphore' });
     const show = (slot: number, authorityName: string): Promise<unknown> =>
-      permits.run({ kind: 'semaphore', slot, authorityName, ...held(5) }, set(authorityName));
+      runWith(permits, { kind: 'semaphore', slot, authorityName, ...held(5) }, set(authorityName));
     await show(0, 'first');
     await expect(show(1, 'second')).rejects.toMatchObject({ code: 'wrong-lock' });
     await show(1, 'first');
-    expect(await permits.mark('r', 1)).toBe(5);
-    expect(await permits.mark('r', 2)).toBe(0);
-    await expect(permits.mark('r')).rejects.toMatchObject({ code: 'invalid-argument' });
+    expect(await markOf(permits.fence, { kind: 'semaphore', slot: 1 })).toBe(5);
+    expect(await markOf(permits.fence, { kind: 'semaphore', slot: 2 })).toBe(0);
   });
 
-  it('refuses an older holder for every resource if one lock protects everything', async () => {
-    const one = await RedisGuard.open(client, { lock: 'shop' });
-    const write = (resource: string) => ({
-      resource,
-      keys: [resource],
-      commands: [['SET', resource, 'x']],
+  it('refuses the handle of several locks once a newer holder of one has entered', async () => {
+    const late = guard.enter(
+      { lock: ['a', 'b'], token: 5 },
+      async (redis) => {
+        await guard.fence({ lock: 'b', token: 9 });
+        await redis.run([['SET', 'x', 'late']]);
+      },
+      { lock: 'a' },
+    );
+    await expect(late).rejects.toMatchObject({
+      code: 'stale',
+      outcome: 'rejected',
+      details: { mark: 9 },
     });
-    await one.run({ lock: 'shop', token: 9 }, write('a'));
-    const stale = one.run({ lock: 'shop', token: 5 }, write('b'));
-    await expect(stale).rejects.toMatchObject({ code: 'stale', details: { mark: 9 } });
-    expect(await client.get('b')).toBeNull();
+    expect(await client.get('x')).toBeNull();
   });
 
   it('removes an expiry from all marks with the next run, also under the same token', async () => {
-    const permits = await RedisGuard.open(client, { kind: 'semaphore', lock: 'pool' });
-    const grant = { kind: 'semaphore', slot: 0, lock: 'pool', token: 5 } as const;
-    await permits.run(grant, set('first'));
+    const permits = await guardRedis(client, { kind: 'semaphore', lock: 'pool' });
+    const grant = {
+      kind: 'semaphore',
+      slot: 0,
+      lock: 'pool',
+      token: 5,
+      authorityName: 'a',
+    } as const;
+    await runWith(permits, grant, set('first'));
     const marks = await client.keys('holdfast:mark:*');
-    expect(marks).toHaveLength(3);
+    expect(marks).toHaveLength(2);
     for (const mark of marks) await client.expire(mark, 1_000);
-    await permits.run(grant, set('second'));
-    expect(await Promise.all(marks.map((mark) => client.ttl(mark)))).toEqual([-1, -1, -1]);
+    await runWith(permits, grant, set('second'));
+    expect(await Promise.all(marks.map((mark) => client.ttl(mark)))).toEqual([-1, -1]);
   });
 
   it('refuses an older holder of a lock, also if only one of two guards names the lock', async () => {
-    const named = await RedisGuard.open(client, { lock: 'r' });
-    const write = { ...set('named'), resource: 'pages' };
-    await named.run(held(6), write);
-    await expect(guard.run(held(5), set('x'))).rejects.toMatchObject({ details: { mark: 6 } });
-    await guard.run(held(8), set('default'));
-    await expect(named.run(held(7), write)).rejects.toMatchObject({ details: { mark: 8 } });
+    const named = await guardRedis(client, { lock: 'r' });
+    const write = set('named');
+    await runWith(named, held(6), write);
+    await expect(runWith(guard, held(5), set('x'))).rejects.toMatchObject({ details: { mark: 6 } });
+    await runWith(guard, held(8), set('default'));
+    await expect(runWith(named, held(7), write)).rejects.toMatchObject({ details: { mark: 8 } });
     expect(await client.get('{r}')).toBe('default');
   });
 
-  it('keeps the marks of a resource and of its lock in one slot of a cluster', async () => {
-    const slots = new Set<string | undefined>();
-    for (const kind of ['lock', 'semaphore'] as const) {
-      const recorded = await RedisGuard.open(
-        async ([command, ...words]) => {
-          const keys = words.slice(2, 2 + Number(words[1])).map(String);
-          // A cluster finds the slot by the text in the first braces.
-          if (words.includes('SET')) for (const key of keys) slots.add(/{(.*?)}/.exec(key)?.[1]);
-          return await client.call(String(command), ...words);
-        },
-        { kind },
+  it('works in a cluster, where a script uses the keys of one slot', async () => {
+    await using node = await startRedis({ cluster: true });
+    const member = new IoRedis(node.url);
+    try {
+      await member.cluster(
+        'ADDSLOTS',
+        Array.from({ length: 16_384 }, (_, slot) => slot),
       );
-      await recorded.run({ ...held(5), ...(kind === 'semaphore' && { kind, slot: 3 }) }, set('x'));
-      await client.flushall();
+      await expect.poll(() => member.cluster('INFO'), { timeout: 10_000 }).toContain('state:ok');
+      for (const kind of ['lock', 'semaphore'] as const) {
+        const clustered = await guardRedis(member, { kind });
+        const write = (token: number, authorityName: string) =>
+          runWith(
+            clustered,
+            { ...held(token), authorityName, ...(kind === 'semaphore' && { kind, slot: 3 }) },
+            set('x'),
+          );
+        await write(5, 'a');
+        await expect(write(4, 'a')).rejects.toMatchObject({ code: 'stale' });
+        await expect(write(6, 'b')).rejects.toMatchObject({ code: 'wrong-lock' });
+      }
+      await expect(guardRedis(member, { forgetAfter: '1d' })).rejects.toThrow('a cluster cannot');
+    } finally {
+      member.disconnect();
     }
-    expect([...slots]).toEqual(['r']);
   });
 
   it('admits a single-use token once, also when 50 clients race', async () => {
     const runs = Array.from({ length: 50 }, (_, i) =>
-      guard.run(held(7), set(String(i), 'single-use')),
+      runWith(guard, held(7), set(String(i), 'single-use')),
     );
     const settled = await Promise.allSettled(runs);
     expect(settled.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
@@ -359,28 +447,30 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses earlier holders of a grant that another process has resumed', async () => {
     const resumed = { ...held(5), generation: 2 };
-    await guard.run(held(5), set('first'));
-    await guard.run(resumed, set('second', 'single-use'));
-    await guard.run(resumed, set('again'));
-    await expect(guard.run(resumed, set('x', 'single-use'))).rejects.toThrow('only once');
+    await runWith(guard, held(5), set('first'));
+    await runWith(guard, resumed, set('second', 'single-use'));
+    await runWith(guard, resumed, set('again'));
+    await expect(runWith(guard, resumed, set('x', 'single-use'))).rejects.toThrow('only once');
     for (const earlier of [held(5), { ...resumed, generation: 1 }]) {
-      await expect(guard.run(earlier, set('x'))).rejects.toThrow('has resumed this grant');
+      await expect(runWith(guard, earlier, set('x'))).rejects.toThrow('has resumed this grant');
     }
-    await guard.run(held(6), set('next'));
+    await runWith(guard, held(6), set('next'));
   });
 
   it('refuses another lock, and another authority', async () => {
-    await expect(guard.run({ lock: 'x', token: 9 }, set('x'))).rejects.toThrow('lock "r"');
-    await guard.run({ ...held(6), authorityName: 'a' }, set('a'));
-    const other = guard.run({ ...held(7), authorityName: 'b' }, set('b'));
+    await expect(guard.enter({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
+      'lock "r"',
+    );
+    await expect(guard.enter(held(9), () => {})).rejects.toThrow('say which one');
+    await runWith(guard, { ...held(6), authorityName: 'a' }, set('a'));
+    const other = runWith(guard, { ...held(7), authorityName: 'b' }, set('b'));
     await expect(other).rejects.toMatchObject({ code: 'wrong-lock' });
     expect(await client.get('{r}')).toBe('a');
   });
 
   it('runs all commands, also binary ones, and returns their answers', async () => {
     const bytes = Buffer.from([0, 255, 10, 13]);
-    const answers = await guard.run(held(1), {
-      resource: 'r',
+    const answers = await runWith(guard, held(1), {
       keys: ['{r}', '{r}:n'],
       commands: [
         ['SET', '{r}', bytes],
@@ -394,22 +484,22 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('reports the outcome as unknown when a command fails, and keeps the raised mark', async () => {
     await client.set('{r}', 'text');
-    const failing = { resource: 'r', keys: ['{r}'], commands: [['INCR', '{r}']] };
-    await expect(guard.run(held(5), failing)).rejects.toMatchObject({ outcome: 'unknown' });
-    await expect(guard.run(held(4), set('stale'))).rejects.toMatchObject({ code: 'stale' });
+    const failing = { keys: ['{r}'], commands: [['INCR', '{r}']] };
+    await expect(runWith(guard, held(5), failing)).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(runWith(guard, held(4), set('stale'))).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('works after the script cache was flushed', async () => {
-    await guard.run(held(1), set('a'));
+    await runWith(guard, held(1), set('a'));
     await client.script('FLUSH');
-    await guard.run(held(2), set('b'));
+    await runWith(guard, held(2), set('b'));
     expect(await client.get('{r}')).toBe('b');
   });
 
   it('keeps the mark without an expiry even when one was set on it', async () => {
-    await guard.run(held(1), set('a'));
+    await runWith(guard, held(1), set('a'));
     await client.expire('holdfast:mark:{r}', 100);
-    await guard.run(held(2), set('b'));
+    await runWith(guard, held(2), set('b'));
     expect(await client.ttl('holdfast:mark:{r}')).toBe(-1);
   });
 
@@ -417,9 +507,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     'refuses a key prefix of node-redis, too',
     async (keyPrefix) => {
       const prefixed = createClient({ url: server.url, keyPrefix });
-      await expect(RedisGuard.open(prefixed)).rejects.toThrow('keyPrefix');
+      await expect(guardRedis(prefixed)).rejects.toThrow('keyPrefix');
       const plain = await prefixed.duplicate({ keyPrefix: '' }).connect();
-      await RedisGuard.open(plain).finally(() => plain.destroy());
+      await guardRedis(plain).finally(() => plain.destroy());
     },
   );
 
@@ -427,12 +517,14 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     const node = createClient({ url: server.url });
     await node.connect();
     try {
-      const other = await RedisGuard.open(node);
-      await other.run(held(5), set('node'));
-      await expect(guard.run(held(4), set('x'))).rejects.toMatchObject({ code: 'stale' });
-      const bare = await RedisGuard.open(([name, ...words]) => client.call(String(name), ...words));
-      await bare.run(held(6), set('bare'));
-      await expect(other.run(held(5), set('x'))).rejects.toMatchObject({ details: { mark: 6 } });
+      const other = await guardRedis(node);
+      await runWith(other, held(5), set('node'));
+      await expect(runWith(guard, held(4), set('x'))).rejects.toMatchObject({ code: 'stale' });
+      const bare = await guardRedis(([name, ...words]) => client.call(String(name), ...words));
+      await runWith(bare, held(6), set('bare'));
+      await expect(runWith(other, held(5), set('x'))).rejects.toMatchObject({
+        details: { mark: 6 },
+      });
     } finally {
       node.destroy();
     }
@@ -442,15 +534,15 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await client.config('SET', 'maxmemory', '100mb');
     await client.config('SET', 'maxmemory-policy', 'allkeys-lru');
     try {
-      await expect(RedisGuard.open(client)).rejects.toMatchObject({ code: 'resource-unsuitable' });
+      await expect(guardRedis(client)).rejects.toMatchObject({ code: 'resource-unsuitable' });
       await client.config('SET', 'maxmemory-policy', 'volatile-lru');
-      await RedisGuard.open(client);
+      await guardRedis(client);
       // Dragonfly has a policy of its own.
       const dragonfly = async ([name, ...words]: (string | Buffer)[]): Promise<unknown> =>
         name === 'INFO'
           ? 'maxmemory:100\r\nmaxmemory_policy:eviction\r\n'
           : await client.call(String(name), ...words);
-      await expect(RedisGuard.open(dragonfly)).rejects.toThrow('maxmemory-policy eviction');
+      await expect(guardRedis(dragonfly)).rejects.toThrow('maxmemory-policy eviction');
     } finally {
       await client.config('SET', 'maxmemory-policy', 'noeviction');
       await client.config('SET', 'maxmemory', '0');
@@ -460,13 +552,12 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('refuses a client whose scripts admit every token', async () => {
     const liar = async (words: unknown[]): Promise<unknown> =>
       words[0] === 'INFO' ? 'maxmemory:0\r\n' : [1];
-    await expect(RedisGuard.open(liar)).rejects.toThrow('admitted an older token');
+    await expect(guardRedis(liar)).rejects.toThrow('admitted an older token');
   });
 
   it('refuses a command that the script cannot run, before it runs any', async () => {
     const push = (values: number): Promise<unknown> =>
-      guard.run(held(1), {
-        resource: 'r',
+      runWith(guard, held(1), {
         keys: ['{r}', '{r}:list'],
         commands: [
           ['INCR', '{r}'],
@@ -480,14 +571,14 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
-    const strict = await RedisGuard.open(client, {
+    const strict = await guardRedis(client, {
       seal: { keys: lateKeys(keys).keys, required: true },
     });
-    await expect(strict.run(held(2 ** 52), set('x'))).rejects.toMatchObject({
+    await expect(runWith(strict, held(2 ** 52), set('x'))).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await strict.run(sealToken(keys, { ...claims, token: 3 }), set('sealed'));
+    await runWith(strict, sealToken(keys, { ...claims, token: 3 }), set('sealed'));
     expect(await client.get('{r}')).toBe('sealed');
   });
 });

@@ -9,7 +9,14 @@ import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Guard } from '../guard.ts';
 import { createGuard, type WriteOptions } from '../handle.ts';
-import { copyCommands, copyWords, isReadOnly, type RedisClient, type RedisWord, senderOf } from './client.ts';
+import {
+  copyCommands,
+  copyWords,
+  isReadOnly,
+  type RedisClient,
+  type RedisWord,
+  senderOf,
+} from './client.ts';
 import { RedisMarks } from './marks.ts';
 
 export interface RedisGuardOptions extends GuardOptions {
@@ -30,7 +37,10 @@ export interface RedisHandle {
    * Runs commands such as `[['SET', '{orders/42}:state', 'paid']]` atomically, and returns their answers. Errors:
    * `stale`, `grant-lost`, `unavailable`; `invalid-argument` for a command that Redis refuses.
    */
-  run(commands: readonly (readonly (RedisWord | number)[])[], options?: RedisRunOptions): Promise<readonly unknown[]>;
+  run(
+    commands: readonly (readonly (RedisWord | number)[])[],
+    options?: RedisRunOptions,
+  ): Promise<readonly unknown[]>;
 }
 
 export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
@@ -39,12 +49,18 @@ export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
  * Tests the server. Errors: `resource-unsuitable` when its scripts do not compare tokens exactly, or when it may evict
  * marks; `invalid-argument` when the client has a `keyPrefix`.
  */
-export async function guardRedis(client: RedisClient, options: RedisGuardOptions = {}): Promise<RedisGuard> {
+export async function guardRedis(
+  client: RedisClient,
+  options: RedisGuardOptions = {},
+): Promise<RedisGuard> {
   checkGuardOptions(options, { markKey: 'function' });
   const verifier = new GrantVerifier('redis', options);
   const marks = new RedisMarks(senderOf(client), verifier, options);
   await marks.probe();
-  const fence = async (grants: readonly VerifiedGrant[], signal: AbortSignal | undefined): Promise<void> => {
+  const fence = async (
+    grants: readonly VerifiedGrant[],
+    signal: AbortSignal | undefined,
+  ): Promise<void> => {
     await abortable(marks.fence(grants), signal).catch((error) => {
       throw signal?.aborted ? abortError(signal, 'rejected') : error;
     });
@@ -58,7 +74,10 @@ export async function guardRedis(client: RedisClient, options: RedisGuardOptions
         async run(commands, how = {}) {
           checkOptions(how, { rule: true, keys: true });
           const rule = checkRule(how.rule);
-          const effect = { commands: copyCommands(commands), keys: copyWords(how.keys ?? [], 'keys') };
+          const effect = {
+            commands: copyCommands(commands),
+            keys: copyWords(how.keys ?? [], 'keys'),
+          };
           return rule === 'reusable' && effect.commands.every(isReadOnly)
             ? await scope.read(() => marks.read(grants, effect))
             : await scope.write(() => marks.write(grants, rule, effect));
@@ -66,5 +85,8 @@ export async function guardRedis(client: RedisClient, options: RedisGuardOptions
       };
     },
   });
-  return { ...guard, fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), signal) };
+  return {
+    ...guard,
+    fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), signal),
+  };
 }

@@ -1,2 +1,8 @@
 export type { RedisClient, RedisWord } from './client.ts';
-export { guardRedis, type RedisGuard, type RedisGuardOptions, type RedisHandle, type RedisRunOptions } from './guard.ts';
+export {
+  guardRedis,
+  type RedisGuard,
+  type RedisGuardOptions,
+  type RedisHandle,
+  type RedisRunOptions,
+} from './guard.ts';

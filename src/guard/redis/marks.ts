@@ -58,7 +58,11 @@ export class RedisMarks {
   /** A script cannot use a mark and the guard's keys together. */
   #isCluster = false;
 
-  constructor(send: Send, verifier: GrantVerifier, { markKey = defaultMarkKey, forgetAfter }: RedisMarksOptions) {
+  constructor(
+    send: Send,
+    verifier: GrantVerifier,
+    { markKey = defaultMarkKey, forgetAfter }: RedisMarksOptions,
+  ) {
     this.#send = send;
     this.#verifier = verifier;
     this.#markKey = markKey;
@@ -74,7 +78,9 @@ export class RedisMarks {
     } catch (error) {
       if (!/CROSSSLOT/.test(String(error))) throw error;
       if (this.#forgetting) {
-        throw invalidArgument('a cluster cannot compare a mark and the floor in one step: leave out forgetAfter');
+        throw invalidArgument(
+          'a cluster cannot compare a mark and the floor in one step: leave out forgetAfter',
+        );
       }
       this.#isCluster = true;
       await this.#probeRule();
@@ -95,13 +101,20 @@ export class RedisMarks {
     const grant = grants[0]!;
     grant.ensureHeld?.();
     try {
-      return this.#ensureAdmitted(grants, await this.#admit(grant, grants, { ...effect, access: fenceAccess(grant) }));
+      return this.#ensureAdmitted(
+        grants,
+        await this.#admit(grant, grants, { ...effect, access: fenceAccess(grant) }),
+      );
     } catch (error) {
       throw withOutcome(error, 'rejected');
     }
   }
 
-  async write(grants: readonly VerifiedGrant[], rule: TokenRule, effect: Effect): Promise<readonly unknown[]> {
+  async write(
+    grants: readonly VerifiedGrant[],
+    rule: TokenRule,
+    effect: Effect,
+  ): Promise<readonly unknown[]> {
     const grant = grants[0]!;
     const answer = await this.#runNumbered(this.#markKey(grant.resource), (run) => {
       ensureCanWrite(grant);
@@ -111,7 +124,11 @@ export class RedisMarks {
   }
 
   /** Without `marks`, it only pins the authority. */
-  #admit(grant: VerifiedGrant, marks: readonly VerifiedGrant[], { access, run, commands = [], keys = [] }: Call): Promise<readonly unknown[]> {
+  #admit(
+    grant: VerifiedGrant,
+    marks: readonly VerifiedGrant[],
+    { access, run, commands = [], keys = [] }: Call,
+  ): Promise<readonly unknown[]> {
     const hasGuardKeys = !this.#isCluster || marks.length === 0;
     const call = {
       token: String(grant.token),
@@ -128,17 +145,28 @@ export class RedisMarks {
       run,
     };
     return evaluate(this.#send, ADMIT, {
-      keys: [...marks.map(({ resource }) => this.#markKey(resource)), ...(hasGuardKeys ? this.#guardKeys : []), ...keys],
-      words: [JSON.stringify(call), ...commands.flatMap((command) => [String(command.length), ...command])],
+      keys: [
+        ...marks.map(({ resource }) => this.#markKey(resource)),
+        ...(hasGuardKeys ? this.#guardKeys : []),
+        ...keys,
+      ],
+      words: [
+        JSON.stringify(call),
+        ...commands.flatMap((command) => [String(command.length), ...command]),
+      ],
     });
   }
 
   /** Returns the answers of the commands. */
-  #ensureAdmitted(grants: readonly VerifiedGrant[], answer: readonly unknown[]): readonly unknown[] {
+  #ensureAdmitted(
+    grants: readonly VerifiedGrant[],
+    answer: readonly unknown[],
+  ): readonly unknown[] {
     const kind = Number(answer[0]);
     if (kind === ANSWER.admitted) return answer.slice(1);
     const [, first, second = ''] = answer.map(String);
-    if (kind === ANSWER.refused) throw this.#verifier.reportRefused(grants[Number(first) - 1]!, parseMark(second));
+    if (kind === ANSWER.refused)
+      throw this.#verifier.reportRefused(grants[Number(first) - 1]!, parseMark(second));
     if (kind === ANSWER.commandFailed) throw commandError(Number(first), second);
     if (kind === ANSWER.otherAuthority) ensureComparable({ authority: first }, grants[0]!);
     const text = `the commands for ${grants[0]!.resource} were carried out, and their answers were lost`;
@@ -154,7 +182,9 @@ export class RedisMarks {
     this.#open.set(mark, open);
     const number = ++this.#runs;
     const turn = Promise.resolve(open.at(-RUNS_OPEN_MAX)?.answered);
-    const answer = turn.then(() => send({ field: this.#runsField, number, lowestOpen: open[0]!.number }));
+    const answer = turn.then(() =>
+      send({ field: this.#runsField, number, lowestOpen: open[0]!.number }),
+    );
     const answered = Promise.allSettled([open.at(-1)?.answered, answer]).then(() => {
       open.shift();
       if (open.length === 0) this.#open.delete(mark);
@@ -198,7 +228,9 @@ function defaultMarkKey(name: string): string {
 }
 
 function parseMark(text: string): Mark {
-  return JSON.parse(text, (name, value) => (NUMBERS_OF_MARK.includes(name) ? Number(value) : value));
+  return JSON.parse(text, (name, value) =>
+    NUMBERS_OF_MARK.includes(name) ? Number(value) : value,
+  );
 }
 
 /** Redis rolls back neither the mark nor the commands before the one that failed. */
