@@ -1,12 +1,15 @@
 /**
  * `npm run build`: writes a clean `dist/`, with types by the compiler and one bundle for each entry
- * point.
+ * point. `--interface` then writes the report of the public interface.
  */
+
 import { build } from './checks.mjs';
+import { reportInterface } from './interface.mjs';
 import { ensureInstalled } from './setup.mjs';
 
 ensureInstalled();
-const error = await build();
+let error = await build();
+if (process.argv.includes('--interface')) error ??= await reportInterface({ shouldWrite: true });
 if (error !== undefined) {
   console.error(error.trimEnd());
   process.exitCode = 1;

@@ -2,10 +2,12 @@
  * The checks that run besides the tests: format and lint, unused code, types, the build, and the
  * package made from it.
  */
+
 import { rmSync } from 'node:fs';
 import { bundle } from './bundle.mjs';
 import { buildConsole } from './console.mjs';
 import { checkConsumer } from './consumer.mjs';
+import { reportInterface } from './interface.mjs';
 import { tool } from './tool.mjs';
 
 export async function build() {
@@ -25,6 +27,7 @@ const SOURCE_CHECKS = {
 };
 const PACKAGE_CHECKS = {
   build,
+  'public interface': reportInterface,
   publint: () => tool('publint', '--strict'),
   attw: () => tool('attw', '--ignore-rules', 'cjs-resolves-to-esm', '--pack', '.'),
   'installed package': checkConsumer,

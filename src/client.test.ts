@@ -14,7 +14,7 @@ import { eventually } from './testing/waiting.ts';
 
 it.each([
   ['etcd', {}],
-  ['postgres', { callTimeoutMs: 600_000 }],
+  ['postgres', { callTimeout: 600_000 }],
 ])('%s: after the time limit no connection keeps the process running', async (scheme, engine) => {
   const sockets = new Set<Socket>();
   const silent = createServer((socket) => {

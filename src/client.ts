@@ -198,6 +198,7 @@ export interface ClientStats {
   readonly holdings: number;
 }
 
+/** What `connect` returns. */
 export class Client implements AsyncDisposable {
   /** The engine, for direct access to keys, leases and watches. Its watches do not keep the process running. */
   readonly engine: Engine;
@@ -222,7 +223,7 @@ export class Client implements AsyncDisposable {
   /** `close` has finished waiting for the sessions. From then on, new calls fail immediately. */
   #areSessionsClosed = false;
 
-  /** `ownsEngine`: `close` closes the engine, too. */
+  /** `ownsEngine`: `close` closes the engine, too. @internal */
   constructor(
     engine: Engine,
     options: ClientOptions,
@@ -334,7 +335,7 @@ export class Client implements AsyncDisposable {
     return transact(this.#context, work, options);
   }
 
-  /** Returns the session of this client with the default TTL, or a new one after a loss. */
+  /** Returns the session of this client with the default TTL, or a new one after a loss. @internal */
   session(options: WaitOptions = {}): Promise<Session> {
     const retry = { runsWhileUnhealthy: true };
     return withWaitOptions(this.#context, options, (interruption) =>

@@ -20,7 +20,6 @@ export type {
 } from './engine/contract.ts';
 export type { Duration } from './model/duration.ts';
 export {
-  ERROR_CODES,
   type ErrorCode,
   type ErrorDetails,
   HoldfastError,
@@ -29,7 +28,7 @@ export {
 } from './model/errors.ts';
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type { SealedToken, Sealer, SealRequest } from './model/seal.ts';
-export { parseToken, type Token } from './model/token.ts';
+export type { Token } from './model/token.ts';
 export type { Compare, KeyValue, Revision } from './model/transaction.ts';
 export type { Share, ShareInit } from './offline/share.ts';
 export { openEngine } from './open-engine.ts';
@@ -71,7 +70,7 @@ export type { ReadWriteLock, ReadWriteMode } from './recipes/read-write-lock.ts'
 export type { ResumeOptions } from './recipes/resume.ts';
 export type { Permit, Semaphore } from './recipes/semaphore.ts';
 export type { HealthCheck } from './recipes/session/health.ts';
-export type { Renewal, Session } from './recipes/session/session.ts';
+export type { Renewal } from './recipes/session/session.ts';
 export type { ShareRecord, Stock, StockReport } from './recipes/stock.ts';
 export type {
   Cell,

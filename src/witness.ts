@@ -15,7 +15,7 @@ export { type ProvenEntry, verifyProof } from './witness/verify.ts';
 
 const LOG_OPTIONS: OptionNames<LogOptions> = {
   name: 'string',
-  timeoutMs: 'number',
+  timeout: true,
   fetch: 'function',
   clock: true,
 };

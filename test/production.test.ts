@@ -136,7 +136,7 @@ test('a process that starts before its server connects when the server is there'
   onTestFinished(() => proxy.close());
   proxy.target = undefined;
   const url = `etcd://user:secret@127.0.0.1:${proxy.port}`;
-  const engine = { callTimeoutMs: 100 };
+  const engine = { callTimeout: 100 };
   const refused = connect(url, { engine });
   await expect(refused).rejects.toThrow(`cannot connect to etcd://127.0.0.1:${proxy.port}: `);
   const connecting = connected(url, { engine, wait: '1m' });

@@ -92,7 +92,7 @@ export class Servers {
       ...(quotaBytes > 0 && { quotaBytes }),
       ...(requestBytes > 0 && { requestBytesMax: requestBytes }),
       ...(operations > 0 && { operationsMax: operations }),
-      progressIntervalMs: progressMs,
+      progressInterval: progressMs,
       retainRevisions: 0,
       // etcd's tests expect revisions from 1, which a directory has only while the clock is before 2020.
       clock: { ...systemClock, wall: () => performance.now() },

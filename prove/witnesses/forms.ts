@@ -45,7 +45,7 @@ export function listForm(policy: string, keys: readonly VerifierKey[], liars: nu
     path: 'sign-token',
     join,
     joinWeak: join,
-    holder: witnessGroup(policy, { timeoutMs: 30_000 }),
+    holder: witnessGroup(policy, { timeout: '30s' }),
     guard: witnessGroup(policy),
     weakGuard: certificateKeys(keys, 2 * liars),
     read: async (answer, signed, by) => signatureOf(answer, signed, by),
@@ -69,7 +69,7 @@ export async function thresholdForm(
     name: 'one signature',
     keyId: THRESHOLD,
     path: 'sign-share',
-    holder: witnessGroup(policy, { timeoutMs: 30_000 }),
+    holder: witnessGroup(policy, { timeout: '30s' }),
     guard: witnessGroup(policy),
     weakGuard: {
       signer: undefined,

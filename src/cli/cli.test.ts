@@ -176,7 +176,7 @@ test('a tenant can be counted, exported, imported under another name, and delete
   const urlOf = (tenant: string): string =>
     `etcd://${tenant}%2Fadmin:${password}@127.0.0.1:${port}`;
   // The machine may be busy.
-  const patience = { callTimeoutMs: 120_000 };
+  const patience = { callTimeout: 120_000 };
   const acme = await connectTo(urlOf('acme'), { wait: '2m', engine: patience });
   await acme.cell('config').compareAndSet(0, 'kept');
   await acme.close();

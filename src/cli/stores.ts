@@ -22,5 +22,5 @@ export function openExisting(url: string): Promise<Engine> {
 
 /** Uses a long timeout for a busy server, because an operator would only try again. */
 export function openPatiently(url: string): Promise<Engine> {
-  return openEngine(url, /^(etcd|postgres)/i.test(url) ? { callTimeoutMs: SERVER_MS_MAX } : {});
+  return openEngine(url, /^(etcd|postgres)/i.test(url) ? { callTimeout: SERVER_MS_MAX } : {});
 }

@@ -1,8 +1,10 @@
 /** The options of all embedded engines, and their defaults. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock } from '../base/clock.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
+import { type Duration, parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 import type { LocalEngineOptions } from '../mvcc/local-engine.ts';
@@ -21,7 +23,7 @@ export interface EmbeddedOptions {
   /** The bytes of history to keep. 0 means no limit. @default an eighth of the quota, from 16 to 64 MiB */
   readonly retainBytes?: number | undefined;
   /** How often a quiet watch that asked for progress gets a notification. 0 means the default. @default 10 minutes */
-  readonly progressIntervalMs?: number | undefined;
+  readonly progressInterval?: Duration | undefined;
   /** The largest request, counted in bytes of keys and values, up to 16 MiB. @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
   /** The most operations in one transaction. @default 128 */
@@ -34,7 +36,7 @@ export const EMBEDDED_OPTIONS: OptionNames<EmbeddedOptions> = {
   quotaBytes: 'number',
   retainRevisions: 'number',
   retainBytes: 'number',
-  progressIntervalMs: 'number',
+  progressInterval: true,
   requestBytesMax: 'number',
   operationsMax: 'number',
 };
@@ -72,7 +74,7 @@ export function embeddedOptions(
     quotaBytes,
     retainRevisions: options.retainRevisions ?? 100_000,
     retainBytes: options.retainBytes ?? defaultRetainBytes(quotaBytes),
-    progressIntervalMs: options.progressIntervalMs || 600_000,
+    progressIntervalMs: parseDuration(options.progressInterval ?? 0, 'progressInterval') || 600_000,
     leaseTtlMsMin: 100,
     limits: {
       keyBytesMax,

@@ -6,6 +6,7 @@
  * out, are repeated on the next owner. A write with a lost answer has the outcome `unknown`, as on every
  * engine. Watches continue where they were.
  */
+
 import { abortable } from '../base/abort.ts';
 import { refProcess, systemClock, unrefProcess } from '../base/node/system.ts';
 import type {
@@ -22,6 +23,7 @@ import { detachLease } from '../engine/embedded.ts';
 import { EtcdEngine } from '../engine/etcd/engine.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../engine/file/engine.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
+import { type Duration, parseDuration } from '../model/duration.ts';
 import { abortError, engineClosed, HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../model/lease.ts';
 import type {
@@ -44,7 +46,7 @@ export interface MultiProcessOptions extends FileOptions {
    * An owner that does not answer for this long is replaced. If it is stopped by a signal, 250 ms are enough.
    * Use a time that is longer than the pauses of a healthy process. @default 5,000
    */
-  readonly unresponsiveMs?: number | undefined;
+  readonly ownerTimeout?: Duration | undefined;
 }
 
 type InternalOptions = MultiProcessOptions & InternalFileOptions;
@@ -382,15 +384,15 @@ async function keepRunning<T>(work: () => Promise<T>): Promise<T> {
   }
 }
 
-function takeoverDeadline({ unresponsiveMs = UNRESPONSIVE_MS }: MultiProcessOptions): number {
-  return systemClock.now() + unresponsiveMs + TAKEOVER_MS;
+function takeoverDeadline({ ownerTimeout = UNRESPONSIVE_MS }: MultiProcessOptions): number {
+  return systemClock.now() + parseDuration(ownerTimeout, 'ownerTimeout') + TAKEOVER_MS;
 }
 
 function joinOptions(options: InternalOptions, unresponsiveSocket?: string): JoinOptions {
-  const { unresponsiveMs = UNRESPONSIVE_MS } = options;
-  if (!(unresponsiveMs >= UNRESPONSIVE_MS_MIN && Number.isFinite(unresponsiveMs))) {
+  const unresponsiveMs = parseDuration(options.ownerTimeout ?? UNRESPONSIVE_MS, 'ownerTimeout');
+  if (unresponsiveMs < UNRESPONSIVE_MS_MIN) {
     throw invalidArgument(
-      `unresponsiveMs is ${unresponsiveMs}; it must be ${UNRESPONSIVE_MS_MIN} or more`,
+      `ownerTimeout is ${unresponsiveMs} ms; it must be ${UNRESPONSIVE_MS_MIN} ms or more`,
     );
   }
   return { store: options, unresponsiveMs, untilMs: takeoverDeadline(options), unresponsiveSocket };

@@ -1,4 +1,3 @@
-/** Opens the engine for `file:` URLs: a directory that processes share, unless `exclusive` is set. */
 import type { Engine } from '../engine/contract.ts';
 import { pathOf } from '../engine/directory-url.ts';
 import { EMBEDDED_OPTIONS } from '../engine/embedded-options.ts';
@@ -15,7 +14,7 @@ export const URL_OPTIONS: OptionNames<FileUrlOptions> = {
   ...EMBEDDED_OPTIONS,
   create: 'boolean',
   allowFuse: 'boolean',
-  unresponsiveMs: 'number',
+  ownerTimeout: true,
   exclusive: 'boolean',
 };
 

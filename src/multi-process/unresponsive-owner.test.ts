@@ -272,8 +272,8 @@ describe('an owner that was stopped', () => {
 });
 
 describe('an owner with a blocked event loop', () => {
-  const connected = async (unresponsiveMs: number): Promise<{ client: Client; grant: Grant }> => {
-    const client = await connect(`file:${directory}`, { ttl: 60_000, engine: { unresponsiveMs } });
+  const connected = async (ownerTimeout: number): Promise<{ client: Client; grant: Grant }> => {
+    const client = await connect(`file:${directory}`, { ttl: 60_000, engine: { ownerTimeout } });
     clients.push(client);
     return { client, grant: await client.lock('other').acquire() };
   };
@@ -297,7 +297,7 @@ describe('an owner with a blocked event loop', () => {
     'is not given up because a renewal takes long, so that pending writes stay known',
     async () => {
       const owner = await peer(CLIENT);
-      const guest = await member({ unresponsiveMs: 30_000 });
+      const guest = await member({ ownerTimeout: 30_000 });
       const { id } = await guest.grantLease({ ttlMs: 2_000 });
       expect(await owner.ask('block 1000')).toBe('blocked');
       const renewal = guest.keepAlive(id).catch(() => {});
@@ -333,7 +333,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    'is not given up before `unresponsiveMs`, although it answers no renewal',
+    'is not given up before `ownerTimeout`, although it answers no renewal',
     async () => {
       const owner = await peer(CLIENT);
       const { client, grant } = await connected(TEST_MS_MAX);
@@ -347,8 +347,8 @@ describe('an owner with a blocked event loop', () => {
 });
 
 test('a timeout that is too short for any process is refused', async () => {
-  for (const unresponsiveMs of [0, -1, 99, Number.NaN, Number.POSITIVE_INFINITY]) {
-    await expect(MultiProcessEngine.open(directory, { unresponsiveMs })).rejects.toMatchObject({
+  for (const ownerTimeout of [0, -1, 99, Number.NaN, Number.POSITIVE_INFINITY]) {
+    await expect(MultiProcessEngine.open(directory, { ownerTimeout })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
   }

@@ -77,7 +77,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a file engine with a quota as text': () =>
     connect('/nowhere/at/all', { engine: { quotaBytes: '100MB' as never } }),
   'an etcd engine with a negative time': () =>
-    connect('etcd://127.0.0.1:1', { engine: { callTimeoutMs: -1 } }),
+    connect('etcd://127.0.0.1:1', { engine: { callTimeout: -1 } }),
   'a counter that adds a fraction': () => hf.counter('x').add(0.5),
   'a counter that is set to text': () => hf.counter('x').set('1' as never),
   'a semaphore without permits': async () => hf.semaphore('x', 0).acquire(),

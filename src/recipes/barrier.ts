@@ -14,6 +14,7 @@ export class Barrier {
   readonly #context: ClientContext;
   readonly #key: Bytes;
 
+  /** @internal */
   constructor(name: string, context: ClientContext) {
     this.#context = context;
     const { namespace } = context.authority;

@@ -14,6 +14,7 @@ export class Counter {
   /** Relative to the namespace. */
   readonly #key: Bytes;
 
+  /** @internal */
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;

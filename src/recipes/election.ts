@@ -79,6 +79,7 @@ export class Election {
   readonly #context: ClientContext;
   readonly #options: TtlOptions;
 
+  /** @internal */
   constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
     this.#options = options;
     this.name = checkName(name, context.authority.namespace);

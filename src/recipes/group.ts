@@ -57,6 +57,7 @@ export class Group {
   readonly #options: TtlOptions;
   readonly #prefix: Bytes;
 
+  /** @internal */
   constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
     this.#options = options;
     this.name = checkName(name, context.authority.namespace);

@@ -46,6 +46,7 @@ export class Lock extends Lockable<Grant> {
   readonly #context: ClientContext;
   readonly #delayMs: number;
 
+  /** @internal */
   constructor(name: string, context: ClientContext, options: LockOptions = {}) {
     checkOptions(options, LOCK_OPTIONS);
     super(context, options);

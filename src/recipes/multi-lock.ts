@@ -25,6 +25,7 @@ export class MultiGrant extends Grant {
   readonly tokens: ReadonlyMap<string, Token>;
   #sealCaches: ReadonlyMap<string, SealCache> | undefined;
 
+  /** @internal */
   constructor(init: GrantInit, names: readonly string[]) {
     super(init);
     this.tokens = new Map(names.map((name) => [name, init.token]));
@@ -66,6 +67,7 @@ export class MultiLock extends Lockable<MultiGrant> {
   readonly names: readonly string[];
   readonly #context: ClientContext;
 
+  /** @internal */
   constructor(names: readonly string[], context: ClientContext, options: TtlOptions) {
     super(context, options);
     if (!Array.isArray(names)) {

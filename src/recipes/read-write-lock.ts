@@ -27,6 +27,7 @@ export class ReadWriteLock {
   readonly #context: ClientContext;
   readonly #options: TtlOptions;
 
+  /** @internal */
   constructor(name: string, context: ClientContext, options: TtlOptions) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;
@@ -62,6 +63,7 @@ class LockInMode extends Lockable<Grant> {
   readonly #mode: ReadWriteMode;
   readonly #context: ClientContext;
 
+  /** @internal */
   constructor(name: string, mode: ReadWriteMode, context: ClientContext, options: TtlOptions) {
     super(context, options);
     this.name = name;

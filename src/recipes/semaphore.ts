@@ -43,6 +43,7 @@ export class Permit extends Grant {
   /** The number of the permit, from 0. Tokens are compared only within one slot. */
   readonly slot: number;
 
+  /** @internal */
   constructor(init: GrantInit, slot: number) {
     super(init);
     this.slot = slot;
@@ -71,10 +72,11 @@ interface HeldPermits {
 
 export class Semaphore extends Lockable<Permit> {
   readonly name: string;
+  /** All clients must use the same number of permits. Another number is refused while a permit is held. */
   readonly permits: number;
   readonly #context: ClientContext;
 
-  /** All clients must use the same number of permits. Another number is refused while a permit is held. */
+  /** @internal */
   constructor(name: string, permits: number, context: ClientContext, options: TtlOptions) {
     super(context, options);
     this.name = checkName(name, context.authority.namespace);

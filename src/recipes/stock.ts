@@ -40,6 +40,7 @@ export class Stock {
   readonly name: string;
   readonly #context: ClientContext;
 
+  /** @internal */
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;

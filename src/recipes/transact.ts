@@ -116,6 +116,7 @@ class Run implements Transaction {
   #openGets = 0;
   #ended = false;
 
+  /** @internal */
   constructor(context: ClientContext, interruption: Interruption) {
     this.#context = context;
     this.#interruption = interruption;
@@ -255,6 +256,7 @@ export class Cell {
   readonly #key: Bytes;
   readonly #context: ClientContext;
 
+  /** @internal */
   constructor(name: string, context: ClientContext) {
     this.#name = name;
     this.#key = concatBytes(utf8(context.authority.namespace), toBytes(name));

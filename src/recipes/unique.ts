@@ -24,6 +24,7 @@ export class Unique {
   readonly #context: ClientContext;
   readonly #key: Bytes;
 
+  /** @internal */
   constructor(name: string, context: ClientContext) {
     this.name = checkName(name, context.authority.namespace);
     this.#context = context;

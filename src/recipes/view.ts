@@ -41,6 +41,7 @@ export class View implements AsyncDisposable {
   #failed: unknown;
   #watch: Watch | undefined;
 
+  /** @internal */
   constructor(prefix: string | Bytes, context: ClientContext) {
     this.#context = context;
     this.#prefix = this.#fullKey(prefix);

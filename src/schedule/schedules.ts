@@ -26,7 +26,7 @@ export class Schedules {
   readonly #context: ClientContext;
   readonly #scheduler: Scheduler;
 
-  /** `scheduler` has the schedules of this client, which may not be stored yet. */
+  /** `scheduler` has the schedules of this client, which may not be stored yet. @internal */
   constructor(context: ClientContext, scheduler: Scheduler) {
     this.#scheduler = scheduler;
     this.#context = context;

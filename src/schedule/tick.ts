@@ -32,6 +32,7 @@ export class Tick {
   /** Throws `grant-lost` if the grant is no longer held. */
   readonly ensureHeld: () => void;
 
+  /** @internal */
   constructor(name: string, { atMs, attempts }: OpenTick, grant: Grant) {
     this.id = tickId(name, atMs);
     this.name = name;

@@ -1,5 +1,5 @@
 /**
- * `holdfast/testing`: a conformance suite for engines, a reference model, checkers for histories,
+ * `holdfast/testing`: a conformance suite for engines, checkers for histories,
  * and an engine that injects faults into your own tests. See docs/testing.md.
  *
  * Random histories are in `holdfast/testing/histories`, because they need the optional peer
@@ -7,14 +7,10 @@
  */
 export { type Clock, ManualClock } from '../base/clock.ts';
 export { type Random, seededRandom } from '../base/random.ts';
-export { conformanceCases } from './conformance/cases.ts';
-export { ExpectationError } from './conformance/expect.ts';
 export {
   type ConformanceOptions,
   type Framework,
-  runCase,
   runConformance,
-  skipReason,
 } from './conformance/run.ts';
 export type {
   ConformanceCase,
@@ -24,12 +20,11 @@ export type {
   Skip,
 } from './conformance/suite.ts';
 export type { Fixture } from './conformance/test-store.ts';
-export { EngineWrapper } from './engine-wrapper.ts';
 export {
   type FaultOptions,
-  FaultyEngine,
+  type FaultyEngine,
   faultyEngine,
-  InstalledFault,
+  type InstalledFault,
   type PartitionOptions,
 } from './faults.ts';
 export {
@@ -38,7 +33,6 @@ export {
   type Operation,
   type SequentialModel,
 } from './linearizable.ts';
-export { acceptsRange, Model, type ModelLease, type ModelTxn, Refusal } from './model.ts';
 export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
 export {
   type RegisterInput,
@@ -50,10 +44,8 @@ export {
   type Change,
   type Replay,
   replayOf,
-  type Validator,
   type Violation,
   validateWatch,
-  WATCH_VALIDATORS,
   type WatchRecord,
 } from './validators.ts';
 export {
@@ -73,4 +65,3 @@ export {
   sometimes,
   type Verdict,
 } from './verdicts.ts';
-export { WatchRecorder } from './watch-recorder.ts';

@@ -2,10 +2,12 @@
  * Asks all witnesses of a policy in parallel. The result is complete as soon as a quorum has signed, so a few silent or
  * dishonest witnesses cause no delay.
  */
+
 import { text } from '../base/bytes.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import { readBody } from '../base/read-body.ts';
+import { type Duration, parseDuration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { VerifierKey } from './note.ts';
 import { isQuorum, type KnownWitness, type Policy } from './policy.ts';
@@ -16,7 +18,7 @@ const REASON_LENGTH_MAX = 200;
 
 export interface AskOptions {
   /** How long to wait for the witnesses. @default 5,000 */
-  readonly timeoutMs?: number | undefined;
+  readonly timeout?: Duration | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
   readonly clock?: Clock | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -35,9 +37,14 @@ export async function askWitnesses<T>(
   ask: (witness: KnownWitness, post: Post) => Promise<T>,
   options: AskOptions = {},
 ): Promise<readonly T[]> {
-  const { clock = systemClock, timeoutMs = TIMEOUT_MS, fetch = globalThis.fetch } = options;
+  const { clock = systemClock, timeout = TIMEOUT_MS, fetch = globalThis.fetch } = options;
   const late = new HoldfastError('deadline-exceeded', 'no answer came in time');
-  const { controller, signal, unlink } = abortAfter(clock, timeoutMs, late, options.signal);
+  const { controller, signal, unlink } = abortAfter(
+    clock,
+    parseDuration(timeout, 'timeout'),
+    late,
+    options.signal,
+  );
   const answers = new Map<VerifierKey, T>();
   const failures = new Map<KnownWitness, HoldfastError>();
   const askOne = async (witness: KnownWitness): Promise<void> => {

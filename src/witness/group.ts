@@ -17,7 +17,7 @@ import { THRESHOLD, ThresholdCertifier } from './threshold.ts';
 export type WitnessGroupOptions = Omit<AskOptions, 'signal'>;
 
 const OPTIONS: OptionNames<WitnessGroupOptions> = {
-  timeoutMs: 'number',
+  timeout: true,
   fetch: 'function',
   clock: true,
 };

@@ -58,7 +58,7 @@ async function runVerb(
   }
   await using engine = await openServer({
     ...parseEtcdUrl(url),
-    callTimeoutMs: SERVER_MS_MAX,
+    callTimeout: SERVER_MS_MAX,
   });
   if (verb.needsTenants && !engine.sealer) {
     throw new HoldfastError('unsupported', 'etcd has no tenants: name a Holdfast server');

@@ -226,7 +226,7 @@ const STORE_OPTIONS: readonly StoreOption[] = [
   { name: 'retainRevisions', option: 'retainRevisions', engines: NOT_ETCD },
   { name: 'requestBytes', option: 'requestBytesMax' },
   { name: 'transactionOperations', option: 'operationsMax' },
-  { name: 'progressSeconds', option: 'progressIntervalMs', engines: NOT_ETCD, unit: 1_000 },
+  { name: 'progressSeconds', option: 'progressInterval', engines: NOT_ETCD, unit: 1_000 },
 ];
 
 /**

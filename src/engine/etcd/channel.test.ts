@@ -37,7 +37,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const server = await startEtcd();
     onTestFinished(() => server.stop());
     await expect(
-      open(`etcds://127.0.0.1:${server.port}`, { callTimeoutMs: 3_000 }),
+      open(`etcds://127.0.0.1:${server.port}`, { callTimeout: 3_000 }),
     ).rejects.toMatchObject({ code: 'unavailable', message: expect.stringContaining('TLS') });
   });
 
@@ -46,7 +46,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => cluster.stop());
     const [stalled] = cluster.members;
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
-    const engine = await opened(url, { attemptMs: 500 });
+    const engine = await opened(url, { attemptTimeout: 500 });
     const watch = engine.watch({ key: utf8('seen') });
     await watch.created;
     await put(engine, 'x');
@@ -69,7 +69,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
-    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptMs: 500 });
+    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500 });
     const direct = await opened(`etcd://127.0.0.1:${server.port}`);
     const watch = engine.watch({ key: utf8('seen') });
     await watch.created;
@@ -90,7 +90,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
-    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptMs: 600_000 });
+    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 600_000 });
     const { id } = await engine.grantLease({ ttlMs: 3_000 });
     proxy.silence();
     await expect(engine.keepAlive(id)).rejects.toMatchObject({ code: 'unavailable' });
@@ -132,7 +132,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const cluster = await startEtcdCluster();
     onTestFinished(() => cluster.stop());
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
-    const engine = await opened(url, { attemptMs: 300 });
+    const engine = await opened(url, { attemptTimeout: 300 });
     // All members are stalled, so a retry at another member would be visible in the final state.
     const goOn = (): void => {
       for (const member of cluster.members) member.signal('SIGCONT');
@@ -179,7 +179,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const url = `etcds://127.0.0.1:${server.port}`;
     const engine = await opened(url, { tls });
     await put(engine, 'x');
-    const quick = { callTimeoutMs: 1_000 };
+    const quick = { callTimeout: 1_000 };
     await expect(open(url, { ...quick, tls: { ca: tls.ca } })).rejects.toThrow();
     await expect(open(url, { ...quick, tls: { cert: tls.cert, key: tls.key } })).rejects.toThrow();
   });

@@ -6,8 +6,10 @@
  * connection does not answer in time, a new one to the next member replaces it, or to the same one if there
  * is only one. So a dead connection costs one wait of limited length.
  */
+
 import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
+import { parseDuration } from '../../model/duration.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import { LAST_TOKEN_HEADER } from '../../model/last-token.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../../model/server-engine.ts';
@@ -156,11 +158,11 @@ export class Channel {
   }
 
   get callTimeoutMs(): number {
-    return this.#config.callTimeoutMs ?? DEFAULT_CALL_MS;
+    return parseDuration(this.#config.callTimeout ?? DEFAULT_CALL_MS, 'callTimeout');
   }
 
   get attemptMs(): number {
-    return this.#config.attemptMs ?? DEFAULT_ATTEMPT_MS;
+    return parseDuration(this.#config.attemptTimeout ?? DEFAULT_ATTEMPT_MS, 'attemptTimeout');
   }
 
   close(): void {
@@ -169,13 +171,13 @@ export class Channel {
   }
 
   #connection(): GrpcClient {
-    const { tls, onDisconnect, connectTimeoutMs = CONNECT_TIMEOUT_MS } = this.#config;
+    const { tls, onDisconnect, connectTimeout = CONNECT_TIMEOUT_MS } = this.#config;
     const client = new GrpcClient({
       ...this.#endpoints[this.#current % this.#endpoints.length]!,
       ...(tls ? { tls } : {}),
       clock: this.#clock,
       background: true,
-      connectTimeoutMs,
+      connectTimeoutMs: parseDuration(connectTimeout, 'connectTimeout'),
       keepaliveMs: KEEPALIVE_MS,
       keepaliveTimeoutMs: Math.max(KEEPALIVE_TIMEOUT_MS_MIN, this.attemptMs),
       onDisconnect: () => onDisconnect?.(),

@@ -1,10 +1,12 @@
 /** The options of an etcd engine, and its URL. */
+
 import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
 import { clientTls } from '../../base/node/client-tls.ts';
 import type { Random } from '../../base/random.ts';
 import type { Tracer } from '../../base/tracer.ts';
+import type { Duration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { OnRetry } from '../contract.ts';
@@ -26,9 +28,9 @@ export interface EtcdOptions {
   readonly user?: string | undefined;
   readonly password?: string | undefined;
   /** How long one member may take to answer before the next one is tried. @default 2,000 */
-  readonly attemptMs?: number | undefined;
+  readonly attemptTimeout?: Duration | undefined;
   /** The time limit of a whole call. @default 8,000 */
-  readonly callTimeoutMs?: number | undefined;
+  readonly callTimeout?: Duration | undefined;
   /** Report the first failure of a member instead of trying another one. */
   readonly failFast?: boolean | undefined;
   /** Called when a connection has ended, even if it had no open call. */
@@ -71,8 +73,8 @@ export const ETCD_OPTIONS: OptionNames<EtcdOptions> = {
   tls: true,
   user: 'string',
   password: 'string',
-  attemptMs: 'number',
-  callTimeoutMs: 'number',
+  attemptTimeout: true,
+  callTimeout: true,
   failFast: 'boolean',
   onDisconnect: 'function',
   isForServer: 'boolean',
@@ -87,11 +89,11 @@ export const ETCD_OPTIONS: OptionNames<EtcdOptions> = {
 export interface EtcdConfig extends EtcdOptions {
   readonly endpoints: readonly Endpoint[];
   /** How long a new connection may take until the server has answered. @default 1,500 */
-  readonly connectTimeoutMs?: number | undefined;
+  readonly connectTimeout?: Duration | undefined;
   /** The limit of the server for the length of a key. @default that of a request */
   readonly keyBytesMax?: number | undefined;
-  /** The time limit of every renewal. @default `attemptMs` or 5 s if that is longer, at most a quarter of the TTL */
-  readonly renewalMs?: number | undefined;
+  /** The time limit of every renewal. @default `attemptTimeout` or 5 s if that is longer, at most a quarter of the TTL */
+  readonly renewalTimeout?: Duration | undefined;
   /** Called when a request that was refused is sent again. */
   readonly onRetry?: OnRetry | undefined;
 }

@@ -9,6 +9,7 @@ import { abortable } from '../../base/abort.ts';
 import { compareBytes } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import { refProcess, systemClock, unrefProcess } from '../../base/node/system.ts';
+import { parseDuration } from '../../model/duration.ts';
 import {
   abortError,
   engineClosed,
@@ -135,7 +136,10 @@ export class EtcdEngine implements Engine {
     version: string | undefined,
   ) {
     this.#channel = channel;
-    this.#renewalLimits = new RenewalLimits(channel.attemptMs, config.renewalMs);
+    const { renewalTimeout } = config;
+    const renewalMs =
+      renewalTimeout === undefined ? undefined : parseDuration(renewalTimeout, 'renewalTimeout');
+    this.#renewalLimits = new RenewalLimits(channel.attemptMs, renewalMs);
     this.#clock = clock;
     this.#history = history;
     this.#eras = new Eras(channel, history, clock, () => {

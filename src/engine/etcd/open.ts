@@ -1,4 +1,3 @@
-/** Opens the engine, by URL (`etcd://`, `etcds://`, `etcd+unix:`) or by options. */
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { ETCD_OPTIONS, type EtcdConfig, type EtcdOptions, parseEtcdUrl } from './config.ts';
@@ -13,9 +12,9 @@ export function open(url: string, options: EtcdOptions = {}, onRetry?: OnRetry):
 export async function openEtcdEngine(config: EtcdConfig): Promise<Engine> {
   const own = {
     endpoints: true,
-    connectTimeoutMs: 'number',
+    connectTimeout: true,
     keyBytesMax: 'number',
-    renewalMs: 'number',
+    renewalTimeout: true,
     onRetry: 'function',
   } as const;
   checkOptions(config, { ...ETCD_OPTIONS, ...own });

@@ -1,4 +1,5 @@
 /** The fault kit, the linearizability checker and the watch validators on a real PostgreSQL. */
+
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { installed } from '../../../test/servers/daemon.ts';
@@ -22,8 +23,8 @@ import {
   replayOf,
   sometimes,
   validateWatch,
-  WatchRecorder,
 } from '../../testing/index.ts';
+import { WatchRecorder } from '../../testing/watch-recorder.ts';
 import type { Engine } from '../contract.ts';
 import { openPostgresEngine } from './open.ts';
 

@@ -31,7 +31,7 @@ let cases = 0;
 function openOn(connection: () => PostgresConnection): OpenEngineFixture {
   return async (): Promise<Fixture> => {
     const open = (): Promise<Engine> =>
-      openPostgresEngine({ ...connection(), leaseTtlMsMin: LEASE_MS_MIN });
+      openPostgresEngine({ ...connection(), leaseTtlMin: LEASE_MS_MIN });
     let engine = await open();
     return {
       engine,
@@ -111,7 +111,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
 
   it('reports progress to a quiet watch again and again, until it is closed', async () => {
     const clock = new ManualClock();
-    const engine = await openPostgresEngine({ pool: direct, clock, progressIntervalMs: 100 });
+    const engine = await openPostgresEngine({ pool: direct, clock, progressInterval: 100 });
     try {
       const watch = engine.watch({ key: utf8('quiet'), progressNotify: true });
       await watch.created;

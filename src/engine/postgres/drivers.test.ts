@@ -71,7 +71,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('pools of a real s
     const proxy = await startProxy(server.port);
     const connectionString = `postgres://postgres@127.0.0.1:${proxy.port}/postgres`;
     const pool = new pg.Pool({ connectionString, max: 2, connectionTimeoutMillis: 500 });
-    const engine = await openPostgresEngine({ pool, schema: 'outage', callTimeoutMs: 1_000 });
+    const engine = await openPostgresEngine({ pool, schema: 'outage', callTimeout: 1_000 });
     proxy.target = (deaf.address() as AddressInfo).port;
     proxy.cut();
     for (let i = 0; i < 3; i++) {

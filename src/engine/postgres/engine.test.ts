@@ -204,7 +204,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
 
   test('a write that the database rolled back is sent again', async () => {
     const schema = freshSchema();
-    const engine = await open({ schema, callTimeoutMs: 2_000 });
+    const engine = await open({ schema, callTimeout: 2_000 });
     const key = utf8('k');
     const blocker = new pg.Client({ connectionString: server.url });
     await blocker.connect();
@@ -243,7 +243,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     // Without a change, then with one.
     for (const version of [5, 1]) {
       const faulty = new FaultyPool(pool);
-      const engine = await open({ pool: faulty, schema, callTimeoutMs: 60_000 });
+      const engine = await open({ pool: faulty, schema, callTimeout: 60_000 });
       faulty.fate = () => 'stop-reading';
       const stuck = engine.txn({
         compare: [{ key, target: 'version', result: '=', value: version }],
@@ -264,7 +264,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
       connectionString: 'postgres://postgres@127.0.0.1:1/postgres',
       connectionTimeoutMillis: 10_000,
     });
-    const none = openPostgresEngine({ pool: closed, callTimeoutMs: 400 });
+    const none = openPostgresEngine({ pool: closed, callTimeout: 400 });
     await expect(none).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     await closed.end();
   });

@@ -6,7 +6,6 @@ export type {
   PgPool,
 } from './driver.ts';
 export {
-  open,
   openPostgresEngine,
   type PostgresConnection,
   type PostgresOptions,

@@ -1,9 +1,11 @@
 /** Opens the engine, either by database URL with the package `pg`, or on an existing pool of it. */
+
 import { Socket } from 'node:net';
 import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { abortError, errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
@@ -28,15 +30,15 @@ export interface PostgresOptions {
   readonly clock?: Clock | undefined;
   readonly random?: Random | undefined;
   /** The time limit of a call. @default 10,000 */
-  readonly callTimeoutMs?: number | undefined;
+  readonly callTimeout?: Duration | undefined;
   /** How often watches poll if there are no notifications. @default 50 */
-  readonly pollMs?: number | undefined;
+  readonly pollInterval?: Duration | undefined;
   /** The shortest TTL of a lease. Shorter ones are raised to it. @default 100 */
-  readonly leaseTtlMsMin?: number | undefined;
+  readonly leaseTtlMin?: Duration | undefined;
   /** The number of revisions to keep. 0 keeps all until `compact` is called. @default 100,000 */
   readonly retainRevisions?: number | undefined;
   /** How often a quiet watch that asked for progress gets a notification. @default 10 minutes */
-  readonly progressIntervalMs?: number | undefined;
+  readonly progressInterval?: Duration | undefined;
   /** The largest request, counted in bytes of keys and values. @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
   /** The most operations in one transaction. @default 128 */
@@ -50,11 +52,11 @@ const POSTGRES_OPTIONS: OptionNames<PostgresOptions> = {
   signal: true,
   clock: true,
   random: true,
-  callTimeoutMs: 'number',
-  pollMs: 'number',
-  leaseTtlMsMin: 'number',
+  callTimeout: true,
+  pollInterval: true,
+  leaseTtlMin: true,
   retainRevisions: 'number',
-  progressIntervalMs: 'number',
+  progressInterval: true,
   requestBytesMax: 'number',
   operationsMax: 'number',
   allowUnsafe: 'boolean',
@@ -103,7 +105,8 @@ export async function open(
   onRetry?: OnRetry,
 ): Promise<Engine> {
   const { Client, Pool } = await loadPg();
-  const { direct, connections = 6, callTimeoutMs = 10_000 } = options;
+  const { direct, connections = 6 } = options;
+  const callTimeoutMs = parseDuration(options.callTimeout ?? 10_000, 'callTimeout');
   for (const each of [url, direct]) if (typeof each === 'string') checkUrl(Client, each);
   const sockets = new Set<Socket>();
   const stream = (): Socket => {
@@ -176,7 +179,8 @@ async function openOn(
   options: PostgresOptions,
   onRetry?: OnRetry,
 ): Promise<Engine> {
-  const { clock = systemClock, random = systemRandom, callTimeoutMs = 10_000, signal } = options;
+  const { clock = systemClock, random = systemRandom, signal } = options;
+  const callTimeoutMs = parseDuration(options.callTimeout ?? 10_000, 'callTimeout');
   const schema = checkSchema(options.schema ?? 'holdfast');
   // There is time for two attempts, in case the first one gets no answer.
   const attemptMs = Math.max(100, callTimeoutMs / 2);
@@ -196,12 +200,12 @@ async function openOn(
     clock,
     random,
     callTimeoutMs,
-    pollMs: options.pollMs ?? 50,
+    pollMs: parseDuration(options.pollInterval ?? 50, 'pollInterval'),
     retainRevisions: options.retainRevisions ?? 100_000,
-    progressIntervalMs: options.progressIntervalMs || 600_000,
+    progressIntervalMs: parseDuration(options.progressInterval ?? 0, 'progressInterval') || 600_000,
     capabilities: {
       name: 'postgres',
-      leaseTtlMsMin: options.leaseTtlMsMin ?? 100,
+      leaseTtlMsMin: parseDuration(options.leaseTtlMin ?? 100, 'leaseTtlMin'),
       leaseTtlMsStep: 1,
       keyBytesMax: KEY_BYTES_MAX,
       requestBytesMax: options.requestBytesMax ?? 1.5 * 2 ** 20,

@@ -152,7 +152,7 @@ describe.skipIf(!installed(...postgresCommands, 'pg_dump'))('a restored PostgreS
     await sql(`create role app login; grant usage on schema holdfast to app;
       grant all on all tables in schema holdfast to app; grant execute on all routines in schema holdfast to app`);
     const url = Object.assign(new URL(server.url), { username: 'app' });
-    await using engine = await openEngine(url, { callTimeoutMs: 100 });
+    await using engine = await openEngine(url, { callTimeout: 100 });
     const pieces = (await dump()).split(/^--\n-- (?=Name: |Data for Name: )/m);
     await sql('drop schema holdfast cascade');
     const codes = new Set<string>();

@@ -33,7 +33,7 @@ async function gateway(
   isForServer: boolean,
 ): Promise<RunningServer> {
   const url = `etcd://${before.map((member) => `127.0.0.1:${member}`).join(',')}`;
-  const engine = await open(url, { isForServer, callTimeoutMs: 3_000 });
+  const engine = await open(url, { isForServer, callTimeout: 3_000 });
   cleanups.push(() => engine.close());
   return serving(engine, port);
 }

@@ -1,0 +1,34 @@
+/**
+ * The public interface of the built package, as one checked-in report. A change of it must be deliberate: the checks
+ * compare the report, and `npm run interface` writes it.
+ */
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { tool } from './tool.mjs';
+
+const FOLDER = '.cache/interface';
+
+/** Resolves with undefined, or with the error output. */
+export async function reportInterface({ shouldWrite = false } = {}) {
+  mkdirSync(FOLDER, { recursive: true });
+  writeFileSync(`${FOLDER}/all.d.ts`, allEntryPoints());
+  const flags = shouldWrite ? ['--local'] : ['--print-api-report-diff'];
+  const error = await tool(
+    'api-extractor',
+    'run',
+    '--config',
+    'scripts/api-extractor.json',
+    ...flags,
+  );
+  return error && `${error}\nIf this change of the interface is wanted, run: npm run interface`;
+}
+
+/** API Extractor takes one entry point, so each of ours becomes a namespace, such as `holdfast_guard_redis`. */
+function allEntryPoints() {
+  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'));
+  const typed = Object.entries(exports).filter(([, target]) => target.types);
+  const lines = typed.map(([path, target]) => {
+    const name = `holdfast${path.slice(1).replace(/\W/g, '_')}`;
+    return `import * as ${name} from '../../${target.default}';\nexport { ${name} };\n`;
+  });
+  return lines.join('');
+}
