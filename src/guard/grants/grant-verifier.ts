@@ -123,25 +123,6 @@ export class GrantVerifier {
     });
   }
 
-  /** The name of the mark that `verify` returns for a resource. Each permit of a semaphore has its own. */
-  markOfResource(resource: string, slot: number | undefined): string {
-    this.#checkSlot(slot);
-    return markName(resource, 'lock', slot);
-  }
-
-  /** The name of the mark that `verifyAny` returns for a lock. */
-  markOfLock(lock: string, slot: number | undefined): string {
-    this.#checkSlot(slot);
-    return markName(lock, this.#options.kind ?? 'lock', slot);
-  }
-
-  #checkSlot(slot: number | undefined): void {
-    const { kind = 'lock' } = this.#options;
-    if ((kind === 'semaphore') === (slot !== undefined)) return;
-    const expected = slot === undefined ? 'the number of a permit' : `nothing for a ${kind}`;
-    throw invalidArgument(`slot: expected ${expected}, got ${slot}`);
-  }
-
   reportAdmitted(grant: VerifiedGrant): void {
     const span = this.#takeSpan(grant);
     span?.set({ 'holdfast.result': 'admitted' });

@@ -124,7 +124,7 @@ export function highestToken({ token, readers = token }: Mark): Token {
 }
 
 /** Whether a later holder of the same grant has acted. */
-export function hasPassedOn(grant: Position, mark: Mark): boolean {
+function hasPassedOn(grant: Position, mark: Mark): boolean {
   const newest = newestHolder(mark);
   return grant.token === newest.token && isOlder(grant, newest);
 }
