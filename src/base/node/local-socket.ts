@@ -176,7 +176,7 @@ export function socketAddress(
 ): { readonly path: string; release(): void } {
   const release = (): void => {};
   if (process.platform === 'win32') return { path: `\\\\.\\pipe\\holdfast-${name}`, release };
-  const path = join(realpathSync(directory), name);
+  const path = join(realpathSync.native(directory), name);
   if (Buffer.byteLength(path) <= PATH_BYTES_MAX) return { path, release };
   if (process.platform !== 'linux') return { path: join('/tmp', name), release };
   const fd = openSync(directory, 'r');

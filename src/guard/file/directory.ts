@@ -13,16 +13,8 @@
  *
  * A single rename or deletion is atomic by itself. It needs no intent, unless it must also use up a token.
  */
-import {
-  accessSync,
-  constants,
-  existsSync,
-  lstatSync,
-  renameSync,
-  rmSync,
-  type Stats,
-} from 'node:fs';
-import { open, readFile } from 'node:fs/promises';
+import { accessSync, constants, existsSync, lstatSync, rmSync, type Stats } from 'node:fs';
+import { open, readFile, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { syncDirectory } from '../../base/node/directories.ts';
@@ -169,7 +161,7 @@ export class GuardedDirectory {
     this.#onStep('marked');
     const target = join(this.root, path);
     try {
-      if (type === 'write') renameSync(this.#staging.pathOf(staged), target);
+      if (type === 'write') await rename(this.#staging.pathOf(staged), target);
       else rmSync(target, { force: true });
     } catch (cause) {
       throw notReplaced(cause, path);

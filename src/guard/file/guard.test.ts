@@ -123,6 +123,13 @@ describe('a fenced directory', () => {
     expect(await files()).toEqual(['later']);
   });
 
+  it('writes a large content whole', async () => {
+    await using guard = await guardFiles(root, { lock: 'r' });
+    const data = 'é'.repeat(100_000);
+    await guard.enter(held(1), (dir) => dir.write('f', data));
+    expect(await content('f')).toBe(data);
+  });
+
   it('lets no other user replace its marks, whatever the umask is', async () => {
     const umask = process.umask(0);
     const directory = await guardFiles(root, { lock: 'r' }).finally(() => process.umask(umask));

@@ -8,9 +8,9 @@ import { parseDuration } from '../../model/duration.ts';
 import { abortError, invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { declaredLock } from '../grants/declared-lock.ts';
-import { GrantVerifier, wrongLock } from '../grants/grant-verifier.ts';
+import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions, matchesLock } from '../grants/guard-options.ts';
-import { type LockGrant, refuse } from '../grants/verified-grant.ts';
+import type { LockGrant } from '../grants/verified-grant.ts';
 import type { EnterOptions, Guard } from '../guard.ts';
 import { createGuard, ruleOf, type WorkScope, type WriteOptions } from '../handle.ts';
 import { stillLocked } from '../marks/mark-table.ts';
@@ -84,13 +84,7 @@ function createHandle(
   grants: readonly LockGrant[],
   { scope, entry }: { readonly scope: WorkScope; readonly entry: EnterOptions },
 ): Files {
-  const grantFor = (path: string): LockGrant => {
-    const needed = directory.lockOf(path);
-    const held = grants.map(({ lockName }) => lockName);
-    return (
-      grants[held.indexOf(needed.lock)] ?? refuse(grants[0]!, wrongLock(needed, needed.kind, held))
-    );
-  };
+  const grantFor = (path: string): LockGrant => pickGrant(grants, directory.lockOf(path));
   const commit: Files['commit'] = (wanted, options) =>
     scope.write(() => {
       const rule = ruleOf(options);

@@ -7,24 +7,34 @@
  */
 import {
   chmodSync,
+  closeSync,
   existsSync,
+  fsync,
   linkSync,
   lstatSync,
+  openSync,
   readdirSync,
   realpathSync,
   renameSync,
   rmSync,
   type Stats,
   statSync,
+  writeFile,
+  writeFileSync,
 } from 'node:fs';
 import { link, open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { toHex } from '../../base/bytes.ts';
 import { makeDirectory, syncDirectory, toPath } from '../../base/node/directories.ts';
 import { type LocalSocket, listenIn, probeSocket } from '../../base/node/local-socket.ts';
 import type { Random } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { PRIVATE, PROBE_PREFIX } from './changes.ts';
+
+const SMALL_BYTES_MAX = 1 << 16;
+const fsyncAsync = promisify(fsync);
+const writeFileAsync = promisify(writeFile);
 
 export class StagingFolder {
   /**
@@ -99,12 +109,14 @@ export class StagingFolder {
   }
 
   async write(name: string, data: Uint8Array | string): Promise<void> {
-    const file = await open(this.pathOf(name), 'wx', 0o644);
+    // Calls that only reach the page cache cost less than their trip through the thread pool.
+    const fd = openSync(this.pathOf(name), 'wx', 0o644);
     try {
-      await file.writeFile(data);
-      await file.sync();
+      if (data.length <= SMALL_BYTES_MAX) writeFileSync(fd, data);
+      else await writeFileAsync(fd, data);
+      await fsyncAsync(fd);
     } finally {
-      await file.close();
+      closeSync(fd);
     }
   }
 

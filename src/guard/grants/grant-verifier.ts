@@ -11,6 +11,7 @@ import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
 import { type Mark, refusalBy } from '../marks/mark.ts';
 import { verifySeal } from '../seals/seal.ts';
+import type { DeclaredLock } from './declared-lock.ts';
 import {
   checkPlaceholders,
   type GuardOptions,
@@ -20,7 +21,7 @@ import {
   type RefusalEvent,
 } from './guard-options.ts';
 import { type ParsedGrant, type PresentedGrant, parsePresented } from './presented-grant.ts';
-import type { LockGrant, VerifiedGrant } from './verified-grant.ts';
+import { type LockGrant, refuse, type VerifiedGrant } from './verified-grant.ts';
 
 const HOLDER_LENGTH_MAX = 200;
 /** The name prefix of marks that belong to no resource. No lock name begins with it. */
@@ -52,8 +53,8 @@ export class GrantVerifier {
   readonly clock: Clock;
   readonly #guard: string;
   readonly #options: GuardOptions;
-  /** The open spans. Undefined without a tracer. */
-  readonly #spans: WeakMap<VerifiedGrant, Span> | undefined;
+  /** The open spans, by the `onRefuse` that all copies of a grant share. Undefined without a tracer. */
+  readonly #spans: WeakMap<object, Span> | undefined;
 
   /** `guard` is the kind of guard, such as `file`. */
   constructor(guard: string, options: GuardOptions) {
@@ -187,7 +188,7 @@ export class GrantVerifier {
     const grant: G = { ...checked, onRefuse, ensureHeld: checked.ensureHeld && ensureHeld };
     const span = this.#startSpan(grant.resource);
     span?.set({ 'holdfast.token': grant.token });
-    if (span) this.#spans?.set(grant, span);
+    if (span) this.#spans?.set(onRefuse, span);
     return grant;
   }
 
@@ -197,9 +198,10 @@ export class GrantVerifier {
   }
 
   /** A guard may decide about one grant several times. Only the first decision has a span. */
-  #takeSpan(grant: VerifiedGrant): Span | undefined {
-    const span = this.#spans?.get(grant);
-    this.#spans?.delete(grant);
+  #takeSpan({ onRefuse }: VerifiedGrant): Span | undefined {
+    if (!onRefuse) return undefined;
+    const span = this.#spans?.get(onRefuse);
+    this.#spans?.delete(onRefuse);
     return span;
   }
 
@@ -312,7 +314,15 @@ function checkLength(resource: string): void {
   );
 }
 
-export function wrongLock(
+/** Picks the grant of one lock from the result of `verifyAny`. Errors: `wrong-lock`. */
+export function pickGrant(grants: readonly LockGrant[], needed: DeclaredLock): LockGrant {
+  const held = grants.map(({ lockName }) => lockName);
+  return (
+    grants[held.indexOf(needed.lock)] ?? refuse(grants[0]!, wrongLock(needed, needed.kind, held))
+  );
+}
+
+function wrongLock(
   protector: { readonly kind: string; readonly lock: string | undefined },
   kind: string,
   locks: readonly string[],

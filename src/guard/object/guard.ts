@@ -5,8 +5,9 @@
 import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { declaredLock, lockOfPath } from '../grants/declared-lock.ts';
-import { GrantVerifier } from '../grants/grant-verifier.ts';
+import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions, refuseSemaphore } from '../grants/guard-options.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Guard } from '../guard.ts';
@@ -65,24 +66,26 @@ export async function guardObjects(
   await bucket.prepare(declared);
   const guard = createGuard<Objects>(options.hf, {
     async open(presented, scope, { lock }) {
-      const [entering] = await verifier.verifyAny(presented, lock);
-      await bucket.pinAuthority(entering!);
-      let last: VerifiedGrant | undefined;
-      const grantFor = async (name: string): Promise<VerifiedGrant> => {
-        if (typeof name !== 'string' || name.startsWith(prefix)) {
-          throw invalidArgument(`expected the name of an object outside the guard's own ${prefix}`);
+      const grants = await verifier.verifyAny(presented, lock);
+      await bucket.pinAuthority(grants[0]!);
+      const grantFor = (name: string): VerifiedGrant => {
+        if (typeof name !== 'string' || name.length > NAME_LENGTH_MAX || name.startsWith(prefix)) {
+          throw invalidArgument(
+            `expected the name of an object, with at most ${NAME_LENGTH_MAX} characters and outside the guard's own ${prefix}`,
+          );
         }
-        // A read and the following write of an object share one check.
-        if (last?.resource !== name)
-          last = await verifier.verify(presented, name, { lock: lockOfPath(declared, name) });
-        return last;
+        const needed = { ...declared, lock: lockOfPath(declared, name) };
+        return {
+          ...pickGrant(grants, needed),
+          resource: name,
+          lock: `${needed.kind} ${needed.lock}`,
+        };
       };
       return {
-        read: (name) => scope.read(async () => bucket.read(await grantFor(name))),
+        read: (name) => scope.read(() => bucket.read(grantFor(name))),
         write: (name, data, how) =>
-          scope.write(async () => bucket.write(await grantFor(name), data, ruleOf(how))),
-        delete: (name, how) =>
-          scope.write(async () => bucket.delete(await grantFor(name), ruleOf(how))),
+          scope.write(() => bucket.write(grantFor(name), data, ruleOf(how))),
+        delete: (name, how) => scope.write(() => bucket.delete(grantFor(name), ruleOf(how))),
       };
     },
   });
