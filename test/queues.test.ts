@@ -112,7 +112,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     const [paused, resumed] = [deferred<void>(), deferred<void>()];
     const pause = async (step: string): Promise<void> => {
       const other = await connect(postgres.url);
-      await other.lock(step).forceRelease();
+      await other.lock(step).forceRelease({ reason: 'paused' });
       await other.close();
       paused.resolve();
       await resumed.promise;

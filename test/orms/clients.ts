@@ -47,9 +47,12 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
   });
 }
 
-/** PgBouncer has no prepared statements before version 1.21. */
+/**
+ * PgBouncer has no prepared statements before version 1.21. With `fetch_types`, postgres.js ends the process if PgBouncer
+ * accepts a connection while the database is down.
+ */
 const openPostgresJs = (url: string, max: number) =>
-  postgres(url, { max, prepare: false, onnotice: () => {} });
+  postgres(url, { max, prepare: false, fetch_types: false, onnotice: () => {} });
 
 /** `max` is the size of the pool. */
 export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | Promise<Orm>>> = {

@@ -13,6 +13,8 @@ interface Wrapper {
   readonly message?: string;
   readonly detail?: string;
   readonly severity?: string;
+  /** postgres.js has only this one for an error of PgBouncer. */
+  readonly severity_local?: string;
   /** Drizzle keeps the error of its driver here. */
   readonly cause?: Wrapper;
   /** The others are those of Prisma. */
@@ -24,7 +26,7 @@ interface Wrapper {
 /** Undefined if the error is no answer of the database or its pooler. */
 export function findServerError(error: unknown): ServerError | undefined {
   for (let at = error as Wrapper | undefined, depth = 0; at && depth < 5; depth++) {
-    const state = at.severity ? at.code : at.originalCode;
+    const state = at.severity || at.severity_local ? at.code : at.originalCode;
     if (typeof state === 'string') {
       return { state, message: at.originalMessage ?? String(at.message), detail: at.detail };
     }
