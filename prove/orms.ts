@@ -31,7 +31,10 @@ interface World {
 type Seen = readonly [guarded: string, control: string];
 
 const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expected: Seen }>> = {
-  booking: { run: bookTogether, expected: ['sold,taken,taken: ann', 'sold,sold,sold: ann,ann,ann'] },
+  booking: {
+    run: bookTogether,
+    expected: ['sold,taken,taken: ann', 'sold,sold,sold: ann,ann,ann'],
+  },
   'stale holder': { run: writeLate, expected: ['stale, rejected: new', 'sold: new,old'] },
   'paused holder': {
     run: pauseHolder,
@@ -41,7 +44,8 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
 };
 
 export const experiment: Experiment = {
-  about: 'Prisma, Drizzle, Kysely, Knex, pg and postgres.js: one sale of a seat, one effect of a tick',
+  about:
+    'Prisma, Drizzle, Kysely, Knex, pg and postgres.js: one sale of a seat, one effect of a tick',
   needs: { initdb: 'postgresql-15', pgbouncer: 'pgbouncer' },
   async run(context) {
     const types = checkPrismaTypes();
@@ -119,7 +123,11 @@ function writeLate(world: World): Promise<Seen[]> {
 /** Another process is stopped between its read and its write. It resumes only when all successors have committed. */
 async function pauseHolder(world: World): Promise<Seen[]> {
   const { context, shops, urls } = world;
-  const [child] = await startChild(context, new URL('orms/paused-holder.ts', import.meta.url), urls);
+  const [child] = await startChild(
+    context,
+    new URL('orms/paused-holder.ts', import.meta.url),
+    urls,
+  );
   const outcomes = nextMessage<string[]>(child);
   let successors = 0;
   return await compare(world, 'paused', async (shop, seat, isGuarded) => {

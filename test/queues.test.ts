@@ -119,7 +119,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     };
     const sumUp = (): number => 100;
     const first = await run(code, { ...PACKAGES, pause, sumUp });
-    const second = await run(code, { ...PACKAGES, pause: () => {}, sumUp });
+    const second = await run(code, { ...PACKAGES, pause: async () => {}, sumUp });
     const late = first.bill('44').then(
       () => 'done',
       (error) => error,

@@ -25,7 +25,10 @@ const outcomes = shops.map(async ({ name, orm, db }) => {
   const late = { customer: 'old', meanwhile };
   const [outcome] = await Promise.all([
     db.withLock(seat, (tx) => book(orm, tx, { ...late, seat })).catch(describeFailure),
-    hf.lock(plain).run(() => book(orm, orm.client, { ...late, seat: plain })).catch(() => {}),
+    hf
+      .lock(plain)
+      .run(() => book(orm, orm.client, { ...late, seat: plain }))
+      .catch(() => {}),
   ]);
   // The client must still work.
   const again = db.withLock(seat, (tx) => book(orm, tx, { seat, customer: 'old' }));

@@ -30,7 +30,11 @@ export interface Booking {
   readonly meanwhile?: () => unknown;
 }
 
-export async function book(orm: Orm, tx: unknown, { meanwhile, ...sale }: Booking): Promise<string> {
+export async function book(
+  orm: Orm,
+  tx: unknown,
+  { meanwhile, ...sale }: Booking,
+): Promise<string> {
   if ((await orm.find(tx, sale.seat)).length > 0) return 'taken';
   await meanwhile?.();
   await orm.sell(tx, sale);

@@ -779,16 +779,6 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await write('a', () => write('b', () => write('c')));
   });
 
-  it('reports a serialization failure of the commit as a conflict', async () => {
-    await pool.query(`
-      create table conflicting (id int);
-      create function conflict() returns trigger language plpgsql as $$ begin raise serialization_failure; end $$;
-      create constraint trigger conflict after insert on conflicting initially deferred
-        for each row execute function conflict()`);
-    const write = guard.enter(held('a', 5), (tx) => tx.query('insert into conflicting values (1)'));
-    await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
-  });
-
   it('finds a newer reader that has ended after the snapshot of the writer', async () => {
     await transaction((tx) => admit(tx, held('r', 10)));
     for (const level of ['repeatable read', 'serializable']) {

@@ -35,6 +35,7 @@ import {
   protectTable,
   type TransactionOf,
 } from './index.ts';
+import type { Foreign } from './transaction.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
@@ -200,6 +201,14 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(HoldfastError.is(error)).toBe(false);
   });
 
+  it('reports a serialization failure of the commit as a conflict', async () => {
+    await owner.query(`
+      create or replace function conflict() returns trigger language plpgsql as $$ begin raise serialization_failure; end $$;
+      create constraint trigger conflict after insert on seat initially deferred for each row execute function conflict()`);
+    const write = db.enter(grant, (tx) => orm.raw(tx, `insert into seat values ('1')`));
+    await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
+  });
+
   it.each(['directly', 'through PgBouncer'])('explains a closed connection %s', async (way) => {
     const hasty = await openAt(way === 'directly' ? url : pooler.url, { idleTimeout: '250ms' });
     const paused = hasty.enter(grant, async (tx) => {
@@ -324,6 +333,17 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await sqlClient.end({ timeout: 0 });
   });
 
+  it('keeps the extensions of Prisma', async () => {
+    const { client, sell, close } = await ORMS.Prisma!(url, 1);
+    const extended = (client as Foreign).$extends({
+      result: { sale: { price: { compute: () => 5 } } },
+    });
+    const sale = enterOn(extended, held('r', 5), async (tx) =>
+      sell(tx, { seat: '1', customer: 'ann' }),
+    );
+    expect(await sale.finally(close)).toMatchObject({ price: 5 });
+  });
+
   it.each(['commit', 'rollback'] as const)('stores nothing after `%s` of Knex', async (end) => {
     const client = knex({ client: 'pg', connection: url });
     const ending = enterOn(client, held('r', 5), async (tx) => {
@@ -386,7 +406,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       });
     });
     await expect(slow).rejects.toThrow('too slow');
-    await pool.query('select pg_sleep(0.8)');
+    await guard.fence(held('r', 6));
     await enterOn(db, held('r', 6), (tx) => sql`insert into seat values ('next')`.execute(tx));
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
     await db.destroy();

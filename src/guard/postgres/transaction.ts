@@ -41,7 +41,7 @@ export interface Plan<T> {
  * How long to wait for an answer, because the system reports a lost network only after many minutes. The limit is
  * generous: a commit checks deferred constraints and may wait for a replica.
  */
-export const ANSWER_MS_MAX = 60_000;
+const ANSWER_MS_MAX = 60_000;
 
 /** Statements that begin or end a transaction, but not `rollback to SAVEPOINT`. */
 const CONTROL =
