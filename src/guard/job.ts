@@ -7,10 +7,10 @@ import { abortError, HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import type { Token } from '../model/token.ts';
-import { GrantVerifier, wrongLock } from './grants/grant-verifier.ts';
+import { GrantVerifier, pickGrant } from './grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions, lockOf } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
-import { type LockGrant, refuse } from './grants/verified-grant.ts';
+import type { LockGrant } from './grants/verified-grant.ts';
 import { type EnterOptions, type Guard, withLockOf } from './guard.ts';
 import { ensureComparable } from './marks/mark.ts';
 import { FileMarks } from './marks/mark-store.ts';
@@ -148,9 +148,7 @@ class JobRecords {
   async update(grants: readonly LockGrant[], id: string, change: Change): Promise<JobRecord> {
     if (typeof id !== 'string' || id === '') throw invalidArgument('expected the id of a job');
     const needed = lockOf(this.#options, id);
-    const held = grants.map(({ lockName }) => lockName);
-    const grant =
-      grants[held.indexOf(needed.lock)] ?? refuse(grants[0]!, wrongLock(needed, needed.kind, held));
+    const grant = pickGrant(grants, needed);
     const lock = `${needed.kind} ${needed.lock}`;
     return await this.#table.update((table) => {
       const nowMs = this.#verifier.clock.wall();

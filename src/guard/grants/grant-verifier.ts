@@ -322,7 +322,7 @@ export function pickGrant(grants: readonly LockGrant[], needed: DeclaredLock): L
   );
 }
 
-export function wrongLock(
+function wrongLock(
   protector: { readonly kind: string; readonly lock: string | undefined },
   kind: string,
   locks: readonly string[],
