@@ -44,6 +44,7 @@ export const experiment: Experiment = {
     const rows: string[] = [];
     const results: Record<string, number> = {};
     for (const make of [redis, file, http, proxy, object, stream, postgres]) {
+      if ((context.options.guard ?? make.name) !== make.name) continue;
       for (const pair of await make(context)) {
         for (const atOnce of AT_ONCE) {
           const rate = async (write: Cycle): Promise<Rate> => {
@@ -68,7 +69,8 @@ export const experiment: Experiment = {
         }
       }
     }
-    if (!context.options.quick) writeFileSync('bench/results/guards.md', report(rows));
+    if (!context.options.quick && !context.options.guard)
+      writeFileSync('bench/results/guards.md', report(rows));
     return { ok: true, results, control: {} };
   },
 };
