@@ -17,7 +17,6 @@ import { accessSync, constants, existsSync, lstatSync, rmSync, type Stats } from
 import { open, readFile, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
-import { syncDirectory } from '../../base/node/directories.ts';
 import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Duration } from '../../model/duration.ts';
@@ -112,7 +111,7 @@ export class GuardedDirectory {
     }
   }
 
-  /** Raises the marks, and finishes the commit of a crashed process. Afterwards no older holder changes a file. */
+  /** Afterwards no older holder changes a file. A stored commit of a crashed one is finished. */
   async fence(grants: readonly VerifiedGrant[]): Promise<void> {
     await Promise.all(grants.map((grant) => this.#admit(grant)));
     await this.#settle();
@@ -167,7 +166,7 @@ export class GuardedDirectory {
       throw notReplaced(cause, path);
     }
     this.#onStep('applying');
-    const failure = await failureOf(this.root, () => syncDirectory(this.root));
+    const failure = await failureOf(this.root, () => this.#staging.syncRoot());
     if (failure) throw withOutcome(failure, 'unknown');
     this.#onStep('applied');
   }
@@ -347,7 +346,7 @@ export class GuardedDirectory {
       const failure = await failureOf(action.path, () => change(action, target));
       if (failure) return failure;
     }
-    return await failureOf(this.root, () => syncDirectory(this.root));
+    return await failureOf(this.root, () => this.#staging.syncRoot());
   }
 
   async #apply({ type, staged, size = 0 }: Action, target: string): Promise<void> {

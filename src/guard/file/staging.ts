@@ -125,6 +125,13 @@ export class StagingFolder {
     await syncDirectory(this.#path);
   }
 
+  /** Makes the changes of the directory durable. Each commit needs this, so it saves two trips through the thread pool. */
+  async syncRoot(): Promise<void> {
+    if (process.platform === 'win32') return;
+    const fd = openSync(this.root, 'r');
+    await fsyncAsync(fd).finally(() => closeSync(fd));
+  }
+
   /** Replaces `target` by a staged file. Keeps the staged file, so that this can be repeated. */
   install(name: string, target: string): void {
     const staged = this.pathOf(name);
@@ -180,7 +187,7 @@ export class StagingFolder {
       await rename(this.pathOf(other), moved);
       // Fails if the directory is append-only, where no commit could be undone.
       await rename(moved, this.pathOf(other));
-      await syncDirectory(this.root);
+      await this.syncRoot();
       await this.sync();
     } finally {
       this.remove([file, other]);
