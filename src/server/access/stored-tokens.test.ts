@@ -183,3 +183,13 @@ test.each([
   const forger = second.client({ metadata: [['token', token.replace(/[^.]+$/, 'A'.repeat(43))]] });
   expect((await refusedCall(forger, method, request))?.message).toContain('invalid auth token');
 });
+
+test('a call goes on after its token is verified, although its connection is silent', async () => {
+  await using first = await ServerFixture.openWithAccessControl();
+  await using second = await ServerFixture.open({ engine: first.engine });
+  const client = second.client();
+  // The frames with which a connection begins would wake the call.
+  await client.unary(AuthService.Authenticate, { name: 'eve', password: PASSWORDS.eve });
+  client.setMetadata([['token', await first.token('ann')]]);
+  await client.unary(KVService.Range, { key: utf8('a') }, { deadlineMs: 5_000 });
+});

@@ -49,10 +49,21 @@ export function signedAuthTokens({
     cache.set(token, login);
     if (cache.size > CACHED_MAX) cache.delete(cache.keys().next().value!);
   };
+  // Calls that arrive together share one verification.
+  const verifying = new Map<string, Promise<Login | undefined>>();
+  const verifyAndRemember = async (token: string): Promise<Login | undefined> => {
+    try {
+      const login = await verify(token, (id) => secrets.get(id) ?? secret);
+      if (login) remember(token, login);
+      return login;
+    } finally {
+      verifying.delete(token);
+    }
+  };
   const find = async (token: string): Promise<Login | undefined> => {
-    const login = cache.get(token) ?? (await verify(token, (id) => secrets.get(id) ?? secret));
-    if (login) remember(token, login);
-    return login;
+    if (cache.has(token)) return cache.get(token);
+    if (!verifying.has(token)) verifying.set(token, verifyAndRemember(token));
+    return await verifying.get(token);
   };
   const unlessExpired = (login: Login | undefined): Bearer | undefined =>
     login && clock.wall() < login.expiresAtMs ? login.bearer : undefined;

@@ -247,6 +247,8 @@ export class ServerSession implements CountedConnection {
   /** Calls `begin` when a new call may begin. The returned function cancels this. */
   whenUncongested(begin: () => void): () => void {
     this.#waiting.add(begin);
+    // Waiting calls begin after a flush, and a silent connection has none.
+    this.#driver.scheduleFlush();
     return () => this.#waiting.delete(begin);
   }
 
