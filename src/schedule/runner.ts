@@ -72,6 +72,8 @@ export class ScheduleRunner implements Schedule {
   /** The ticks that any process runs. */
   readonly #running = new Set<number>();
   #state: ScheduleState | undefined;
+  /** How often the schedule was removed. The state does not show it once the schedule is defined again. */
+  #removals = 0;
   readonly #requests = new Requests();
   #isStopping = false;
   #isStarting = false;
@@ -249,8 +251,13 @@ export class ScheduleRunner implements Schedule {
     if (state && this.#state && state.version < this.#state.version) return;
     if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
     this.#state = state;
-    if (!state) this.#cancel([...this.#attempts.values()], 'the schedule was removed');
+    if (!state) this.#onRemoved();
     this.setTimer();
+  }
+
+  #onRemoved(): void {
+    this.#removals++;
+    this.#cancel([...this.#attempts.values()], 'the schedule was removed');
   }
 
   /** The answer to a change of this process may arrive after the watch has reported the removal of the schedule. */
@@ -368,10 +375,12 @@ export class ScheduleRunner implements Schedule {
     let chosen: OpenTick | undefined;
     let started: OpenTick | undefined;
     let isElsewhere = false;
+    let removals = 0;
     try {
       const isMine = (tick: OpenTick): boolean =>
         this.#lockOf(tick.atMs) === lock && this.#mayStart(tick);
       const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+        removals = this.#removals;
         if (!present) return {};
         const next = start(present, this.#settings, clock.wall(), isMine);
         isElsewhere = next.started !== undefined && (await isRunning(at, this.name, next.started));
@@ -393,6 +402,7 @@ export class ScheduleRunner implements Schedule {
       if (lost) this.#reporter.log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
       started = change.started;
       if (started) this.#run(grant, started);
+      if (removals !== this.#removals) this.#onRemoved();
       this.#applyOwn(change.state);
     } finally {
       if (!started) await grant.release();

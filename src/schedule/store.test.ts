@@ -18,25 +18,32 @@ test('a full history keeps the reports of back-filled ticks, although their mome
   await expect.poll(states, { timeout: 10_000 }).toEqual(['done', 'failed', 'failed', 'failed']);
 });
 
-test('a job is cancelled if its schedule was removed before the answer to its start arrived', async () => {
-  await using operator = await connect('memory:', QUIET);
-  const slow = new EngineWrapper(operator.engine);
-  slow.txn = async (request, options) => {
-    const answer = await operator.engine.txn(request, options);
-    if (!JSON.stringify(request.success, showBytes)?.includes('attempts\\":1')) return answer;
-    await operator.schedules.remove('s');
-    await turn();
-    return answer;
-  };
-  await using hf = await connect(slow, QUIET);
-  const isCancelled = deferred<boolean>();
-  const schedule = hf.schedule('s', YEARLY, async ({ signal }) => {
-    await turn();
-    isCancelled.resolve(signal.aborted);
-  });
-  await expect(schedule.run()).rejects.toMatchObject({ code: 'job-failed' });
-  expect(await isCancelled.promise).toBe(true);
-});
+test.each(['removed', 'removed and defined again'])(
+  'a job is cancelled if its schedule was %s before the answer to its start arrived',
+  async (what) => {
+    await using operator = await connect('memory:', QUIET);
+    const slow = new EngineWrapper(operator.engine);
+    slow.txn = async (request, options) => {
+      const answer = await operator.engine.txn(request, options);
+      if (!JSON.stringify(request.success, showBytes)?.includes('attempts\\":1')) return answer;
+      await operator.schedules.remove('s');
+      if (what !== 'removed') {
+        operator.schedule('s', YEARLY, () => {});
+        await operator.schedules.list();
+      }
+      await turn();
+      return answer;
+    };
+    await using hf = await connect(slow, QUIET);
+    const isCancelled = deferred<boolean>();
+    const schedule = hf.schedule('s', YEARLY, async ({ signal }) => {
+      await turn();
+      isCancelled.resolve(signal.aborted);
+    });
+    await expect(schedule.run()).rejects.toMatchObject({ code: 'job-failed' });
+    expect(await isCancelled.promise).toBe(true);
+  },
+);
 
 function showBytes(_: string, value: unknown): unknown {
   if (value instanceof Uint8Array) return new TextDecoder().decode(value);
