@@ -60,7 +60,7 @@ test('ls and who show the holder and the waiters of a lock', async () => {
     ['holds', held, TIME, shown('ann')],
     ['waits', expect.any(String), TIME, shown('bob')],
   ]);
-  const holders = [{ holder: shown('ann'), token: held, sinceMs: expect.any(Number) }];
+  const holders = [{ holder: shown('ann'), token: Number(held), sinceMs: expect.any(Number) }];
   const waiters = [expect.objectContaining({ holder: shown('bob') })];
   expect(await json(who, 'deploy')).toEqual([{ name: 'deploy', kind: 'lock', holders, waiters }]);
   expect(await server.run(token, 'deploy')).toEqual(printed(`${held}\n`));
@@ -116,7 +116,7 @@ test('break with a token ends only that holder', async () => {
   const args = ['build', '--reason', 'host lost', '--token'];
   const missing = failed(EXIT.free, 'no holder with the token 999');
   expect(await server.run(breakLock, ...args, '999')).toEqual(missing);
-  expect(await json(breakLock, ...args, second)).toMatchObject([{ token: second }]);
+  expect(await json(breakLock, ...args, second)).toMatchObject([{ token: Number(second) }]);
   expect(await server.run(token, 'build')).toEqual(printed(`${first}\n`));
   expect(await server.run(breakLock, 'build', '--reason', 'all')).toEqual(printed());
   expect((await server.run(token, 'build')).code).toBe(EXIT.free);

@@ -17,6 +17,6 @@ If the lock was lost or released before, the exit code is 79. To take a lock fro
     await using hf = await openClient(values);
     await hf.releaseDetached(text);
     const { lock, token } = parseGrant(text);
-    if (values.json) console.log(JSON.stringify({ lock, token: String(token) }));
+    if (values.json) console.log(JSON.stringify({ lock, token }));
     return 0;
   });
