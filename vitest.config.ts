@@ -31,6 +31,9 @@ class LongFirst extends BaseSequencer {
 const ALONE = [
   'test/grpc/garbage.test.ts',
   'src/mvcc/pauses.test.ts',
+  // A process warns only of its first long wait.
+  'src/recipes/limits.test.ts',
+  'test/production.test.ts',
   'src/engine/file/{era-file,handover,living-former-owner}.test.ts',
   'src/guard/file/permissions.test.ts',
   'src/guard/marks/{shared-file-system,unsynced}.test.ts',

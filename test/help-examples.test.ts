@@ -37,6 +37,9 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
     'holdfast user grant root root',
   ],
   role: ['holdfast role rm orders'],
+  // Without access control, the server does not know the tenant of a caller.
+  copy: ['holdfast user auth-enable'],
+  advance: ['holdfast user auth-disable'],
   restore: ['holdfast backup locks.backup --from ./locks'],
 };
 

@@ -295,11 +295,8 @@ describe('an election', () => {
       hf.once('name').claim('ada'),
     ]);
     const [leader, line, claim] = JSON.parse(JSON.stringify(found));
-    expect(leader.token).toBe(String(token));
-    expect([line.holder.token, claim.token]).toEqual([
-      expect.stringMatching(/^\d+$/),
-      expect.stringMatching(/^\d+$/),
-    ]);
+    expect(leader.token).toBe(token);
+    expect([line.holder.token, claim.token]).toEqual([expect.any(Number), expect.any(Number)]);
   });
 
   it('shows the tokens of leaders and holders even after the era was raised', async () => {

@@ -48,19 +48,24 @@ describe('records', () => {
     }
   });
 
-  test('a crafted record is refused without a crash: a running server keeps what it knew', async () => {
+  test('a crafted record is refused without a crash: a running server refuses calls until it is repaired', async () => {
     await using fixture = await (await ServerFixture.open()).withAccessControl();
     const before = fixture.server.backend.access.state;
+    const { value } = (await fixture.engine.range({ key: ACCESS_KEY })).kvs[0]!;
     for (const record of CRAFTED) {
       await fixture.engine.txn({
         success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }],
       });
     }
-    const said = await fixture
-      .client()
-      .unary(KVService.Range, { key: utf8('a') })
-      .catch(String);
-    expect(said).toContain('user name is empty');
+    const ask = () =>
+      fixture
+        .client()
+        .unary(KVService.Range, { key: utf8('a') })
+        .catch(String);
+    expect(await ask()).toContain('no leader');
+    expect(fixture.logged.join()).toContain('the record of users and roles is damaged');
+    await fixture.engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
+    await expect.poll(ask, { timeout: 20_000 }).toContain('user name is empty');
     expect(fixture.server.backend.access.state).toBe(before);
   });
 

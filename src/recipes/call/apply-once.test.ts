@@ -1,5 +1,5 @@
 /** Transactions whose response is lost, followed by the loss of the session. */
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { text } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
@@ -110,7 +110,9 @@ const CALLS: Readonly<Record<string, Call>> = {
       lose();
     }, options),
   'a unique claim': (client, options, lose) => {
-    lose();
+    // A claim reads first. The answer to its write is the one to lose.
+    const txn = client.engine.txn.bind(client.engine);
+    vi.spyOn(client.engine, 'txn').mockImplementationOnce((...read) => txn(...read).finally(lose));
     return client.once('name').claim('ann', options);
   },
 };

@@ -14,12 +14,14 @@ it('an answer to a request from before the accepted restore does not refuse the 
   const history = new History(false);
   history.confirm(headerAt(8), history.begin());
   const [first, second] = [history.begin(), history.begin()];
-  expect(() => history.confirm(headerAt(3), first)).toThrow('raise its era above 0');
+  expect(() => history.confirm(headerAt(3), first)).toThrow('holdfast advance --above 8');
   history.accept(headerAt(3));
-  history.adoptEra({ value: utf8('1'), modRevision: 3 });
+  history.adoptEra({ value: utf8('1 0'), modRevision: 3 });
   expect(history.confirm(headerAt(3), second)).toEqual({ revision: 3, era: 1 });
   expect(history.regressed).toBeUndefined();
-  expect(() => history.confirm(headerAt(2), history.begin())).toThrow('raise its era above 1');
+  expect(() => history.confirm(headerAt(2), history.begin())).toThrow(
+    'its revision is 2, and was 3 before',
+  );
 });
 
 it('after another cluster has answered, the known one is accepted only if it has not gone back', () => {
