@@ -116,10 +116,10 @@ async function readHistory(path: string): Promise<{ history: Map<number, number>
   const engine = await openFileEngine(path, options);
   const history = new Map<number, number>();
   try {
-    const { header } = await engine.status();
-    const everything = { key: utf8('key/'), end: utf8('key0'), startRevision: 1 };
-    if (header.revision > 1) {
-      for await (const batch of engine.watch(everything)) {
+    const everything = { key: utf8('key/'), end: utf8('key0') };
+    const { header, count } = await engine.range({ ...everything, countOnly: true });
+    if (count > 0) {
+      for await (const batch of engine.watch({ ...everything, startRevision: 1 })) {
         for (const { kv } of batch.events) {
           history.set(Number.parseInt(text(kv.value), 10), kv.modRevision);
         }

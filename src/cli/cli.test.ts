@@ -111,7 +111,7 @@ test('without arguments it shows the commands, and starts no server', async () =
 });
 
 describe('holdfast backup, restore and verify', () => {
-  test('a backup of a running server is restored in a new era, and verified', async () => {
+  test('a backup of a running server is restored, and verified', async () => {
     const server = start('serve', '--engine', data(), '--listen', '127.0.0.1:0');
     const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
     const put = { key: btoa('k'), value: btoa('v') };
@@ -124,7 +124,10 @@ describe('holdfast backup, restore and verify', () => {
     expect(saved.code).toBe(0);
     const target = join(directory, 'my copy');
     const restored = await start('restore', file, pathToFileURL(target).href).done;
-    expect(restored).toMatchObject({ code: 0, out: expect.stringMatching(/era [1-9]/) });
+    expect(restored).toMatchObject({
+      code: 0,
+      out: expect.stringMatching(/3 records, revision \d{14}/),
+    });
     expect((await start('verify', target).done).out).toContain('sound');
     expect((await start('verify', join(directory, 'nothing')).done).code).toBe(69);
   });

@@ -179,8 +179,8 @@ function recipeAttributes({ recipe, name }: RecipeEvent): Record<string, string>
   return { 'holdfast.resource': name, 'holdfast.recipe': recipe };
 }
 
-function tokenAttributes(token: Token | undefined): Record<string, string> {
-  return token === undefined ? {} : { 'holdfast.token': String(token) };
+function tokenAttributes(token: Token | undefined): Record<string, Token> {
+  return token === undefined ? {} : { 'holdfast.token': token };
 }
 
 function resultOf(grant: Grant | undefined): Pick<AcquireResult, 'result' | 'token'> {

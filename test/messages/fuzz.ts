@@ -202,7 +202,7 @@ function fuzzMessages(random: Random, wire: Wire): void {
 
 /** Returns a field with an unknown number, of any wire type. */
 function unknownField(random: Random): Bytes {
-  const number = 1_000;
+  const number = 2_000;
   const tag = (type: number): number[] => {
     const value = (number << 3) | type;
     return [(value & 0x7f) | 0x80, value >>> 7];

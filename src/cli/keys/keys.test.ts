@@ -49,7 +49,7 @@ async function holdfast(args: readonly string[], input = ''): Promise<Ran> {
 const said = async (...args: string[]): Promise<string> => String((await holdfast(args)).out);
 
 test.skipIf(!existsSync('/dev/full')).each([
-  ['era', []],
+  ['advance', []],
   ['take', ['full']],
 ])('%s fails, and keeps no lock, if its output cannot be written', async (command, args) => {
   const full = openSync('/dev/full', 'w');

@@ -94,8 +94,13 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
   );
 
   it('has the checksum of an embedded store with the same keys, also over several pages', async () => {
-    await using engine = await openPostgresEngine({ pool: direct, schema: 'hashed' });
+    await using engine = await openPostgresEngine({
+      pool: direct,
+      schema: 'hashed',
+      retainRevisions: 0,
+    });
     await using memory = await openMemoryEngine();
+    await memory.raiseEra(0, { above: (await engine.status()).header.revision });
     const puts = Array.from(
       { length: 1_001 },
       (_, i): PutOperation => ({ type: 'put', key: utf8(`k${i}`), value: utf8('v') }),

@@ -33,8 +33,9 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('pools of a real s
 
   test('a URL opens with the pg that is installed, and leaves no connection behind', async () => {
     const engine = await open(server.url, { direct: true, schema: 'by_url' });
+    const before = (await engine.status()).header.revision;
     const { header } = await engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
-    expect(header.revision).toBe(2);
+    expect(header.revision).toBe(before + 1);
     await engine.close();
     const count = `select count(*) from pg_stat_activity where application_name = 'holdfast'`;
     const left = async (): Promise<string> => (await server.psql(count)).stdout;

@@ -107,7 +107,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
   test('agrees with the model on random histories', async () => {
     const comparison = await compareWithModel({
       open: async () => {
-        const engine = await open({ schema: freshSchema() });
+        const engine = await open({ schema: freshSchema(), retainRevisions: 0 });
         return { engine, prefix: utf8('m/'), dispose: () => engine.close() };
       },
       histories: 12,
@@ -125,7 +125,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     await planted.query(PLANT_OPERATORS);
     const comparison = await compareWithModel({
       open: async () => {
-        const engine = await open({ pool: planted, schema: freshSchema() });
+        const engine = await open({ pool: planted, schema: freshSchema(), retainRevisions: 0 });
         return { engine, prefix: utf8('m/'), dispose: () => engine.close() };
       },
       histories: 2,

@@ -28,16 +28,17 @@ describe.skipIf(!installed(...postgresCommands))('a transaction that writes', ()
   const write = (...more: Operation[]) =>
     engine.txn({ success: [{ type: 'put', key: MARKER }, ...more] });
 
-  test.each<[string, Operation[]]>([
+  test.each<[string, Operation[] | ((revision: number) => Operation[])]>([
     ['a range', [{ type: 'range', ...DATA }]],
-    ['a range at a revision', [{ type: 'range', ...DATA, revision: 10 }]],
+    ['a range at a revision', (revision) => [{ type: 'range', ...DATA, revision }]],
     ['a nested range', [{ type: 'txn', success: [{ type: 'range', ...DATA }] }]],
     ['single keys', keys.map((key) => ({ type: 'range', key }))],
     ['deleted values', [{ type: 'delete', ...DATA, prevKv: true }]],
     ['replaced values', keys.map((key) => ({ type: 'put', key, prevKv: true }))],
     ['kept values', keys.map((key) => ({ type: 'put', key, ignoreValue: true }))],
-  ])('is refused without a change if it reads more than 8 MiB: %s', async (_, operations) => {
+  ])('is refused without a change if it reads more than 8 MiB: %s', async (_, given) => {
     const { header } = await engine.status();
+    const operations = Array.isArray(given) ? given : given(header.revision);
     const refusal = { code: 'invalid-argument', outcome: 'rejected' };
     await expect(write(...operations).then(() => {})).rejects.toMatchObject(refusal);
     expect((await engine.status()).header).toEqual(header);

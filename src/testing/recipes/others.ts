@@ -332,8 +332,8 @@ const REFUSALS = [
       const below = utf8(`${world.fixture.namespace}.holdfast/refused/33/`);
       const { kvs } = await engine.range(prefixRange(below));
       expectEqual(kvs.length, 1);
-      const { mark, times } = JSON.parse(text(kvs[0]!.value)) as { mark: string; times: number };
-      expectEqual({ mark, times }, { mark: '34', times: 50 });
+      const { mark, times } = JSON.parse(text(kvs[0]!.value)) as { mark: number; times: number };
+      expectEqual({ mark, times }, { mark: 34, times: 50 });
       const { remainingTtlMs } = await engine.leaseInfo(kvs[0]!.lease);
       expectTrue(remainingTtlMs > 80_000_000 && remainingTtlMs <= 86_400_000, 'it is kept a day');
     },
