@@ -11,6 +11,8 @@ export class DeadlineTimer {
   readonly #deadlines = new Deadlines();
   /** When the timer fires. It stays in the past during expiry, so that a new deadline does not start a second timer. */
   #armedAtMs = Number.POSITIVE_INFINITY;
+  /** Kept between calls, because the timer can fire several times in one turn. */
+  #expiredInTurn = 0;
   #isStopped = false;
   #cancel: () => void = () => {};
 
@@ -45,11 +47,13 @@ export class DeadlineTimer {
   }
 
   #expire(steps: Iterator<void>): void {
-    for (let i = 0; i < this.#expiredPerTurn; i++) {
-      if (!steps.next().done) continue;
-      this.#armedAtMs = Number.POSITIVE_INFINITY;
-      this.#arm();
-      return;
+    while (this.#expiredInTurn < this.#expiredPerTurn) {
+      if (steps.next().done) {
+        this.#armedAtMs = Number.POSITIVE_INFINITY;
+        this.#arm();
+        return;
+      }
+      if (this.#expiredInTurn++ === 0) setImmediate(() => (this.#expiredInTurn = 0));
     }
     // Not a timer, which Node.js runs in the same turn if ending these calls takes a millisecond.
     const next = setImmediate(() => this.#expire(steps));
