@@ -269,7 +269,7 @@ class Run {
     for (const { key, value } of kvs) {
       const name = text(key);
       if (!KEPT.test(name)) this.violate(`${name} is still there`);
-      if (name.includes('/once/') && !this.#possibleOwners.has(text(value))) {
+      if (name.includes('/once/') && !this.#possibleOwners.has(JSON.parse(text(value)).by)) {
         this.violate(`the name still belongs to ${text(value)}`);
       }
       if (name === 'cell' && this.#refusedValues.has(text(value))) {

@@ -166,7 +166,8 @@ it('`close` ends the pause before a retry', async () => {
   while (refusal.hits < 11) await advanceManualClock(clock)(100, turn, () => true);
   refusal.uninstall();
   await hf.close();
-  await turn();
+  // Calls fail in an immediate, which a timer may overtake.
+  await new Promise(setImmediate);
   expect(acquiring).toMatchObject({ settled: true, error: { code: 'closed' } });
 });
 
