@@ -254,6 +254,8 @@ class Kiosk {
 const EXPECTED: readonly ErrorCode[] = [
   ...(['unavailable', 'deadline-exceeded', 'session-lost'] as const),
   ...(['grant-lost', 'stale', 'not-acquired'] as const),
+  // The time limit of a call has ended in the pause after a conflict.
+  'conflict',
 ];
 
 /** Returns false after an error that a program has to expect while the network is faulty. */
