@@ -1,6 +1,6 @@
 /** Generates documents from the sources, so that they stay current: path → generator. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { ERROR_CODES } from '../src/model/errors.ts';
+import { ERROR_CODES, KEY_VALUE_ERROR_CODES } from '../src/model/errors.ts';
 
 const GENERATED = '<!-- Made by `npm run docs`; edit its source instead. -->';
 
@@ -10,7 +10,8 @@ export const DOCUMENTS: Readonly<Record<string, () => string>> = {
 };
 
 function errors(): string {
-  const rows = Object.entries(ERROR_CODES).map(([code, text]) => `| \`${code}\` | ${text} |`);
+  const rows = (codes: object) =>
+    Object.entries(codes).map(([code, text]) => `| \`${code}\` | ${text} |`);
   return `${GENERATED}
 
 # Errors
@@ -25,7 +26,15 @@ it. The recipes check this automatically.
 
 | code | meaning |
 |---|---|
-${rows.join('\n')}
+${rows(ERROR_CODES).join('\n')}
+
+## Keys and leases
+
+These come from \`hf.engine\`, from a server, and from a key, transaction or TTL beyond the limits of the engine.
+
+| code | meaning |
+|---|---|
+${rows(KEY_VALUE_ERROR_CODES).join('\n')}
 `;
 }
 

@@ -62,9 +62,9 @@ export type {
 export type { Claim, ClaimRecord } from './recipes/line/claim.ts';
 export type { ClaimStatus, ForceReleaseOptions, LineReport } from './recipes/line/inspect.ts';
 export type { AcquireOptions, TryOptions, WaitReport } from './recipes/line/lock-claim.ts';
+export type { Lockable, RunOptions, TtlOptions } from './recipes/line/lockable.ts';
 export type { FenceOptions, TryResult } from './recipes/line/run-with-grant.ts';
 export type { Lock, LockOptions } from './recipes/lock.ts';
-export type { Lockable, RunOptions, TtlOptions } from './recipes/lockable.ts';
 export type { MultiGrant, MultiLock } from './recipes/multi-lock.ts';
 export type { ReadWriteLock, ReadWriteMode } from './recipes/read-write-lock.ts';
 export type { ResumeOptions } from './recipes/resume.ts';

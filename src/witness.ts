@@ -20,7 +20,7 @@ const LOG_OPTIONS: OptionNames<LogOptions> = {
   clock: true,
 };
 
-/** Opens a log in a directory of its own. Errors: `resource-unsuitable` if the directory was copied or restored. */
+/** Opens a log in a directory of its own. Errors: `unsupported` if the directory was copied or restored. */
 export async function openLog(
   place: string | URL,
   options: LogOptions = {},

@@ -43,8 +43,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'engine/postgres': ENGINE,
   offline: COMMON,
   recipes: [...COMMON, 'engine/contract.ts', 'offline'],
-  // Guards take a client as an option, and import only its types.
-  guard: [...COMMON, 'client.ts', 'recipes', 'schedule'],
+  guard: [...COMMON, 'schedule'],
   schedule: [...COMMON, 'engine/contract.ts', 'recipes'],
   witness: [...COMMON, 'engine/contract.ts', 'guard'],
   server: [...COMMON, 'engine/contract.ts', 'recipes', 'wire', 'wire/net'],
@@ -101,6 +100,9 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   // Beside `src/`.
   lab: ['base'],
 };
+
+/** Modules of which only types may be imported. A guard takes a client as an option, but must not load it. */
+const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = { guard: ['client.ts', 'recipes'] };
 
 /**
  * Modules without `node:` imports, packages, clocks, random numbers and timers. They also run in
@@ -222,8 +224,10 @@ function importFaults(tree: SourceTree): string[] {
       faults.push(`${file.path}: belongs to no module; add it to MODULES in ${SELF}`);
       continue;
     }
-    const allowed = MODULES[module]!;
+    const withoutTypes = file.code.replace(/^import type [^;]*;/gm, '');
     for (const target of file.imports.filter((name) => name.startsWith('.'))) {
+      const types = withoutTypes.includes(`'${target}'`) ? [] : (TYPES_ONLY[module] ?? []);
+      const allowed = [...MODULES[module]!, ...types];
       const path = resolveFrom(file.path, target);
       const to = moduleOf(path);
       if (!tree.has(path)) faults.push(`${file.path}: imports ${path}, which does not exist`);

@@ -39,7 +39,7 @@ const TTL_MS = 3_600_000;
 const SERVER_STEP_MS = 1_000;
 
 /** Keys that may remain in the store. */
-const KEPT = /^\.holdfast\/((attempt|counter|once|barrier|stock)\/|authority$)|^cell$/;
+const KEPT = /^\.holdfast\/((attempt|counter|unique|barrier|stock)\/|authority$)|^cell$/;
 
 interface Held {
   readonly held: boolean;

@@ -248,7 +248,7 @@ describe('holdfast guard', () => {
     const service = createServer((_request, response) => response.write('event'));
     await new Promise<void>((resolve) => service.listen(0, '127.0.0.1', resolve));
     const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
-    const places = ['--upstream', upstream, '--marks', join(directory, 'm'), '--grace', '0'];
+    const places = ['--upstream', upstream, '--marks', join(directory, 'm'), '--grace', '0s'];
     const guard = start('guard', 'http', ...places, '--metrics', '127.0.0.1:0');
     const [, page] = await guard.said(/metrics on 127\.0\.0\.1:(\d+)/);
     const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);

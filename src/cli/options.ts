@@ -1,5 +1,7 @@
 /** Options that several commands share, and parsers of their values. */
+
 import { InvalidArgumentError } from 'commander';
+import { parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 
 export const URL_OPTION = [
@@ -27,6 +29,16 @@ export function wholeNumber(least = 0, most = Number.MAX_SAFE_INTEGER): (text: s
     const range = hasLimit ? ` from ${least} to ${most}` : least > 0 ? ` from ${least}` : '';
     throw new InvalidArgumentError(`It takes a whole number${range}.`);
   };
+}
+
+/** Refuses a wrong duration while the arguments are read, before the command has done anything. */
+export function duration(text: string): string {
+  try {
+    parseDuration(text, 'duration');
+    return text;
+  } catch {
+    throw new InvalidArgumentError('It takes a number with its unit, such as 30s or 5m.');
+  }
 }
 
 export function oneOf<const T extends string>(allowed: readonly T[]): (text: string) => T {

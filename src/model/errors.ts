@@ -8,22 +8,9 @@
 /** The meaning of each code. The table in `docs/errors.md` is generated from this. */
 export const ERROR_CODES = {
   'invalid-argument': 'The request itself is wrong; it will fail again unless you change it.',
-  'key-empty': 'A key must have at least one byte.',
-  'key-too-large': 'The key is longer than this engine stores.',
-  'value-provided': 'A put that keeps the present value must not have a value.',
-  'lease-provided': 'A put that keeps the present lease must not have a lease.',
-  'key-not-found': 'A put that keeps the value or lease needs a key that exists.',
-  'too-many-operations': 'The transaction has more operations than the limit.',
-  'duplicate-key': 'One branch of a transaction writes a key twice.',
   'request-too-large': 'The request is larger than the limit.',
-  compacted: 'The revision asked for has been compacted away.',
-  'future-revision': 'The revision asked for does not exist yet.',
   'no-space':
     'The store is full. Delete keys. On etcd and PostgreSQL, also compact and disarm the alarm.',
-  'lease-not-found': 'The lease does not exist, has expired or was revoked.',
-  'lease-exists': 'A lease with this id already exists.',
-  'lease-ttl-too-large': 'The time to live is beyond the limit.',
-  'watch-overrun': 'The reader fell too far behind; resume from the revision in the error.',
   unauthenticated: 'The credentials are missing, wrong or outdated.',
   'permission-denied': 'The caller may not do this.',
   'resource-exhausted': 'A limit or quota does not allow this request.',
@@ -31,16 +18,11 @@ export const ERROR_CODES = {
   'deadline-exceeded': 'No answer came in time.',
   cancelled: 'The caller aborted.',
   closed: 'The client, engine or stream has been closed.',
-  unsupported: 'This engine or server cannot do this; see its capabilities.',
-  corrupt: 'Stored data is damaged; nothing was dropped or repaired.',
+  unsupported:
+    'The engine, the resource or the file system lacks what this needs, or a newer version wrote the data.',
+  corrupt: 'Stored data is damaged or incomplete; nothing was dropped or repaired.',
   'store-in-use': 'Another process owns this store.',
-  'store-not-found': 'There is no store at this place.',
-  'file-not-found': 'There is no such file in the guarded directory.',
-  'not-a-store': 'The place holds something that is not a Holdfast store.',
-  'store-truncated': 'A file of the store, or a backup, is missing or truncated.',
-  'store-too-new': 'The store was written by a newer version.',
-  'store-too-large': 'The store holds more than its memory quota allows.',
-  'filesystem-unsuitable': 'This file system lacks a guarantee that the store needs.',
+  'not-found': 'There is no such store or file.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
   'era-regressed':
     'Either the authority was restored from older data (run `holdfast advance`), or a different authority answers at its address.',
@@ -48,8 +30,6 @@ export const ERROR_CODES = {
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
   'session-lost': 'The session ended; what it held is gone.',
   'grant-lost': 'The grant is no longer held.',
-  'not-leader': 'The caller is not the leader.',
-  'no-leader': 'There is no leader.',
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
   'job-failed': 'The job of a schedule has failed, or was cancelled.',
   conflict: 'The request conflicts with the change of another writer; the message says more.',
@@ -61,12 +41,29 @@ export const ERROR_CODES = {
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
   'token-unsealed': 'This guard requires a sealed token, and the seal is missing or invalid.',
   'proof-invalid': 'A signature, certificate or log proof failed verification.',
-  'resource-unsuitable':
-    'The resource lacks a guarantee that the guard needs, such as atomic writes.',
   internal: 'A fault in the software; please report it.',
 } as const;
 
-export type ErrorCode = keyof typeof ERROR_CODES;
+/** The errors of etcd's data model: for the server, and for programs that use keys and leases directly. */
+export const KEY_VALUE_ERROR_CODES = {
+  'key-empty': 'A key must have at least one byte.',
+  'key-too-large': 'The key is longer than this engine stores.',
+  'value-provided': 'A put that keeps the present value must not have a value.',
+  'lease-provided': 'A put that keeps the present lease must not have a lease.',
+  'key-not-found': 'A put that keeps the value or lease needs a key that exists.',
+  'too-many-operations': 'The transaction has more operations than the limit.',
+  'duplicate-key': 'One branch of a transaction writes a key twice.',
+  compacted: 'The revision asked for has been compacted away.',
+  'future-revision': 'The revision asked for does not exist yet.',
+  'lease-not-found': 'The lease does not exist, has expired or was revoked.',
+  'lease-exists': 'A lease with this id already exists.',
+  'lease-ttl-too-large': 'The time to live is beyond the limit.',
+  'watch-overrun': 'The reader fell too far behind; resume from the revision in the error.',
+  'not-leader': 'The caller is not the leader.',
+  'no-leader': 'There is no leader.',
+} as const;
+
+export type ErrorCode = keyof typeof ERROR_CODES | keyof typeof KEY_VALUE_ERROR_CODES;
 export type Outcome = 'rejected' | 'unknown';
 
 export interface ErrorDetails {

@@ -19,7 +19,7 @@ test('a process whose directory was deleted creates no new store, and uses none 
   await engine.txn(put);
   rmSync(path, { recursive: true });
   const writing = () => engine.txn(put).catch((error) => error.code);
-  await expect.poll(writing, { timeout: 20_000 }).toBe('store-not-found');
+  await expect.poll(writing, { timeout: 20_000 }).toBe('not-found');
   await (await MultiProcessEngine.open(path)).close();
   const idleTerm = nextTerm(path);
   await sleep(systemClock, 600);

@@ -65,7 +65,7 @@ test('a backup that ends early, anywhere, is refused as truncated', async () => 
   const bytes = concatBytes(...dump(table(6)));
   for (let length = 0; length < bytes.length; length++) {
     await expect(read([bytes.subarray(0, length)])).rejects.toMatchObject({
-      code: 'store-truncated',
+      code: 'corrupt',
     });
   }
 });
@@ -83,6 +83,6 @@ test('a backup of a newer format, and a file that is no backup, are not reported
   putUint32(bytes, 16, 2);
   await expect(read([bytes])).rejects.toMatchObject({ code: 'corrupt' });
   putUint32(bytes, 20, crc32c(bytes.subarray(0, 20)));
-  await expect(read([bytes])).rejects.toMatchObject({ code: 'store-too-new' });
-  await expect(read([utf8('notes')])).rejects.toMatchObject({ code: 'not-a-store' });
+  await expect(read([bytes])).rejects.toMatchObject({ code: 'unsupported' });
+  await expect(read([utf8('notes')])).rejects.toMatchObject({ code: 'invalid-argument' });
 });

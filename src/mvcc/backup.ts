@@ -203,7 +203,7 @@ class Parser {
 
   finish(): void {
     if (!this.#trailing || this.#trailing.zeros > 0) {
-      throw new HoldfastError('store-truncated', 'the backup is incomplete; use a complete one');
+      throw new HoldfastError('corrupt', 'the backup is incomplete; use a complete one');
     }
   }
 
@@ -211,7 +211,7 @@ class Parser {
     const known = Math.min(this.#rest.length, MAGIC.length);
     for (let i = 0; i < known; i++) {
       if (this.#rest[i] !== MAGIC[i]) {
-        throw new HoldfastError('not-a-store', 'this is not a Holdfast backup');
+        throw new HoldfastError('invalid-argument', 'this is not a Holdfast backup');
       }
     }
     if (this.#rest.length < HEAD_BYTES) return false;
@@ -220,10 +220,7 @@ class Parser {
     if (getUint32(head, HEAD_BYTES - 4) !== sum) throw damaged('its head');
     const format = getUint32(head, MAGIC.length);
     if (format > FORMAT) {
-      throw new HoldfastError(
-        'store-too-new',
-        `the backup has format ${format}; upgrade to read it`,
-      );
+      throw new HoldfastError('unsupported', `the backup has format ${format}; upgrade to read it`);
     }
     this.#hasHead = true;
     this.#crc = crc32c(head);

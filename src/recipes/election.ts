@@ -40,9 +40,9 @@ import { claimToken, isClaim } from './line/claim.ts';
 import { readLine } from './line/inspect.ts';
 import { lineOf } from './line/line.ts';
 import { LockClaim } from './line/lock-claim.ts';
+import type { TtlOptions } from './line/lockable.ts';
 import { checkWork, type FenceOptions, runWithGrant } from './line/run-with-grant.ts';
 import { acquireWithin, type WithinOptions } from './line/within.ts';
-import type { TtlOptions } from './lockable.ts';
 import type { Session } from './session/session.ts';
 
 export interface CampaignOptions extends WaitOptions, WithinOptions {

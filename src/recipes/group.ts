@@ -26,7 +26,7 @@ import { type Interruption, WAIT_OPTIONS, type WaitOptions } from './call/interr
 import { rewrite } from './call/rewrite.ts';
 import { Grant } from './grant.ts';
 import { decodeClaim } from './line/claim.ts';
-import type { TtlOptions } from './lockable.ts';
+import type { TtlOptions } from './line/lockable.ts';
 import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 

@@ -28,7 +28,7 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { Lockable, NO_OPTIONS, type TtlOptions } from './lockable.ts';
+import { Lockable, NO_OPTIONS, type TtlOptions } from './line/lockable.ts';
 import type { Session } from './session/session.ts';
 
 export interface LockOptions extends TtlOptions {

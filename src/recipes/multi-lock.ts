@@ -14,7 +14,7 @@ import {
   sessionRetry,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { Lockable, type TtlOptions } from './lockable.ts';
+import { Lockable, type TtlOptions } from './line/lockable.ts';
 import { SealCache, type SealOptions } from './session/seals.ts';
 
 /** Engines limit the number of operations in a transaction, and each lock needs several. */

@@ -17,7 +17,7 @@ import {
   type TryOptions,
   withAcquireLimits,
 } from './line/lock-claim.ts';
-import { Lockable, type RunOptions, type TtlOptions } from './lockable.ts';
+import { Lockable, type RunOptions, type TtlOptions } from './line/lockable.ts';
 import type { Session } from './session/session.ts';
 
 export type ReadWriteMode = 'read' | 'write';

@@ -32,10 +32,10 @@ import {
   type WaitReport,
   withAcquireLimits,
 } from './line/lock-claim.ts';
+import { Lockable, type TtlOptions } from './line/lockable.ts';
 import { readOldest } from './line/read-oldest.ts';
 import { logWait } from './line/wait-log.ts';
 import { enclosingGrants, type WithinOptions } from './line/within.ts';
-import { Lockable, type TtlOptions } from './lockable.ts';
 import { applyOnceOnSession } from './session/apply.ts';
 import type { Session } from './session/session.ts';
 

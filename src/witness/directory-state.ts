@@ -16,7 +16,7 @@ const VERSION = 'holdfast-directory/v1';
 export interface CertifiedFiles {
   /** Signed by the log and the witnesses. */
   readonly checkpoint: string;
-  /** Returns a proof file, which `holdfast verify` checks. Errors: `file-not-found`. */
+  /** Returns a proof file, which `holdfast verify` checks. Errors: `not-found`. */
   prove(name: string): Promise<string>;
 }
 
@@ -44,7 +44,7 @@ export async function certifyFiles(
     checkpoint,
     async prove(name) {
       const index = files.findIndex((file) => file.name === name);
-      if (index < 0) throw new HoldfastError('file-not-found', `there was no file ${name}`);
+      if (index < 0) throw new HoldfastError('not-found', `there was no file ${name}`);
       const hashes = (await inclusionProof(index, files.length, read)).map(toBase64);
       const proof: FileProof = { file: name, index, files: files.length, hashes };
       return await log.prove(place, JSON.stringify(proof));

@@ -83,7 +83,7 @@ test('a file is proved only if it was certified, with its content and an intact 
   const { log, policy } = await start();
   const sha256 = createHash('sha256').update('paid').digest('hex');
   const certified = await certifyFiles(log, [{ name: 'a', sizeBytes: 4, sha256 }], policy);
-  await expect(certified.prove('b')).rejects.toMatchObject({ code: 'file-not-found' });
+  await expect(certified.prove('b')).rejects.toMatchObject({ code: 'not-found' });
   const proof = await certified.prove('a');
   expect(verifyProof(proof, policy, utf8('paid')).file).toBe('a');
   expect(() => verifyProof(proof, policy)).toThrow(error('invalid-argument', 'is needed'));
@@ -224,6 +224,6 @@ test('a store with data but without a key gets no new key', async () => {
   const engine = await openMemoryEngine();
   await engine.txn({ success: [put(utf8('log/head'), 'restored')] });
   await expect(CertifiedLog.open(engine, { name })).rejects.toMatchObject({
-    code: 'resource-unsuitable',
+    code: 'unsupported',
   });
 });

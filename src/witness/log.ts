@@ -52,7 +52,7 @@ export class CertifiedLog {
   }
 
   /**
-   * The store belongs to this log alone, and is closed with it. Errors: `resource-unsuitable` if the store was copied or
+   * The store belongs to this log alone, and is closed with it. Errors: `unsupported` if the store was copied or
    * restored.
    */
   static async open(engine: Engine, options: LogOptions = {}): Promise<CertifiedLog> {

@@ -37,7 +37,7 @@ export class SignerStore {
   }
 
   /**
-   * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `resource-unsuitable` if the store
+   * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `unsupported` if the store
    * was copied or restored; `invalid-argument` if it has another name.
    */
   static async open(engine: Engine, type: KeyType, name?: string): Promise<SignerStore> {
@@ -100,7 +100,7 @@ function ensureFirstEra(era: number): void {
 function retired(): HoldfastError {
   const text =
     'this store of a signing key was copied or restored, so it may have forgotten what it has signed: start anew in an empty directory, and put the new key in the place of the old one';
-  return new HoldfastError('resource-unsuitable', text);
+  return new HoldfastError('unsupported', text);
 }
 
 export function put(key: Bytes, value: string | Bytes): Operation {

@@ -17,7 +17,7 @@ import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
-import { checkOptionDependencies, oneOf, repeated } from '../options.ts';
+import { checkOptionDependencies, duration, oneOf, repeated } from '../options.ts';
 import { openDevice } from './device.ts';
 import { guardBranches } from './git-guard.ts';
 import { globPattern } from './glob.ts';
@@ -42,7 +42,7 @@ function proxyVerb(name: string, about: string) {
       'admit only tokens that are sealed with the keys of this server or file, or that the witnesses of this policy file have signed',
     )
     .option('--tenant <name>', 'the tenant whose sealed tokens are accepted')
-    .option('--skew <seconds>', "the largest difference to the server's clock", seconds, 0);
+    .option('--skew <duration>', "the largest difference to the server's clock", duration, '0s');
 }
 
 const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast-Token')
@@ -57,12 +57,12 @@ const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast
   .option('--forward-token', 'forward the token to the service')
   .option('--behind-proxy', 'keep X-Forwarded-For and similar headers of another proxy in front')
   .option(
-    '--work <seconds>',
+    '--work <duration>',
     'how long the service may work on one request, also if the network fails meanwhile',
-    seconds,
-    300,
+    duration,
+    '5m',
   )
-  .option('--grace <seconds>', 'how long to wait for clients after SIGTERM', seconds, 10);
+  .option('--grace <duration>', 'how long to wait for clients after SIGTERM', duration, '10s');
 http.handle((values) => guardUntilSignal(values, httpGuard));
 
 const device = proxyVerb('device', 'only the connection with the newest token can use the device')
@@ -76,10 +76,10 @@ const device = proxyVerb('device', 'only the connection with the newest token ca
     'drain',
   )
   .option(
-    '--drain <seconds>',
+    '--drain <duration>',
     'the longest time for sending them; more for a slow device',
-    seconds,
-    5,
+    duration,
+    '5s',
   );
 device.handle((values) => guardUntilSignal(values, deviceGuard));
 
@@ -142,19 +142,10 @@ interface Running {
 async function sealRule(values: Values): Promise<Sealed> {
   checkOptionDependencies(values, { tenant: 'sealKeys' });
   const { sealKeys: place, tenant } = values;
-  const skew = values.skew * 1_000;
+  const skew = parseDuration(values.skew, '--skew');
   if (place === undefined) return {};
   const keys = await sealKeysFrom(place);
   return { seal: { keys, required: true, skew, ...(tenant === undefined ? {} : { tenant }) } };
-}
-
-function seconds(text: string): number {
-  if (Number(text) >= 0 && text.trim() !== '') return Number(text);
-  try {
-    return parseDuration(text, 'time') / 1_000;
-  } catch {
-    throw new InvalidArgumentError('It takes a number of seconds, or a duration such as 5m.');
-  }
 }
 
 function byte(text: string): number {
@@ -174,8 +165,8 @@ function httpGuard(values: typeof http.values, common: Common): Promise<Running>
     forwardToken: values.forwardToken,
     behindProxy: values.behindProxy,
     reuseConnections: values.reuseConnections,
-    workTimeout: values.work * 1_000,
-    grace: values.grace * 1_000,
+    workTimeout: parseDuration(values.work, '--work'),
+    grace: parseDuration(values.grace, '--grace'),
   });
 }
 
@@ -216,7 +207,13 @@ async function deviceGuard(
     directory: common.marks,
     delimiter,
   });
-  const options = { ...common, resource, onNewer, delimiter, drain: values.drain * 1_000 };
+  const options = {
+    ...common,
+    resource,
+    onNewer,
+    delimiter,
+    drain: parseDuration(values.drain, '--drain'),
+  };
   const guard = await guardStream(device, options).catch(async (error) => {
     await close();
     throw error;

@@ -3,7 +3,7 @@
  * the backend admitted, and only then joins the two sockets.
  */
 
-import { createHash, randomUUID, timingSafeEqual } from 'node:crypto';
+import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -20,7 +20,7 @@ import { admitBackend, type Migrator } from './mark.ts';
 
 export class MigrationProxy implements Disposable {
   /** Keeps other users of the machine out. */
-  readonly password: string = randomUUID();
+  readonly password: string = randomBytes(16).toString('hex');
   readonly #database: Database;
   readonly #migrator: Migrator;
   readonly #server = createServer({ noDelay: true }, (socket) => void this.#accept(socket));

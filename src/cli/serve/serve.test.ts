@@ -132,7 +132,7 @@ describe('holdfast serve', () => {
   }, 40_000);
 
   test('with --drain-delay, reports after SIGTERM that it is not ready, and continues to serve', async () => {
-    const run = await serving('--drain-delay', '2');
+    const run = await serving('--drain-delay', '2s');
     const client = new GrpcClient({ port: run.port });
     const status = async (): Promise<number> =>
       (await fetch(`http://127.0.0.1:${run.port}/readyz`)).status;
@@ -192,7 +192,7 @@ describe('holdfast serve', () => {
   test('applies the limits of the store', async () => {
     const run = await serving(
       ...['--request-bytes', '100000', '--transaction-operations', '2'],
-      ...['--quota-bytes', '1000000', '--retain-revisions', '3', '--progress-seconds', '1'],
+      ...['--quota-bytes', '1000000', '--retain-revisions', '3', '--progress-interval', '1s'],
     );
     const client = new GrpcClient({ port: run.port });
     const put = (bytes: number, key = 'a'): Promise<unknown> =>

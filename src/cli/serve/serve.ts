@@ -1,10 +1,12 @@
 /** `holdfast serve`: serves the etcd v3 protocol on one port, with any engine. */
+
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { pathOf } from '../../engine/directory-url.ts';
 import { ownerOf, ownerText } from '../../engine/file/owner.ts';
 import { isServer, storeInUse } from '../../engine/file/take-directory.ts';
+import { parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts';
 import { openEngine } from '../../open-engine.ts';
@@ -12,7 +14,7 @@ import { type RunningServer, type ServeOptions, serve } from '../../server/serve
 import { hostAndPort } from '../address.ts';
 import { Command } from '../command.ts';
 import { LEVELS, type Logger, logger, type Threshold } from '../log/log.ts';
-import { flagOf, oneOf, wholeNumber } from '../options.ts';
+import { duration, flagOf, oneOf, wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';
 import { isDirectory } from '../stores.ts';
 import { followCertificates, tlsFrom } from './certificates.ts';
@@ -24,7 +26,7 @@ const THRESHOLDS = Object.keys(LEVELS) as Threshold[];
  * Well below half of the default TTL, because no lease is renewed during the grace period. A single paused client makes
  * the server wait for all of it.
  */
-const GRACE_SECONDS = 2;
+const GRACE = '2s';
 /** How long the server goes on while its store writes a last checkpoint. */
 const PREPARE_CLOSE_MS = 5_000;
 /** How long the process waits at its end for the reader of the log. */
@@ -46,12 +48,12 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
   .option('--advertise <urls>', 'the URLs that member lists show to clients, as http://HOST:PORT')
   .option('--name <name>', 'the name of this member (default: "default")')
   .option(
-    '--drain-delay <seconds>',
+    '--drain-delay <duration>',
     'after SIGTERM: report "not ready", but serve',
-    wholeNumber(),
-    0,
+    duration,
+    '0s',
   )
-  .option('--grace <seconds>', 'then wait for running calls', wholeNumber(), GRACE_SECONDS)
+  .option('--grace <duration>', 'then wait for running calls', duration, GRACE)
   .optionsGroup('TLS and access:')
   .option('--cert <file>', 'use TLS; the files are read again when they change')
   .option('--key <file>', 'the key of the certificate')
@@ -110,9 +112,9 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
     wholeNumber(),
   )
   .option(
-    '--progress-seconds <n>',
-    'between messages to idle watches (default: 600)',
-    wholeNumber(1),
+    '--progress-interval <duration>',
+    'between messages to idle watches (default: 10m)',
+    duration,
   )
   .optionsGroup('Operation:')
   .option('--metrics-listen <host:port>', 'health and metrics without TLS, on a separate port')
@@ -127,8 +129,8 @@ async function serveUntilSignal(settings: Values): Promise<number> {
   const { log } = lines;
   const url = settings.engine;
   const tracer = await tracerOfProcess(log);
-  const graceMs = settings.grace * 1_000;
-  const delayMs = settings.drainDelay * 1_000;
+  const graceMs = parseDuration(settings.grace, '--grace');
+  const delayMs = parseDuration(settings.drainDelay, '--drain-delay');
   const options = serverOptions(settings);
   const stored = storeOptions(url, settings);
   const engine = isDirectory(url)
@@ -216,7 +218,6 @@ interface StoreOption {
   readonly name: keyof Values;
   readonly option: string;
   readonly engines?: RegExp;
-  readonly unit?: number;
 }
 
 /** The options of engines: their names here and in the engine, and the engines that have them. */
@@ -226,7 +227,7 @@ const STORE_OPTIONS: readonly StoreOption[] = [
   { name: 'retainRevisions', option: 'retainRevisions', engines: NOT_ETCD },
   { name: 'requestBytes', option: 'requestBytesMax' },
   { name: 'transactionOperations', option: 'operationsMax' },
-  { name: 'progressSeconds', option: 'progressInterval', engines: NOT_ETCD, unit: 1_000 },
+  { name: 'progressInterval', option: 'progressInterval', engines: NOT_ETCD },
 ];
 
 /**
@@ -244,17 +245,17 @@ async function checkOwner(url: string, engine: Engine, log: Logger['log']): Prom
   log('warn', text, { path });
 }
 
-function storeOptions(url: string, settings: Values): Record<string, number> {
-  const options: Record<string, number> = {};
-  for (const { name, option, engines, unit = 1 } of STORE_OPTIONS) {
+function storeOptions(url: string, settings: Values): Record<string, unknown> {
+  const options: Record<string, unknown> = {};
+  for (const { name, option, engines } of STORE_OPTIONS) {
     const value = settings[name];
-    if (typeof value !== 'number') continue;
+    if (value === undefined) continue;
     if (engines?.test(url) === false) {
       throw invalidArgument(
         `${flagOf(name)} cannot be set here: set it at the store that --engine names`,
       );
     }
-    options[option] = value * unit;
+    options[option] = value;
   }
   return options;
 }

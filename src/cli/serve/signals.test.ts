@@ -65,7 +65,7 @@ async function servedCommonName(port: number): Promise<string> {
 
 describe('signals', () => {
   test('a second signal ends the process immediately, even while requests are running', async () => {
-    const run = await started('--grace', '600');
+    const run = await started('--grace', '600s');
     const session = connectHttp2(`http://127.0.0.1:${run.port}`);
     session.on('error', () => {});
     // A request without an end delays the shutdown.

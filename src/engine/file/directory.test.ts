@@ -14,7 +14,7 @@ function check(type: number, allowFuse = false): () => void {
 }
 
 test('file systems that several machines share are refused, whatever is allowed', () => {
-  const refusal = { code: 'filesystem-unsuitable', message: expect.stringContaining('GPFS') };
+  const refusal = { code: 'unsupported', message: expect.stringContaining('GPFS') };
   expect(check(GPFS)).toThrow(expect.objectContaining(refusal));
   expect(check(GPFS, true)).toThrow(expect.objectContaining(refusal));
 });
@@ -33,7 +33,7 @@ test.runIf(process.platform === 'linux')('so is a file system that is not known 
 test('an empty directory holds no store, and gets one only if that is allowed', () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-directory-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
-  const refusal = expect.objectContaining({ code: 'store-not-found' });
+  const refusal = expect.objectContaining({ code: 'not-found' });
   expect(() => prepareDirectory(path, { create: false })).toThrow(refusal);
   expect(() => prepareDirectory(path, {})).not.toThrow();
 });

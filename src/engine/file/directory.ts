@@ -29,7 +29,7 @@ export function prepareDirectory(
     makeDirectory(path, 0o700);
   }
   if (!statSync(path).isDirectory()) {
-    throw new HoldfastError('not-a-store', `${path} is a file; a store is a directory`);
+    throw new HoldfastError('invalid-argument', `${path} is a file; a store is a directory`);
   }
   checkFileSystem(path, allowFuse);
   if (hasStore(path)) return;
@@ -57,7 +57,7 @@ export function refuseRoot(path: string): void {
 function ensureNothingIsLost(path: string): void {
   if (!readEraFile(path)) return;
   throw new HoldfastError(
-    'store-truncated',
+    'corrupt',
     `the data of the store at ${path} is gone, and only its file "era" is left: restore a backup. Or ` +
       'delete that file to create a new store. Guards refuse its grants until they accept it in place of ' +
       'the old one ("holdfast adopt")',
@@ -74,7 +74,7 @@ export function checkFileSystem(path: string, allowFuse: boolean, type?: number)
   const name = shared ?? (allowFuse ? undefined : doubtful);
   if (!name) return;
   throw new HoldfastError(
-    'filesystem-unsuitable',
+    'unsupported',
     `${path} is on ${name}, where a process of another machine may use it without this one knowing: ` +
       'put the store on a local disk, and let other machines use it through "holdfast serve"' +
       (shared ? '' : '; if this file system is local, allow it with allowFuse'),
@@ -86,11 +86,11 @@ function ensureEmpty(path: string): void {
   if (names.length === 0) return;
   const some = names.slice(0, 3).join(', ');
   throw new HoldfastError(
-    'not-a-store',
+    'invalid-argument',
     `${path} is not a Holdfast store: it holds other files (${some}); use an empty directory`,
   );
 }
 
 function notFound(path: string): HoldfastError {
-  return new HoldfastError('store-not-found', `there is no store at ${path}; check the path`);
+  return new HoldfastError('not-found', `there is no store at ${path}; check the path`);
 }

@@ -17,7 +17,7 @@ export function ownedElsewhere(): HoldfastError {
 
 export function storeTooNew(found: number, known: number): HoldfastError {
   return new HoldfastError(
-    'store-too-new',
+    'unsupported',
     `the store has format ${found}, and this program reads formats up to ${known}: upgrade holdfast`,
   );
 }
@@ -29,11 +29,11 @@ export function damagedFile(name: string): HoldfastError {
 }
 
 export function missingFile(name: string): HoldfastError {
-  return new HoldfastError('store-truncated', `${name} is missing. ${KEEP}`);
+  return new HoldfastError('corrupt', `${name} is missing. ${KEEP}`);
 }
 
 export function truncatedFile(name: string): HoldfastError {
-  return new HoldfastError('store-truncated', `${name} has been cut off. ${KEEP}`);
+  return new HoldfastError('corrupt', `${name} has been cut off. ${KEEP}`);
 }
 
 export function mixedFiles(path: string): HoldfastError {
@@ -54,7 +54,7 @@ export function olderFiles(path: string): HoldfastError {
 export function tooLarge(bytes: number, quotaBytes: number): HoldfastError {
   const mib = (count: number): number => Math.ceil(count / 2 ** 20);
   return new HoldfastError(
-    'store-too-large',
+    'no-space',
     `the store holds ${mib(bytes)} MiB, and its quota is ${mib(quotaBytes)} MiB of memory: raise ` +
       'quotaBytes (--quota-bytes), or give the process more memory',
   );

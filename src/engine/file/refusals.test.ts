@@ -113,7 +113,7 @@ describe('a directory that is no store', () => {
   test('holds other files', async () => {
     mkdirSync(path);
     writeFileSync(join(path, 'notes.txt'), 'mine');
-    await expectRefusal({ code: 'not-a-store', message: /notes\.txt.*empty directory/ });
+    await expectRefusal({ code: 'invalid-argument', message: /notes\.txt.*empty directory/ });
   });
 
   test.each(['127.0.0.1:2379', 'db.internal:2379', '[::1]:2379', '~/locks'])(
@@ -134,7 +134,7 @@ describe('a directory that is no store', () => {
 
   test('is a file, or is below one', async () => {
     writeFileSync(path, 'mine');
-    await expect(openFileEngine(path)).rejects.toMatchObject({ code: 'not-a-store' });
+    await expect(openFileEngine(path)).rejects.toMatchObject({ code: 'invalid-argument' });
     await expect(openFileEngine(join(path, 'below'))).rejects.toMatchObject({
       code: 'storage-failed',
       message: expect.stringContaining('a part of the path is a file'),
@@ -144,12 +144,12 @@ describe('a directory that is no store', () => {
 
   test('is not there, and may not be made', async () => {
     const opening = openFileEngine(path, { create: false });
-    await expect(opening).rejects.toMatchObject({ code: 'store-not-found' });
+    await expect(opening).rejects.toMatchObject({ code: 'not-found' });
   });
 });
 
 describe('a store of a newer format', () => {
-  const newer = { code: 'store-too-new', message: /format 2.*upgrade/ };
+  const newer = { code: 'unsupported', message: /format 2.*upgrade/ };
 
   test('in its checkpoint', async () => {
     await makeStore();
@@ -175,8 +175,8 @@ describe('a file that is', () => {
   beforeEach(makeStore);
 
   const damaged = { code: 'corrupt', message: /damaged.*restore a backup/ };
-  const missing = { code: 'store-truncated', message: /missing.*restore a backup/ };
-  const cutOff = { code: 'store-truncated', message: /cut off.*restore a backup/ };
+  const missing = { code: 'corrupt', message: /missing.*restore a backup/ };
+  const cutOff = { code: 'corrupt', message: /cut off.*restore a backup/ };
 
   test('altered: the checkpoint', async () => {
     flip(newestCheckpoint(), 2_000);
@@ -215,7 +215,7 @@ describe('a file that is', () => {
     for (const name of readdirSync(path)) {
       if (name !== 'era') rmSync(join(path, name));
     }
-    await expectRefusal({ code: 'store-truncated', message: /restore a backup/ });
+    await expectRefusal({ code: 'corrupt', message: /restore a backup/ });
   });
 
   test('missing: the era alone, which is made again', async () => {
@@ -315,7 +315,7 @@ test('a store beyond its quota of memory', async () => {
   for (let i = 0; i < 36; i++) await put(engine, `large/${i}`, 2 ** 20);
   await engine.close();
   const message = /holds \d+ MiB, and its quota is 1 MiB.*raise quotaBytes/;
-  await expectRefusal({ code: 'store-too-large', message }, { quotaBytes: 2 ** 20 });
+  await expectRefusal({ code: 'no-space', message }, { quotaBytes: 2 ** 20 });
 });
 
 test('a store opens again after requests that change many large values with few bytes', async () => {

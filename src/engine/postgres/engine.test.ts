@@ -426,7 +426,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     const ids = await Promise.all(all.map(async (engine) => (await engine.status()).clusterId));
     expect(new Set(ids).size).toBe(1);
     await server.psql(`update ${schema}.meta set format = 99`);
-    await expect(open({ schema })).rejects.toMatchObject({ code: 'store-too-new' });
+    await expect(open({ schema })).rejects.toMatchObject({ code: 'unsupported' });
     await server.psql(`update ${schema}.meta set format = 1`);
     await expect(open({ schema })).rejects.toMatchObject({ code: 'unsupported' });
     await expect(open({ schema: 'No"Good' })).rejects.toMatchObject({ code: 'invalid-argument' });
@@ -509,7 +509,7 @@ describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => 
     });
     try {
       const refused = openPostgresEngine({ pool: laxPool });
-      await expect(refused).rejects.toMatchObject({ code: 'filesystem-unsuitable' });
+      await expect(refused).rejects.toMatchObject({ code: 'unsupported' });
       const told = await openPostgresEngine({ pool: laxPool, allowUnsafe: true });
       await told.close();
     } finally {

@@ -30,7 +30,7 @@ test.each([
   ['28P01', 'unauthenticated'],
   ['28000', 'unauthenticated'],
   ['42501', 'permission-denied'],
-  ['3D000', 'store-not-found'],
+  ['3D000', 'not-found'],
 ])('the refusal %s of a connection is reported as %s, and not retried', (state, code) => {
   expect(faultFor('FATAL', state)).toMatchObject({ code, mayBeApplied: false, canRetry: false });
 });

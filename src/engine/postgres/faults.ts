@@ -50,10 +50,10 @@ const OF_STATEMENT = /^(0A|2|3|42|44|54(?!000)|55|P0)/;
 /** Rolled back for a permanent reason, so a retry would fail, too. */
 const PERMANENT: Readonly<Record<string, readonly [ErrorCode, string]>> = {
   '53100': ['no-space', 'the database has no space left on its disk'],
-  '42P01': ['store-not-found', 'the tables of the schema are gone'],
-  '3F000': ['store-not-found', 'the schema is gone'],
-  '3D000': ['store-not-found', 'the database does not exist'],
-  '42883': ['store-not-found', 'the functions of the schema are gone'],
+  '42P01': ['not-found', 'the tables of the schema are gone'],
+  '3F000': ['not-found', 'the schema is gone'],
+  '3D000': ['not-found', 'the database does not exist'],
+  '42883': ['not-found', 'the functions of the schema are gone'],
   '42501': ['permission-denied', 'the database user may not do this'],
 };
 

@@ -218,7 +218,7 @@ describe('the follower', () => {
   test.each([
     ['the database restarts', '57P03', 'put 2'],
     ['the credentials are refused', '28P01', 'unauthenticated'],
-    ['the schema is gone', '3F000', 'store-not-found'],
+    ['the schema is gone', '3F000', 'not-found'],
   ])('ends its watches only if a retry cannot succeed: %s', async (_, code, seen) => {
     const { log, pass, read, put } = followMemoryLog();
     const reader = await read('k');

@@ -251,7 +251,7 @@ async function requireFsync(exchange: Exchange, allowUnsafe: boolean): Promise<v
   const setting = await exchange.run(`select current_setting('fsync') as result`);
   if (setting === 'on' || allowUnsafe) return;
   throw new HoldfastError(
-    'filesystem-unsuitable',
+    'unsupported',
     'this PostgreSQL runs with fsync off: a power cut could undo acknowledged changes, and tokens could be ' +
       'granted twice; turn fsync on, or open with allowUnsafe for a test',
   );
@@ -268,7 +268,7 @@ async function ensureSchema(exchange: Exchange, schema: string, random: Random):
     ? 'upgrade holdfast'
     : 'no release had it; drop the schema or choose another one, then run holdfast adopt';
   throw new HoldfastError(
-    isNewer ? 'store-too-new' : 'unsupported',
+    'unsupported',
     `the schema ${schema} has format ${format}, and this version needs ${FORMAT}: ${advice}`,
   );
 }

@@ -37,7 +37,7 @@ interface Purge {
 const PREFIX = 'purge/';
 const REPEAT_CONCURRENCY = 50;
 
-/** The next sender needs the same directory. Errors: `resource-unsuitable`, `storage-failed`. */
+/** The next sender needs the same directory. Errors: `unsupported`, `storage-failed`. */
 export async function openPurgeOutbox(
   directory: string | URL,
   regions: readonly CacheRegion[],

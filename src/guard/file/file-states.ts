@@ -67,5 +67,5 @@ export class FileStates {
 
 function notUtf8(name: string): HoldfastError {
   const text = `the name of the file ${JSON.stringify(name)} is not valid UTF-8: rename it`;
-  return new HoldfastError('resource-unsuitable', text);
+  return new HoldfastError('unsupported', text);
 }

@@ -622,7 +622,7 @@ describe('a fenced directory', () => {
     spawnSync('chattr', ['+a', root]);
     try {
       const opening = guardFiles(root, { lock: 'r' });
-      await expect(opening).rejects.toMatchObject({ code: 'resource-unsuitable' });
+      await expect(opening).rejects.toMatchObject({ code: 'unsupported' });
     } finally {
       spawnSync('chattr', ['-a', root]);
     }

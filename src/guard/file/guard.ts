@@ -51,7 +51,7 @@ export interface FileGuard extends Guard<Files>, Fenceable {
 }
 
 /**
- * Creates the directory if it is missing, and finishes the commit of a crashed process. Errors: `resource-unsuitable`
+ * Creates the directory if it is missing, and finishes the commit of a crashed process. Errors: `unsupported`
  * on file systems without reliable locks or links; `invalid-argument` when another lock was declared.
  */
 export async function guardFiles(

@@ -54,7 +54,7 @@ export class StagingFolder {
 
   /**
    * Creates the directory and the folder in it, and tests the operations that a commit needs. Errors:
-   * `resource-unsuitable`.
+   * `unsupported`.
    */
   static async open(place: string | URL, random: Random): Promise<StagingFolder> {
     let folder: StagingFolder | undefined;
@@ -80,7 +80,7 @@ export class StagingFolder {
     } catch (cause) {
       await folder?.close();
       throw new HoldfastError(
-        'resource-unsuitable',
+        'unsupported',
         `files in ${place} cannot be written, linked, renamed and synced (${(cause as Error).message}): choose a directory on a local disk that this process may write`,
         { cause },
       );

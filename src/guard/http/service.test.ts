@@ -201,9 +201,9 @@ it('a proxy with `reuseConnections` sends uploads over one connection', async ()
 
 describe("a holder's fetch", () => {
   it.each([
-    ['without an acknowledgement', 200, {}, 'resource-unsuitable'],
-    ['for another token', 200, { 'holdfast-fenced': '1' }, 'resource-unsuitable'],
-    ['that redirects', 307, { 'holdfast-fenced': '2', location: '/' }, 'resource-unsuitable'],
+    ['without an acknowledgement', 200, {}, 'unsupported'],
+    ['for another token', 200, { 'holdfast-fenced': '1' }, 'unsupported'],
+    ['that redirects', 307, { 'holdfast-fenced': '2', location: '/' }, 'unsupported'],
     ['of a gateway', 502, {}, 'unavailable'],
   ])('throws on an answer %s', async (_name, status, headers, code) => {
     const url = await serve((_request, response) => response.writeHead(status, headers).end());

@@ -151,6 +151,6 @@ function unusableAnswer(request: string, status: number): HoldfastError {
     ? 'a grant follows no redirect: use the final address'
     : 'no guard has acknowledged the grant: the request must pass guardProxy, or guard.enter with the option `response`';
   const text = `${request} was answered with ${status}, and ${problem}`;
-  const code = status >= 500 ? 'unavailable' : 'resource-unsuitable';
+  const code = status >= 500 ? 'unavailable' : 'unsupported';
   return new HoldfastError(code, text, { outcome: 'unknown' });
 }

@@ -123,7 +123,7 @@ export class MarkFile {
 
   /**
    * Reads the lines that other processes have written, and makes them durable. Errors: `corrupt`,
-   * `store-too-new`, `unsupported`, and those of the file system.
+   * `unsupported`, and those of the file system.
    */
   async refresh(): Promise<void> {
     if (this.#damage) throw this.#damage;

@@ -43,13 +43,13 @@ export function decodeLine(
   throw corrupt('a line is damaged');
 }
 
-/** Errors: `store-too-new`, `corrupt`. */
+/** Errors: `unsupported`, `corrupt`. */
 export function checkFirstLine(line: string): void {
   if (line === FIRST_LINE) return;
   const [, format] = /^holdfast marks, format (\d+)\n$/.exec(line) ?? [];
   if (format === undefined) throw corrupt('the first line is damaged');
   throw new HoldfastError(
-    'store-too-new',
+    'unsupported',
     `the marks are stored in format ${format}, and this version reads format ${FORMAT}: upgrade holdfast`,
   );
 }

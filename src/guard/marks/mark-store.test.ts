@@ -293,7 +293,7 @@ describe('a file of marks', () => {
   it('is refused when a newer version wrote it', async () => {
     const { root, file, text } = await raised();
     writeFileSync(file, text.replace('format 1', 'format 2'));
-    await expect(markIn(root)).rejects.toMatchObject({ code: 'store-too-new' });
+    await expect(markIn(root)).rejects.toMatchObject({ code: 'unsupported' });
   });
 
   it.each([

@@ -109,7 +109,7 @@ export class FileMarks implements MarkStore {
     this.#table = table;
   }
 
-  /** Creates the directory if it is missing. Errors: `resource-unsuitable`, `storage-failed`. */
+  /** Creates the directory if it is missing. Errors: `unsupported`, `storage-failed`. */
   static open(directory: string | URL, options?: Pick<GuardOptions, 'forgetAfter'>): FileMarks {
     if (!directory || (typeof directory !== 'string' && !(directory instanceof URL))) {
       throw invalidArgument("marks: expected a directory, such as '/var/lib/marks'");

@@ -68,7 +68,7 @@ export class MarkTable {
     this.#file = new MarkFile(directory);
   }
 
-  /** Errors: `resource-unsuitable`, `storage-failed`. */
+  /** Errors: `unsupported`, `storage-failed`. */
   static open(place: string | URL, clock: Clock = systemClock): MarkTable {
     let directory: string;
     let directoryId: string;
@@ -279,7 +279,7 @@ function ensureLocalDisk(path: string): void {
   const name = shared ?? doubtful;
   if (!name) return;
   throw new HoldfastError(
-    'resource-unsuitable',
+    'unsupported',
     `${path} is on ${name}, where processes of other machines may write without this guard: use a local disk`,
   );
 }

@@ -10,7 +10,7 @@ vi.mock('../../base/node/file-system.ts', () => ({ sharedFileSystem: () => ({ sh
 test('a directory that other machines may write to is refused', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));
   await expect(guardFiles(directory, { lock: 'x' })).rejects.toMatchObject({
-    code: 'resource-unsuitable',
+    code: 'unsupported',
     message: expect.stringContaining('Ceph'),
   });
   rmSync(directory, { recursive: true });
@@ -20,7 +20,7 @@ test('marks that are kept apart from their resource are refused there, too', () 
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));
   expect(() => FileMarks.open(directory)).toThrow(
     expect.objectContaining({
-      code: 'resource-unsuitable',
+      code: 'unsupported',
       message: expect.stringContaining('Ceph'),
     }),
   );

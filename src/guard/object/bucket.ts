@@ -268,7 +268,7 @@ export class GuardedBucket {
       // Reported below.
     }
     throw new HoldfastError(
-      'resource-unsuitable',
+      'unsupported',
       `${name} was not written by a guard: move it away, and write it with the guard`,
     );
   }
@@ -382,7 +382,7 @@ function wasStored(
 }
 
 function unsuitable(why: string): HoldfastError {
-  return new HoldfastError('resource-unsuitable', `this object store cannot be guarded: ${why}`);
+  return new HoldfastError('unsupported', `this object store cannot be guarded: ${why}`);
 }
 
 function contended(name: string): HoldfastError {

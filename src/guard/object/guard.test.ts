@@ -216,7 +216,7 @@ describe('the object store guard', () => {
   it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
     const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
     await guard.enter(held(1), (objects) => objects.write('f', 'one'));
-    const unsuitable = { code: 'resource-unsuitable', outcome: 'rejected' };
+    const unsuitable = { code: 'unsupported', outcome: 'rejected' };
     await expect(
       guard.enter(held(2), (objects) => objects.write('f', 'two')),
     ).rejects.toMatchObject(unsuitable);
@@ -410,7 +410,7 @@ describe('the object store guard', () => {
 
   it('refuses stores that ignore conditions, all or one of them', async () => {
     server.faults.ignoreConditions = true;
-    await expect(open()).rejects.toMatchObject({ code: 'resource-unsuitable' });
+    await expect(open()).rejects.toMatchObject({ code: 'unsupported' });
     server.faults.ignoreConditions = false;
     server.faults.ignoreIfMatch = true;
     await expect(open()).rejects.toThrow('If-Match');
@@ -438,7 +438,7 @@ describe('the object store guard', () => {
       return body === '5'.repeat(4_096) ? new Response('', { status: 412 }) : await fetch(request);
     };
     const opening = guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
-    const unsuitable = { code: 'resource-unsuitable', message: expect.stringContaining(why) };
+    const unsuitable = { code: 'unsupported', message: expect.stringContaining(why) };
     await expect(opening).rejects.toMatchObject(unsuitable);
     expect([...server.objects.keys()]).toEqual([]);
   });
@@ -491,7 +491,7 @@ describe('the object store guard', () => {
     await expect(
       guard.enter(held(1), (objects) => objects.write('plain', 'x')),
     ).rejects.toMatchObject({
-      code: 'resource-unsuitable',
+      code: 'unsupported',
     });
   });
 

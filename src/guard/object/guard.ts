@@ -47,7 +47,7 @@ export interface ObjectGuard extends Guard<Objects> {
 }
 
 /**
- * Errors: `resource-unsuitable` when the store ignores the conditions of writes, as some do without an error;
+ * Errors: `unsupported` when the store ignores the conditions of writes, as some do without an error;
  * `invalid-argument` when another lock was declared.
  */
 export async function guardObjects(

@@ -43,7 +43,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   HF004: 'invalid-argument',
   HF005: 'wrong-lock',
   HF006: 'invalid-argument',
-  HF007: 'resource-unsuitable',
+  HF007: 'unsupported',
   HF008: 'too-old',
   // A value cannot be stored, such as a text with a zero byte.
   '22': 'invalid-argument',
@@ -51,8 +51,8 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   '25006': 'invalid-argument',
   '28': 'unauthenticated',
   // There is no such schema or function.
-  '3F000': 'resource-unsuitable',
-  '42883': 'resource-unsuitable',
+  '3F000': 'unsupported',
+  '42883': 'unsupported',
   // A serialization failure, and a deadlock.
   '40001': 'conflict',
   '40P01': 'conflict',

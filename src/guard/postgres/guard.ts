@@ -84,7 +84,7 @@ const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
 /**
  * Guards the database of a client: Prisma, Drizzle, Kysely, Knex, a pool of `pg`, or postgres.js. Installs the guard's
- * schema if it is missing. Errors: `permission-denied` if the role may not; `resource-unsuitable`, `unavailable`.
+ * schema if it is missing. Errors: `permission-denied` if the role may not; `unsupported`, `unavailable`.
  */
 export async function guardPostgres<C extends PostgresClient>(
   client: C,

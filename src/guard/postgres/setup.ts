@@ -49,14 +49,14 @@ function changeProtection(client: PostgresClient, change: string): Promise<void>
   });
 }
 
-/** Errors: `permission-denied`, `resource-unsuitable`. */
+/** Errors: `permission-denied`, `unsupported`. */
 export function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
   return runStatements(driver, clock, async (query) => {
     await ensureInstalled(query);
     const problem = await query('select holdfast_guard.probe() as answer').catch(
       adviseMigration('this role may not show grants'),
     );
-    if (problem) throw new HoldfastError('resource-unsuitable', problem);
+    if (problem) throw new HoldfastError('unsupported', problem);
   });
 }
 

@@ -27,7 +27,7 @@ it.each([
 ])('a Redis that %s is refused, and the mark of the probe is deleted', async (why, verdicts) => {
   const { send, sent } = prepared(verdicts);
   await expect(guardRedis(send)).rejects.toMatchObject({
-    code: 'resource-unsuitable',
+    code: 'unsupported',
     message: expect.stringContaining(why),
   });
   expect(sent.at(-1)).toEqual(['DEL', sent[1]![3]]);

@@ -124,5 +124,5 @@ export async function probeEviction(send: Send): Promise<void> {
 }
 
 export function unsuitable(why: string): HoldfastError {
-  return new HoldfastError('resource-unsuitable', `this Redis cannot be guarded: ${why}`);
+  return new HoldfastError('unsupported', `this Redis cannot be guarded: ${why}`);
 }

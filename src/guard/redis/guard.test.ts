@@ -534,7 +534,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await client.config('SET', 'maxmemory', '100mb');
     await client.config('SET', 'maxmemory-policy', 'allkeys-lru');
     try {
-      await expect(guardRedis(client)).rejects.toMatchObject({ code: 'resource-unsuitable' });
+      await expect(guardRedis(client)).rejects.toMatchObject({ code: 'unsupported' });
       await client.config('SET', 'maxmemory-policy', 'volatile-lru');
       await guardRedis(client);
       // Dragonfly has a policy of its own.

@@ -46,7 +46,7 @@ export interface RedisHandle {
 export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
 
 /**
- * Tests the server. Errors: `resource-unsuitable` when its scripts do not compare tokens exactly, or when it may evict
+ * Tests the server. Errors: `unsupported` when its scripts do not compare tokens exactly, or when it may evict
  * marks; `invalid-argument` when the client has a `keyPrefix`.
  */
 export async function guardRedis(

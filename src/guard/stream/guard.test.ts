@@ -112,7 +112,7 @@ describe('the stream guard', () => {
     await expect(mistyped).rejects.toMatchObject({ code: 'invalid-argument' });
     for (const device of [new SlowDevice().end(), new SlowDevice().destroy()]) {
       await expect(guardStream(device, options)).rejects.toMatchObject({
-        code: 'resource-unsuitable',
+        code: 'unsupported',
       });
     }
   });

@@ -121,7 +121,7 @@ export async function guardStream(
     throw invalidArgument('delimiter: expected one byte, from 0 to 255');
   }
   if (!device.writable || device.destroyed) {
-    throw new HoldfastError('resource-unsuitable', 'the device is not open for writing');
+    throw new HoldfastError('unsupported', 'the device is not open for writing');
   }
   return new StreamGuard(device, FileMarks.open(options.marks), options);
 }

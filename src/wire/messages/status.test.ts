@@ -1,5 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../model/errors.ts';
+import {
+  ERROR_CODES,
+  type ErrorCode,
+  HoldfastError,
+  KEY_VALUE_ERROR_CODES,
+} from '../../model/errors.ts';
 import {
   errorOf,
   httpStatusOf,
@@ -40,7 +45,7 @@ describe('the table of statuses', () => {
   });
 
   test('has a status with a text for every error code', () => {
-    for (const code of Object.keys(ERROR_CODES) as ErrorCode[]) {
+    for (const code of Object.keys({ ...ERROR_CODES, ...KEY_VALUE_ERROR_CODES }) as ErrorCode[]) {
       const status = statusOf(new HoldfastError(code, 'what happened'));
       expect(status.code).toBeGreaterThan(0);
       expect(status.message).not.toBe('');

@@ -197,13 +197,7 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   unsupported: UNIMPLEMENTED,
   corrupt: 'corrupt',
   'store-in-use': UNAVAILABLE,
-  'store-not-found': UNAVAILABLE,
-  'file-not-found': FAILED_PRECONDITION,
-  'not-a-store': UNAVAILABLE,
-  'store-truncated': DATA_LOSS,
-  'store-too-large': RESOURCE_EXHAUSTED,
-  'store-too-new': UNAVAILABLE,
-  'filesystem-unsuitable': UNAVAILABLE,
+  'not-found': UNAVAILABLE,
   'storage-failed': UNAVAILABLE,
   // The request may have been applied, and the gateway continues when the era is raised.
   'era-regressed': UNAVAILABLE,
@@ -222,7 +216,6 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   'token-invalid': INVALID_ARGUMENT,
   'token-unsealed': INVALID_ARGUMENT,
   'proof-invalid': INVALID_ARGUMENT,
-  'resource-unsuitable': FAILED_PRECONDITION,
   internal: INTERNAL,
 };
 

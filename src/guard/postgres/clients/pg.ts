@@ -129,5 +129,5 @@ function refuseRelease(): never {
 export function unsuitableClient(): HoldfastError {
   const text =
     'the guard cannot control the connections of this client: pass a pool of pg, or call holdfast_guard.admit in your own transaction';
-  return new HoldfastError('resource-unsuitable', text);
+  return new HoldfastError('unsupported', text);
 }

@@ -1,15 +1,15 @@
 /** The four ways to take a lock, which all kinds of locks share. */
-import type { Duration } from '../model/duration.ts';
-import { type ClientContext, instrumented } from './call/context.ts';
-import type { Grant } from './grant.ts';
-import type { RecipeEvent } from './instrumentation.ts';
-import type { AcquireOptions, TryOptions } from './line/lock-claim.ts';
+import type { Duration } from '../../model/duration.ts';
+import { type ClientContext, instrumented } from '../call/context.ts';
+import type { Grant } from '../grant.ts';
+import type { RecipeEvent } from '../instrumentation.ts';
+import type { AcquireOptions, TryOptions } from './lock-claim.ts';
 import {
   type FenceOptions,
   runWithGrant,
   type TryResult,
   tryRunWithGrant,
-} from './line/run-with-grant.ts';
+} from './run-with-grant.ts';
 
 export interface TtlOptions {
   /** How long the lock stays taken after its holder crashes or loses its connection. Default: that of the client. */
