@@ -121,9 +121,10 @@ const SESSIONS_MAX = 8;
 
 /**
  * Returns a client for a URL, a path or an open engine. `close` closes the engine only if `connect` opened it.
+ * The type allows `undefined`, so that you can pass a variable of the environment; a missing one is `invalid-argument`.
  */
 export async function connect(
-  urlOrEngine: string | URL | Engine,
+  urlOrEngine: string | URL | Engine | undefined,
   options: ClientOptions = {},
 ): Promise<Client> {
   const target = (urlOrEngine as Partial<URL>)?.href ?? (urlOrEngine as string | Engine);

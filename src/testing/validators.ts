@@ -30,7 +30,7 @@ export interface Violation {
   readonly what: string;
 }
 
-export type Validator = (record: WatchRecord, replay: Replay) => string | undefined;
+type Validator = (record: WatchRecord, replay: Replay) => string | undefined;
 
 /** Builds a replay from the events of a watch that has received all changes. */
 export function replayOf(events: readonly Event[]): Replay {
@@ -62,7 +62,7 @@ type WatchRule =
   | 'reliable'
   | 'prevKv';
 
-export const WATCH_VALIDATORS: Readonly<Record<WatchRule, Validator>> = {
+const WATCH_VALIDATORS: Readonly<Record<WatchRule, Validator>> = {
   filter,
   ordered,
   unique,

@@ -81,7 +81,7 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
 
   test('the keys of seals and the clock are read over HTTPS', async () => {
     const keys = (query?: string) =>
-      fetchSealKeys(urlOf(server, query).replace('etcds', 'https'), { timeoutMs: 60_000 });
+      fetchSealKeys(urlOf(server, query).replace('etcds', 'https'), { timeout: 60_000 });
     expect((await keys()).verifiers.size).toBeGreaterThan(0);
     await expect(keys('')).rejects.toThrow('?ca=FILE');
     await expect(keys(`ca=${at('ca.pem')}`)).rejects.toThrow('?cert=FILE&key=FILE');

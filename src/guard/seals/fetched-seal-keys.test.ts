@@ -115,7 +115,7 @@ describe('fetched keys', () => {
   it('are fetched again when they are old, and a discarded key becomes invalid', async () => {
     const authority = new Authority();
     authority.keys = [one, two];
-    const keys = await authority.fetchKeys({ maxAgeMs: 60_000 });
+    const keys = await authority.fetchKeys({ maxAge: 60_000 });
     authority.keys = [two];
     authority.clock.advance(59_999);
     await keys.ready(sealBy(one));
@@ -148,7 +148,7 @@ describe('fetched keys', () => {
 
   it('remain valid for a limited time while the authority cannot be reached, and unknown keys fail', async () => {
     const authority = new Authority();
-    const keys = await authority.fetchKeys({ keepMs: 3_600_000 });
+    const keys = await authority.fetchKeys({ keepFor: 3_600_000 });
     authority.away = true;
     authority.clock.advance(1_800_000);
     expect(await codeOf(keys.ready(sealBy(one)))).toBe('fine');

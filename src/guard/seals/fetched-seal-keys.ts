@@ -3,14 +3,16 @@
  *
  * The keys are fetched again when they are old, and when a seal names an unknown key. The rate is limited, so that
  * clients with invented key ids cannot make a guard flood its authority. While the authority cannot be reached, the
- * guard uses the cached keys for up to `keepMs`.
+ * guard uses the cached keys for up to `keepFor`.
  */
+
 import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { clientTls } from '../../base/node/client-tls.ts';
 import { httpsGet } from '../../base/node/https-get.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { readBody } from '../../base/read-body.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { keyIdOf } from '../../model/seal.ts';
@@ -21,13 +23,13 @@ export interface FetchSealKeysOptions {
   /** A copy of the keys, to start without a connection. */
   readonly initial?: readonly PublicSealKey[] | undefined;
   /** Keys older than this are fetched again before they are used. @default the `max-age` of the server */
-  readonly maxAgeMs?: number | undefined;
-  /** The shortest time between two fetches. @default 5,000 */
-  readonly retryMs?: number | undefined;
+  readonly maxAge?: Duration | undefined;
+  /** The shortest time between two fetches. @default '5s' */
+  readonly retryAfter?: Duration | undefined;
   /** How long cached keys are valid while the authority does not answer. @default 1 day */
-  readonly keepMs?: number | undefined;
-  /** @default 2,000 */
-  readonly timeoutMs?: number | undefined;
+  readonly keepFor?: Duration | undefined;
+  /** @default '2s' */
+  readonly timeout?: Duration | undefined;
   /** Allow plain HTTP to another machine. An attacker in the network can then replace the keys. */
   readonly insecure?: boolean | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
@@ -36,10 +38,10 @@ export interface FetchSealKeysOptions {
 
 const FETCH_OPTIONS: OptionNames<FetchSealKeysOptions> = {
   initial: true,
-  maxAgeMs: 'number',
-  retryMs: 'number',
-  keepMs: 'number',
-  timeoutMs: 'number',
+  maxAge: true,
+  retryAfter: true,
+  keepFor: true,
+  timeout: true,
   insecure: 'boolean',
   fetch: 'function',
   clock: true,
@@ -67,6 +69,17 @@ export async function fetchSealKeys(
   return keys;
 }
 
+function parseTimes(options: FetchSealKeysOptions) {
+  const parse = (name: 'maxAge' | 'retryAfter' | 'keepFor' | 'timeout'): number | undefined =>
+    options[name] === undefined ? undefined : parseDuration(options[name], name);
+  return {
+    maxAgeMs: parse('maxAge'),
+    retryMs: parse('retryAfter'),
+    keepMs: parse('keepFor'),
+    timeoutMs: parse('timeout'),
+  };
+}
+
 function keysAddress(url: string, insecure: boolean): URL {
   const address = URL.canParse(url) ? new URL(url) : undefined;
   if (!address || !/^https?:$/.test(address.protocol)) {
@@ -86,6 +99,7 @@ export class FetchedSealKeys implements SealKeySet {
   readonly #address: URL;
   readonly #options: FetchSealKeysOptions;
   readonly #clock: Clock;
+  readonly #times: ReturnType<typeof parseTimes>;
   #verifiers: ReadonlyMap<string, SealVerifier>;
   #maxAgeMs = 0;
   #fetchedAtMs: number;
@@ -96,6 +110,7 @@ export class FetchedSealKeys implements SealKeySet {
   constructor(address: URL, options: FetchSealKeysOptions) {
     this.#address = address;
     this.#options = options;
+    this.#times = parseTimes(options);
     this.#clock = options.clock ?? systemClock;
     this.#verifiers = sealKeySet(options.initial ?? []).verifiers;
     this.#fetchedAtMs = this.#clock.now();
@@ -115,10 +130,10 @@ export class FetchedSealKeys implements SealKeySet {
     const ageMs = this.#clock.now() - this.#fetchedAtMs;
     if (this.#verifiers.has(keyId) && ageMs < this.#maxAgeMs) return;
     const sinceMs = this.#clock.now() - this.#triedAtMs;
-    const canRetry = sinceMs >= (this.#options.retryMs ?? RETRY_MS);
+    const canRetry = sinceMs >= (this.#times.retryMs ?? RETRY_MS);
     const failure = canRetry || this.#refreshing ? await this.refresh() : this.#failure;
     if (!failure) return;
-    const tooOld = ageMs >= (this.#options.keepMs ?? KEEP_MS);
+    const tooOld = ageMs >= (this.#times.keepMs ?? KEEP_MS);
     if (tooOld || !this.#verifiers.has(keyId)) throw failure;
   }
 
@@ -136,7 +151,7 @@ export class FetchedSealKeys implements SealKeySet {
     try {
       const { verifiers, maxAgeMs } = await this.#fetch();
       this.#verifiers = verifiers;
-      this.#maxAgeMs = this.#options.maxAgeMs ?? maxAgeMs;
+      this.#maxAgeMs = this.#times.maxAgeMs ?? maxAgeMs;
       this.#fetchedAtMs = startedAtMs;
       this.#failure = undefined;
     } catch (cause) {
@@ -160,7 +175,7 @@ export class FetchedSealKeys implements SealKeySet {
   }
 
   async #fetch(): Promise<{ verifiers: ReadonlyMap<string, SealVerifier>; maxAgeMs: number }> {
-    const { timeoutMs = TIMEOUT_MS } = this.#options;
+    const { timeoutMs = TIMEOUT_MS } = this.#times;
     const timeout = new AbortController();
     const cancel = this.#clock.wakeAt(this.#clock.now() + timeoutMs, () =>
       timeout.abort(new HoldfastError('deadline-exceeded', 'no answer came in time')),

@@ -5,7 +5,7 @@
 import { printable } from '../../base/bytes.ts';
 import { type ErrorCode, HoldfastError, type Outcome } from '../../model/errors.ts';
 
-export class ExpectationError extends Error {
+class ExpectationError extends Error {
   override readonly name = 'ExpectationError';
 }
 
