@@ -473,7 +473,9 @@ export class Client implements AsyncDisposable {
     if (drainMs > 0 && !this.#closing) return this.#drain(drainMs).then(() => this.close());
     if (!this.#closing) {
       this.#closing = this.#close();
-      this.#closed = this.#closing.then(nextTurn, nextTurn);
+      this.#closed = this.#closing
+        .then(nextTurn, nextTurn)
+        .then(this.#context.drain.closed.resolve);
     }
     return this.#closing;
   }

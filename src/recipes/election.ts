@@ -141,11 +141,14 @@ export class Election {
   ): Promise<T> {
     checkOptions(options, { ...CAMPAIGN_OPTIONS, guards: true });
     checkSignal(options.signal);
-    const { signal, unlink } = linkAbort(options.signal, this.#context.drain.signal);
+    const { drain } = this.#context;
+    const { signal, unlink } = linkAbort(options.signal, drain.signal);
     try {
       return await call({ ...options, signal });
     } finally {
       unlink();
+      // The end of this call often ends the program, which must not cut off the work that still drains.
+      if (drain.signal.aborted && signal.reason === drain.signal.reason) await drain.closed.promise;
     }
   }
 

@@ -17,7 +17,8 @@ export function environmentThroughProxy(
   { port, password }: { readonly port: number; readonly password: string },
 ): NodeJS.ProcessEnv {
   const changes: NodeJS.ProcessEnv = {};
-  for (const [name, value] of Object.entries(env)) {
+  // DATABASE_URL may lead there through a pooler, which its address does not show.
+  for (const [name, value] of Object.entries({ ...env, DATABASE_URL: database.href })) {
     if (ROUTE_VARIABLE.test(name)) changes[name] = undefined;
     const url = parseDatabaseUrl(value);
     if (!url || placeOf(url) !== placeOf(database) || name === 'HOLDFAST_URL') continue;

@@ -41,6 +41,15 @@ test('all variables that name the database lead to the proxy, and no others', ()
   });
 });
 
+test('DATABASE_URL leads to the proxy, also if it named a pooler', () => {
+  const env = { DATABASE_URL: 'postgres://app@pooler:6432/pool' };
+  const changes = environmentThroughProxy(env, new URL('postgres://a@db/shop'), {
+    port: 7,
+    password: 'p',
+  });
+  expect(changes.DATABASE_URL).toBe('postgres://a:p@127.0.0.1:7/shop?sslmode=disable');
+});
+
 describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
   'with TLS and a password',
   () => {

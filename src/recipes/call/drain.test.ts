@@ -62,3 +62,22 @@ test('work that outlasts the drain loses its lock, and a lock-delay then runs', 
   expect(await other.lock('plain').tryAcquire()).toBeDefined();
   expect(await other.lock('delayed').tryAcquire()).toBeUndefined();
 });
+
+test.each(['run', 'lead'] as const)(
+  'the %s of a candidate ends only after the drain',
+  async (call) => {
+    await using leader = await connect('memory:');
+    await leader.election('e').campaign();
+    const hf = await connect(leader.engine);
+    const order: string[] = [];
+    await Promise.allSettled([
+      hf.lock('a').run(() => sleep(50)),
+      hf
+        .election('e')
+        [call](() => {})
+        .finally(() => order.push('candidate')),
+      hf.close({ drain: '1h' }).then(() => order.push('closed')),
+    ]);
+    expect(order).toEqual(['closed', 'candidate']);
+  },
+);

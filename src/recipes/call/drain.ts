@@ -1,8 +1,10 @@
 /** Counts the work of a client, so that `close` can wait for it. */
-import { deferred } from '../../base/deferred.ts';
+import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
 export class Drain {
+  /** The client resolves this after `close` has resolved. */
+  readonly closed: Deferred<void> = deferred();
   readonly #begun = new AbortController();
   readonly #idle = deferred<void>();
   #working = 0;
