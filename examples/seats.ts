@@ -80,7 +80,10 @@ if (isWorker) {
         await using grant = await hf.lock(`seats/${seat}`).acquire();
         return await book(pool, grant);
       } catch (error) {
-        if (!HoldfastError.is(error) || error.outcome !== 'rejected') throw error;
+        if (!HoldfastError.is(error)) throw error;
+        // All of the work is in the transaction, which a lost lock rolls back.
+        const isLoss = error.code === 'stale' || error.code === 'grant-lost';
+        if (!isLoss && error.outcome !== 'rejected') throw error;
         return { verdict: `refused, ${error.message}` };
       } finally {
         await pool.end();

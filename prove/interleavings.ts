@@ -143,9 +143,10 @@ async function interleave(
   successor.resume();
   const ends = await Promise.all([first.done, second.done]);
   const stored = String((await successor.run('peek', {})).text).split(' ');
+  // The work has only one write, so `stale` must mean that it was not applied.
+  const outcomes = ends.map(({ code, outcome }) => (code === 'stale' ? 'rejected' : outcome));
   const count = (outcome: string, isStored: boolean): number =>
-    ends.filter((end, i) => end.outcome === outcome && stored.includes(words[i]!) === isStored)
-      .length;
+    outcomes.filter((one, i) => one === outcome && stored.includes(words[i]!) === isStored).length;
   return {
     old: ends[0],
     successor: ends[1],

@@ -6,6 +6,7 @@ import { ManualClock } from '../src/base/clock.ts';
 import { type Client, connect } from '../src/client.ts';
 import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
 import { HttpGuard } from '../src/guard/http/guard.ts';
+import { guardHttp } from '../src/guard/http/index.ts';
 import type { RefusalEvent } from '../src/guard/index.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects } from '../src/guard/object/index.ts';
@@ -237,14 +238,23 @@ describe('withLock', () => {
   it.each([
     [false, 'rejected'],
     [true, 'unknown'],
-  ])('reports a refusal (after a write: %s) as %s', async (hasWritten, outcome) => {
+  ])('`enter` reports a refusal (after a write: %s) as %s', async (hasWritten, outcome) => {
     await using files = await open();
-    const late = files.withLock('a', async (dir, { token }) => {
+    const late = files.enter({ lock: 'a', token: 1 }, async (dir) => {
       if (hasWritten) await dir.write('a', 'first');
-      await files.fence({ lock: 'a', token: token + 1 });
+      await files.fence({ lock: 'a', token: 2 });
       await dir.write('a', 'late');
     });
     await expect(late).rejects.toMatchObject({ code: 'stale', outcome });
+  });
+
+  it('reports a refusal before the work as rejected', async () => {
+    await using files = await open();
+    await files.fence({ lock: 'a', token: 2 ** 52 });
+    await expect(files.withLock('a', () => {})).rejects.toMatchObject({
+      code: 'stale',
+      outcome: 'rejected',
+    });
   });
 
   it('passes every refusal once to onRefuse and to the client, with its token', async () => {
@@ -262,6 +272,22 @@ describe('withLock', () => {
     const codes = ['wrong-lock', 'wrong-lock', 'grant-lost', 'grant-lost'];
     expect(events).toMatchObject(codes.map((code) => ({ token, error: { code } })));
     expect(reported.mock.calls.flat()).toEqual(events);
+  });
+
+  it('has an unknown outcome when it is refused after a write through another guard', async () => {
+    await using files = await guardFiles(join(root, 'state'), { hf: client, lock: 'a' });
+    await using ledger = await guardFiles(join(root, 'ledger'), { lock: 'a' });
+    const work = files.withLock('a', async (dir, grant) => {
+      await ledger.enter(grant, (other) => other.append('log', 'paid'));
+      await files.enter({ lock: 'a', token: grant.token + 1 }, () => {});
+      await dir.write('state', 'paid');
+    });
+    await expect(work).rejects.toMatchObject({ code: 'stale', outcome: 'unknown' });
+  });
+
+  it.each(['read-write-lock', 'semaphore'] as const)('advises `enter` for a %s', async (kind) => {
+    await using files = await open({ kind });
+    await expect(files.withLock('a', () => {})).rejects.toThrow('call enter(grant, work)');
   });
 
   it('acquires again when the marks were forgotten while it waited', async () => {
@@ -282,6 +308,27 @@ describe('withLock', () => {
     expect(await waiter).toBeGreaterThan(forgotten);
     expect(codes).toEqual(['too-old']);
   });
+});
+
+test('`forgetAfter` of one guard spares the leader at another, also for new resources', async () => {
+  const clock = new ManualClock({ wallMs: Date.now() });
+  await using forgetful = await guardHttp(root, { clock, forgetAfter: '1s' });
+  await using config = await guardHttp(root, { clock, lock: 'leader' });
+  const put = (guard: typeof config, token: number, resource: string) =>
+    guard
+      .enter({ method: 'PUT', headers: { 'holdfast-token': `${token}` } }, async () => 'ok', {
+        resource,
+      })
+      .catch(({ code }) => code);
+  await put(config, 5, 'old');
+  await put(forgetful, 10, 'orders/1');
+  clock.advance(2_000);
+  await put(forgetful, 11, 'orders/2');
+  expect(await put(forgetful, 9, 'orders/1')).toBe('too-old');
+  for (const resource of ['old', 'new']) {
+    expect(await put(config, 4, resource)).toBe('stale');
+    expect(await put(config, 5, resource)).toBe('ok');
+  }
 });
 
 describe('a guard that is opened with another lock than before', () => {

@@ -1,17 +1,17 @@
 /** The one way to use a guard: it raises the mark first, and then gives the work a handle to read and write with. */
-import type { Client } from '../client.ts';
 import type { Duration } from '../model/duration.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { TOO_OLD_RETRIES } from '../model/grant.ts';
 import type { Grant } from '../recipes/grant.ts';
 import type { AcquireOptions } from '../recipes/line/lock-claim.ts';
+import type { GuardOptions } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 
 export interface Guard<Handle> extends AsyncDisposable {
   /**
    * Takes the lock, raises its mark, runs the work, and releases the lock. Only what the work does through its handle
    * is protected. The resource decides the outcome: what it has accepted counts, even if the lock is lost afterwards.
-   * Needs the option `hf`.
+   * `stale` and `grant-lost` have an unknown outcome once the work has begun. Needs the option `hf`.
    */
   withLock<T>(
     name: string | readonly string[],
@@ -41,10 +41,15 @@ export interface EnterOptions {
 
 /** Makes the `withLock` of a guard from its `enter`. */
 export function withLockOf<Handle>(
-  hf: Client | undefined,
+  { hf, kind = 'lock' }: Pick<GuardOptions, 'hf' | 'kind'>,
   enter: Guard<Handle>['enter'],
 ): Guard<Handle>['withLock'] {
   return async (name, work, options = {}) => {
+    if (kind !== 'lock') {
+      throw invalidArgument(
+        `withLock takes a plain lock: acquire the ${kind} yourself, and call enter(grant, work)`,
+      );
+    }
     if (!hf) throw invalidArgument('withLock takes the lock itself: open the guard with { hf }');
     if (typeof work !== 'function') {
       throw invalidArgument('expected withLock(name, work, options), with a function as the work');
@@ -63,13 +68,16 @@ export function withLockOf<Handle>(
       try {
         return await resultOf(enterWith, (held) => lock.run(held, options));
       } catch (error) {
+        // The work may have had effects that this guard does not know of.
+        const isLoss = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'stale');
+        if (hasBegun && isLoss) throw withOutcome(error, 'unknown');
         if (hasBegun || retries === 0 || !HoldfastError.is(error, 'too-old')) throw error;
       }
     }
   };
 }
 
-/** `run` doubts work whose lock was lost. A guard knows what has happened, so its result replaces that of `run`. */
+/** `run` doubts work whose lock was lost. But what a guard has accepted counts, and a refused fence has no effect. */
 async function resultOf<T>(
   work: (grant: Grant) => Promise<T>,
   run: (work: (grant: Grant) => Promise<T>) => Promise<T>,

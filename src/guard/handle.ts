@@ -1,8 +1,8 @@
 /** The life of a handle, for the guards whose work is no transaction: files, Redis and objects. */
-import type { Client } from '../client.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import { checkRule, type TokenRule } from './fence.ts';
+import type { GuardOptions } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 import { type EnterOptions, type Guard, withLockOf } from './guard.ts';
 
@@ -24,7 +24,7 @@ export interface Resource<Handle> {
 }
 
 export function createGuard<Handle>(
-  hf: Client | undefined,
+  guardOptions: GuardOptions,
   resource: Resource<Handle>,
 ): Guard<Handle> {
   const closing = new AbortController();
@@ -40,7 +40,7 @@ export function createGuard<Handle>(
     closing.abort(new HoldfastError('closed', 'the guard has been closed'));
     await resource.close?.();
   };
-  return { withLock: withLockOf(hf, enter), enter, close, [Symbol.asyncDispose]: close };
+  return { withLock: withLockOf(guardOptions, enter), enter, close, [Symbol.asyncDispose]: close };
 }
 
 /** One run of a work. */

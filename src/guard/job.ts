@@ -83,7 +83,7 @@ export async function guardJobs(
   const close = () => records.close();
   return {
     enter,
-    withLock: withLockOf(options.hf, enter),
+    withLock: withLockOf(options, enter),
     fence: async (grant, entry = {}) => void (await records.fence(grant, entry)),
     close,
     [Symbol.asyncDispose]: close,

@@ -62,7 +62,7 @@ export async function guardFiles(
   checkGuardOptions(options, { onStep: 'function' });
   const verifier = new GrantVerifier('file', options);
   const directory = await GuardedDirectory.open(path, { ...options, declared, verifier });
-  const guard = createGuard<Files>(options.hf, {
+  const guard = createGuard<Files>(options, {
     async open(presented, scope, entry) {
       const all = await verifier.verifyAny(presented, entry.lock);
       const grants = all.filter(({ lockName }) => matchesLock(declared.lock, lockName));

@@ -228,7 +228,8 @@ describe("a holder's fetch", () => {
       closed: () => service.enter(held(1), (send) => send).then(write('A')),
       'grant-lost': () => service.withLock('list', released),
     })) {
-      await expect(call()).rejects.toMatchObject({ code, outcome: 'rejected' });
+      const outcome = code === 'grant-lost' ? 'unknown' : 'rejected';
+      await expect(call()).rejects.toMatchObject({ code, outcome });
     }
     expect(refused).toEqual(['wrong-lock', 'grant-lost']);
   });
@@ -244,6 +245,23 @@ describe("a holder's fetch", () => {
       await write('B')(send);
     });
     await expect(work).rejects.toMatchObject({ code: 'stale', outcome });
+  });
+
+  it('has an unknown outcome when the work notices a loss after a write', async () => {
+    await using hf = await connect('memory:');
+    const service = await guardedService(await inHandler(storage()), { hf });
+    const work = service.withLock('list', async (send, grant) => {
+      await write('A')(send);
+      await grant.release();
+      grant.ensureHeld();
+    });
+    await expect(work).rejects.toMatchObject({ code: 'grant-lost', outcome: 'unknown' });
+  });
+
+  it('compares only the name of the lock, not its kind', async () => {
+    const service = await guardedService('http://127.0.0.1:1');
+    const grant = { ...held(5), kind: 'read-write-lock', mode: 'write' } as const;
+    expect(await service.enter(grant, () => 'ran', { lock: 'list' })).toBe('ran');
   });
 
   it('ends with the signal of the call or of the request, and when the guard closes', async () => {

@@ -48,7 +48,11 @@ export async function guardedService(
   const enter: Guard<typeof fetch>['enter'] = async (presented, work, more = {}) => {
     checkOptions(more, { lock: 'string', wait: true, signal: true });
     const grant = parsePresented(presented);
-    if (more.lock !== undefined) await verifier.verifyAny(presented, more.lock);
+    if (more.lock !== undefined) {
+      // Only the service knows which kind of lock it needs.
+      const kind = grant.kind as GuardOptions['kind'];
+      await new GrantVerifier('service', { ...options, kind }).verifyAny(presented, more.lock);
+    }
     const requests = new Requests(service, grant, linkAbort(closing.signal, more.signal));
     try {
       requests.ensureOpen();
@@ -59,7 +63,7 @@ export async function guardedService(
   };
   const close = async (): Promise<void> =>
     closing.abort(new HoldfastError('closed', 'the guard has been closed'));
-  return { enter, withLock: withLockOf(options.hf, enter), close, [Symbol.asyncDispose]: close };
+  return { enter, withLock: withLockOf(options, enter), close, [Symbol.asyncDispose]: close };
 }
 
 /** The requests of one call of `enter`. */

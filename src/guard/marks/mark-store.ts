@@ -42,6 +42,9 @@ const SWEPT_MARKS_MAX = 1_000;
 
 type Marks = Pick<TableAccess, 'get' | 'put'>;
 
+/** A mark may be forgotten only if a guard with `forgetAfter` has stored it. */
+type Entry = Mark & { readonly isForgettable?: true };
+
 interface Use {
   readonly access: Access;
   readonly atMs: number;
@@ -56,7 +59,13 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
   const shared = permitOf === undefined ? undefined : markIn(marks, permitOf);
   ensureComparable({ authority, lock: shared?.lock }, grant);
-  const verdict = compareWithMark(markIn(marks, resource), grant, access, atMs);
+  const own = markIn(marks, resource);
+  const verdict = compareWithMark(
+    own.isFloor ? standIn(marks, own, grant) : own,
+    grant,
+    access,
+    atMs,
+  );
   if (!verdict.admitted) return verdict;
   if (lockMark !== undefined) {
     // The rule `single-use` applies to one resource, not to the whole lock. `lock` is left out,
@@ -76,14 +85,26 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   return verdict;
 }
 
-/** Stores a mark that has changed, or that would soon look unused. */
+/**
+ * Every write of a resource has also raised the mark of its lock. So that mark can replace a higher floor, which
+ * would keep a long-lived holder from all new resources.
+ */
+function standIn(marks: Marks, floor: Mark, { lock, lockMark }: VerifiedGrant): Mark {
+  const whole = lockMark === undefined ? floor : markIn(marks, lockMark);
+  return whole.isFloor || whole.token > floor.token ? floor : { ...whole, lock };
+}
+
+/** Stores a mark that is new or has changed, or that would be forgotten although it is in use. */
 function store(
   marks: Marks,
   name: string,
   { mark, raised, atMs, forgetting }: Use & { readonly mark: Mark; readonly raised: boolean },
 ): void {
-  const isAging = forgetting && atMs - (mark.atMs ?? 0) > forgetting.intervalMs;
-  if (raised || isAging) marks.put(MARK + name, { ...mark, atMs });
+  const stored = marks.get(MARK + name) as Entry | undefined;
+  const isAging =
+    stored?.isForgettable && (!forgetting || atMs - (mark.atMs ?? 0) > forgetting.intervalMs);
+  if (stored && !raised && !isAging) return;
+  marks.put(MARK + name, { ...mark, atMs, ...(forgetting && { isForgettable: true }) });
 }
 
 function markIn(table: TableReader, name: string): Mark {
@@ -168,8 +189,12 @@ export class FileMarks implements MarkStore {
     if (!sweep) return 0;
     let count = 0;
     for (const key of this.#table.keys()) {
-      const mark = key.startsWith(MARK) ? (table.get(key) as Mark | undefined) : undefined;
-      if (!mark || (mark.atMs ?? 0) >= sweep.beforeMs || highestToken(mark) > sweep.tokenMax)
+      const mark = key.startsWith(MARK) ? (table.get(key) as Entry | undefined) : undefined;
+      if (
+        !mark?.isForgettable ||
+        (mark.atMs ?? 0) >= sweep.beforeMs ||
+        highestToken(mark) > sweep.tokenMax
+      )
         continue;
       table.put(FLOOR, Math.max(highestToken(mark), (table.get(FLOOR) as Token) ?? NO_MARK));
       table.remove(key);
@@ -183,7 +208,7 @@ export class FileMarks implements MarkStore {
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
     const { resource, isSealed, ensureHeld } = grant;
     if (isSealed || ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use forgetAfter, or sealed tokens (docs/guards/seals.md)`;
+    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guards/seals.md), or new marks with forgetAfter`;
     refuse(grant, new HoldfastError('resource-exhausted', text));
   }
 

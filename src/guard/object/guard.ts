@@ -64,7 +64,7 @@ export async function guardObjects(
   const verifier = new GrantVerifier('object', options);
   const bucket = new GuardedBucket(new ObjectStore(store), verifier, { random, prefix });
   await bucket.prepare(declared);
-  const guard = createGuard<Objects>(options.hf, {
+  const guard = createGuard<Objects>(options, {
     async open(presented, scope, { lock }) {
       const grants = await verifier.verifyAny(presented, lock);
       await bucket.pinAuthority(grants[0]!);

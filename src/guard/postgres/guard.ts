@@ -123,7 +123,9 @@ export async function guardPostgres<C extends PostgresClient>(
       work: Foreign,
       { once, ...rest }: Foreign = {},
     ): Promise<Foreign> {
-      const withLock = withLockOf(hf, (grant, run, entry) => enter(grant, run, { ...entry, once }));
+      const withLock = withLockOf(options, (grant, run, entry) =>
+        enter(grant, run, { ...entry, once }),
+      );
       return await withLock(name, work, rest);
     },
     async fence(presented, entry = {}) {

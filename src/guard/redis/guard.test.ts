@@ -355,6 +355,46 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await fence({ lock: 'idle', token: 10 });
   });
 
+  it('keeps a mark that a guard without `forgetAfter` uses', async () => {
+    const clock = new ManualClock({ wallMs: Date.now() });
+    const { fence } = await guardRedis(client, { forgetAfter: '4s', clock });
+    await fence(held(5));
+    await guard.fence(held(5));
+    clock.advance(6_000);
+    await fence({ lock: 'other', token: 20 });
+    expect(await runWith(guard, held(5), set('a'))).toEqual(['OK']);
+  });
+
+  it('refuses a failed write that arrives after the next read', async () => {
+    let late: (() => Promise<unknown>) | undefined;
+    const slow = await guardRedis(
+      async ([name, ...words]) => {
+        const send = () => client.call(String(name), words);
+        if (late || !words.includes('INCRBY')) return send();
+        late = send;
+        throw new Error('Command timed out');
+      },
+      { lock: 'r' },
+    );
+    await slow.enter(held(5), async (redis) => {
+      await redis.run([['INCRBY', 'n', 100]]).catch(() => {});
+      expect(await redis.run([['GET', 'n']])).toEqual([null]);
+      await late!();
+      await redis.run([['INCRBY', 'n', 100]]);
+    });
+    expect(await client.get('n')).toBe('100');
+  });
+
+  it('gives up a fence after `wait`', async () => {
+    let hangs = false;
+    const silent = await guardRedis(([name, ...words]) =>
+      hangs ? new Promise(() => {}) : client.call(String(name), words),
+    );
+    hangs = true;
+    const entry = silent.enter(held(5), () => {}, { lock: 'r', wait: '1s' });
+    await expect(entry).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+  });
+
   it('refuses another authority for every permit of a semaphore', async () => {
     const permits = await guardRedis(client, { kind: 'semaphore' });
     const show = (slot: number, authorityName: string): Promise<unknown> =>

@@ -1,13 +1,15 @@
 /** Guards keys in Redis. One script compares the token, raises the mark of its lock, and runs the commands. */
 import { abortable } from '../../base/abort.ts';
-import { abortError } from '../../model/errors.ts';
+import { abortAfter } from '../../base/clock.ts';
+import { parseDuration } from '../../model/duration.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
-import type { Guard } from '../guard.ts';
+import type { EnterOptions, Guard } from '../guard.ts';
 import { createGuard, type WriteOptions } from '../handle.ts';
 import {
   copyCommands,
@@ -18,6 +20,9 @@ import {
   senderOf,
 } from './client.ts';
 import { RedisMarks } from './marks.ts';
+
+/** Even with `wait: 0`, Redis needs time to answer. */
+const WAIT_MS_MIN = 1_000;
 
 export interface RedisGuardOptions extends GuardOptions {
   /**
@@ -59,17 +64,29 @@ export async function guardRedis(
   await marks.probe();
   const fence = async (
     grants: readonly VerifiedGrant[],
-    signal: AbortSignal | undefined,
+    { wait, signal }: EnterOptions,
   ): Promise<void> => {
-    await abortable(marks.fence(grants), signal).catch((error) => {
-      throw signal?.aborted ? abortError(signal, 'rejected') : error;
-    });
+    const waitMs =
+      wait === undefined ? Infinity : Math.max(parseDuration(wait, 'wait'), WAIT_MS_MIN);
+    const limit =
+      waitMs < Infinity ? abortAfter(verifier.clock, waitMs, 'time up', signal) : undefined;
+    try {
+      await abortable(marks.fence(grants), limit?.signal ?? signal);
+    } catch (error) {
+      if (signal?.aborted) throw abortError(signal, 'rejected');
+      if (!limit?.signal.aborted) throw error;
+      throw new HoldfastError('deadline-exceeded', 'Redis did not raise the mark in time', {
+        outcome: 'rejected',
+      });
+    } finally {
+      limit?.unlink();
+    }
     for (const grant of grants) verifier.reportAdmitted(grant);
   };
-  const guard = createGuard<RedisHandle>(options.hf, {
-    async open(presented, scope, { lock, signal }) {
-      const grants = await verifier.verifyEntry(presented, lock);
-      await fence(grants, signal);
+  const guard = createGuard<RedisHandle>(options, {
+    async open(presented, scope, entry) {
+      const grants = await verifier.verifyEntry(presented, entry.lock);
+      await fence(grants, entry);
       return {
         async run(commands, how = {}) {
           checkOptions(how, { rule: true, keys: true });
@@ -87,6 +104,6 @@ export async function guardRedis(
   });
   return {
     ...guard,
-    fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), signal),
+    fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), { signal }),
   };
 }

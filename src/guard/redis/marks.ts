@@ -23,13 +23,13 @@ interface Effect {
 
 interface Call extends Effect {
   readonly access: Access;
-  /** Only writes are numbered, because a repeated read does no harm. */
-  readonly run?: Run;
+  readonly run?: Run | undefined;
 }
 
 interface Run {
   readonly field: string;
-  readonly number: number;
+  /** Only writes are numbered, because a repeated read does no harm. */
+  readonly number?: number;
   readonly lowestOpen: number;
 }
 
@@ -55,6 +55,8 @@ export class RedisMarks {
   /** For each mark, the oldest unanswered run and all later runs. */
   readonly #open = new Map<string, OpenRun[]>();
   #runs = 0;
+  /** The highest number of a write that has failed, and may still arrive. */
+  #lastLost = 0;
   /** A script cannot use a mark and the guard's keys together. */
   #isCluster = false;
 
@@ -100,10 +102,14 @@ export class RedisMarks {
   async read(grants: readonly VerifiedGrant[], effect: Effect): Promise<readonly unknown[]> {
     const grant = grants[0]!;
     grant.ensureHeld?.();
+    // A write that has failed must not land after a read that found it missing.
+    const oldest = this.#open.get(this.#markKey(grant.resource))?.[0];
+    const lowestOpen = Math.min(oldest?.number ?? Infinity, this.#lastLost + 1);
+    const run = this.#lastLost ? { field: this.#runsField, lowestOpen } : undefined;
     try {
       return this.#ensureAdmitted(
         grants,
-        await this.#admit(grant, grants, { ...effect, access: fenceAccess(grant) }),
+        await this.#admit(grant, grants, { ...effect, access: fenceAccess(grant), run }),
       );
     } catch (error) {
       throw withOutcome(error, 'rejected');
@@ -190,7 +196,13 @@ export class RedisMarks {
       if (open.length === 0) this.#open.delete(mark);
     });
     open.push({ number, answered });
-    return await answer;
+    try {
+      return await answer;
+    } catch (error) {
+      const isRejected = HoldfastError.is(error) && error.outcome === 'rejected';
+      if (!isRejected) this.#lastLost = Math.max(this.#lastLost, number);
+      throw error;
+    }
   }
 
   async #sweep(): Promise<void> {

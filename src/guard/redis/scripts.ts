@@ -77,12 +77,14 @@ end`;
 /**
  * A client sends a run again after a lost answer, and the first copy may arrive at any later time. So the first mark
  * has a field for each guard, with the time, the lowest unanswered number, and the numbers from there on that were
- * carried out. A lower number is refused: its caller already has an answer, or an error.
+ * carried out. A lower number is refused: its caller already has an answer, or an error. A read has no number,
+ * and only raises the lowest one.
  */
 const RUNS = `
 local function withRun(stored, run)
   local known, numbers = string.match(stored or '0 0', ' (%d+)(.*)')
   local lowest, done = math.max(run.lowestOpen, tonumber(known)), ''
+  if not run.number then return lowest > tonumber(known) and lowest .. numbers end
   if run.number < lowest then return nil end
   for number in string.gmatch(numbers, '%d+') do
     if tonumber(number) == run.number then return nil end
@@ -113,7 +115,7 @@ local call = cjson.decode(ARGV[1])
 ${RULE}
 ${RUNS}
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
-if call.run and not runs then return {${ANSWER.repeated}} end
+if call.run and call.run.number and not runs then return {${ANSWER.repeated}} end
 local guard, uses = KEYS[call.marks + 1], KEYS[call.marks + 2]
 local authority, floor
 if call.hasGuardKeys then authority, floor = unpack(redis.call('HMGET', guard, 'authority', 'floor')) end
@@ -130,6 +132,8 @@ if call.hasGuardKeys and call.authority and not authority then redis.call('HSET'
 for i = 1, call.marks do
   if call.refreshMs and tonumber(redis.call('ZSCORE', uses, KEYS[i]) or 0) + call.refreshMs < tonumber(call.atMs) then
     redis.call('ZADD', uses, call.atMs, KEYS[i])
+  elseif call.hasGuardKeys and not call.refreshMs then
+    redis.call('ZREM', uses, KEYS[i])
   end
   -- A script that cleans up may have set an expiry on all keys.
   redis.call('PERSIST', KEYS[i])
