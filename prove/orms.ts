@@ -75,7 +75,7 @@ async function openWorld(context: Context): Promise<World> {
   context.cleanup(() => owner.end());
   const pooler = await startPgBouncer(server, { role: 'app', poolSize: 30 });
   context.cleanup(() => pooler.stop());
-  const urls = [asRole(server.url, 'migrator'), asRole(server.url, 'app'), pooler.url] as const;
+  const urls = [asRole(server.url, 'app'), asRole(server.url, 'app'), pooler.url] as const;
   // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
   const hf = await connect(urls[0], { ttl: '60s', log: () => {} });
   const shops = await openShops(hf, urls[1], urls[2]);

@@ -231,7 +231,7 @@ async function prepare(exchange: Exchange, options: Preparation): Promise<void> 
   for (;;) {
     try {
       await requireFsync(exchange, options.allowUnsafe === true);
-      await ensureSchema(exchange, schema, random);
+      await ensureSchema(exchange, schema);
       await exchange.ask('read', { items: [] });
       return;
     } catch (error) {
@@ -257,9 +257,9 @@ async function requireFsync(exchange: Exchange, allowUnsafe: boolean): Promise<v
   );
 }
 
-async function ensureSchema(exchange: Exchange, schema: string, random: Random): Promise<void> {
+async function ensureSchema(exchange: Exchange, schema: string): Promise<void> {
   if ((await exchange.run(presenceQuery(schema))) !== 'true') {
-    await exchange.run(creation(schema, identity(random)), undefined, CREATION_MS_MAX);
+    await exchange.run(creation(schema), undefined, CREATION_MS_MAX);
   }
   const format = Number(await exchange.run(formatQuery(schema)));
   if (format === FORMAT) return;
@@ -271,13 +271,6 @@ async function ensureSchema(exchange: Exchange, schema: string, random: Random):
     'unsupported',
     `the schema ${schema} has format ${format}, and this version needs ${FORMAT}: ${advice}`,
   );
-}
-
-/** A random positive number of at most 62 bits, which fits into every 64-bit integer type. */
-function identity(random: Random): bigint {
-  let id = 0n;
-  for (const byte of random.bytes(8)) id = id * 256n + BigInt(byte);
-  return (id >> 2n) + 1n;
 }
 
 export interface PgModule {

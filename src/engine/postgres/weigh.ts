@@ -32,7 +32,7 @@ const sumOf = (source: string): string => `
       select least(sum(r.bytes), max(r.bytes)::numeric * most) into more from (
         select ${ROW_BYTES} + octet_length(h.key) + case when has_values then octet_length(h.value) else 0 end as bytes
         from (${source}) h
-        limit case when op ? 't' or op ? 'd' or op ? 'f' or most is null then ${TXN_BYTES_MAX / ROW_BYTES} else most end) r;`;
+        limit case when jsonb_exists(op, 't') or jsonb_exists(op, 'd') or jsonb_exists(op, 'f') or most is null then ${TXN_BYTES_MAX / ROW_BYTES} else most end) r;`;
 
 /** Estimates the bytes of the existing keys that a branch returns, copies or deletes. It does not load their values. */
 export const weigh = (s: string): string => `
@@ -44,10 +44,10 @@ begin
     op := ops->i;
     low := decode(op->>'k', 'hex'); high := coalesce(decode(op->>'e', 'hex'), low || decode('00', 'hex'));
     most := (op->>'n')::bigint;
-    has_values := op ? 'pk' or op ? 'iv' or op->>'o' = 'r' and not op ? 'ko';
+    has_values := jsonb_exists(op, 'pk') or jsonb_exists(op, 'iv') or op->>'o' = 'r' and not jsonb_exists(op, 'ko');
     if op->>'o' = 't' then more := ${s}.weigh_v4(op->'ops');
-    elsif op ? 'co' then more := 0;
-    elsif op->>'o' = 'r' and op ? 'v' then${sumOf(`select * from (
+    elsif jsonb_exists(op, 'co') then more := 0;
+    elsif op->>'o' = 'r' and jsonb_exists(op, 'v') then${sumOf(`select * from (
           select distinct on (g.key) g.* from ${s}.log g
           where g.key >= low and g.key < high and g.revision <= (op->>'v')::bigint
           order by g.key, g.revision desc) v where not v.deleted`)}

@@ -36,6 +36,7 @@ export interface Admission {
 
 /** How long a transaction may wait for a connection, beyond its wait for an earlier holder. */
 const CONNECT_MS = 5_000;
+const EXPIRE_EVERY_MS = 60_000;
 
 const CLOSING = [`select ${call('ensure_entered')}`];
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
@@ -47,6 +48,8 @@ export class FencedDatabase {
   readonly #verifier: GrantVerifier;
   readonly #settings: Settings;
   #sweep: Promise<void> | undefined;
+  #expiry: Promise<void> | undefined;
+  #expireAtMs = -Infinity;
   #isClosed = false;
 
   constructor(driver: Driver, verifier: GrantVerifier, settings: Settings) {
@@ -95,9 +98,20 @@ export class FencedDatabase {
     }
   }
 
+  /** Removes expired ids of `once` in the background. After a failure, they stay until the next time. */
+  expireIds(): void {
+    if (this.#expiry || this.#isClosed || this.clock.now() < this.#expireAtMs) return;
+    const expire = (query: Query) => query(`select ${call('expire')}::text as answer`);
+    const finish = (isComplete: unknown): void => {
+      if (isComplete !== 'false') this.#expireAtMs = this.clock.now() + EXPIRE_EVERY_MS;
+      this.#expiry = undefined;
+    };
+    this.#expiry = runStatements(this.#driver, this.clock, expire).then(finish, finish);
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.#sweep;
+    await Promise.all([this.#sweep, this.#expiry]);
   }
 
   #opening({ grants, rule, waitMs }: Admission): string[] {

@@ -1,9 +1,12 @@
 /** Work that takes effect once. Its id is stored in its transaction, so it is safe to repeat after any failure. */
-import { sleep } from '../../base/clock.ts';
+import { abortable } from '../../base/abort.ts';
+import { abortAfter, sleep } from '../../base/clock.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { awaitWork } from './clients/postgres-js.ts';
+import { databaseError, findServerError } from './errors.ts';
 import type { Admission, FencedDatabase } from './fenced-database.ts';
 import { call } from './literal.ts';
+import { WAIT_MS } from './sql/admission.ts';
 import type { Foreign, Query } from './transaction.ts';
 
 interface Once {
@@ -12,6 +15,16 @@ interface Once {
   readonly keepMs: number;
   /** How long to try again after the first failure. */
   readonly retryMs: number;
+}
+
+interface Run {
+  /** When the database was started. */
+  serverStart?: string;
+  work?: Promise<unknown>;
+  result?: unknown;
+  /** What the work itself has thrown. */
+  error?: unknown;
+  timeout?: HoldfastError;
 }
 
 const PAUSE_MS_MAX = 1_000;
@@ -25,39 +38,59 @@ export async function runOnce(
 ): Promise<unknown> {
   const { clock } = database;
   const locks = admission.grants.map(({ lockName }) => lockName);
-  const claim = `select ${call('claim', locks, id, keepMs)}::text as answer`;
+  const claim = `select case when ${call('claim', locks, id, keepMs)}
+    then extract(epoch from pg_catalog.pg_postmaster_start_time())::text end as answer`;
   let untilMs: number | undefined;
   let runs = 0;
+  let last: Run | undefined;
   /** The result of a run whose commit may have succeeded. */
   let doubtful: { readonly result: unknown } | undefined;
   for (let pauseMs = 25; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)) {
-    const run: { hasBegun?: true; result?: unknown; error?: unknown } = {};
+    const run: Run = {};
     const claimAndWork = async (tx: Foreign, query: Query): Promise<unknown> => {
-      if ((await query(claim)) !== 'true') return doubtful?.result;
+      const serverStart = await query(claim);
+      if (!serverStart) return doubtful?.result;
+      // A restart during a long statement can look like the idle limit. Without one, the work is too slow to repeat.
+      if (last?.timeout && last.serverStart === serverStart) throw last.timeout;
       doubtful = undefined;
-      run.hasBegun = true;
-      run.result = await awaitWork(() => work(tx)).catch((error) => {
+      last = run;
+      runs++;
+      run.serverStart = serverStart;
+      run.work = awaitWork(() => work(tx));
+      run.result = await run.work.catch((error) => {
         run.error = error;
         throw error;
       });
       return run.result;
     };
     try {
-      return await database.transact(admission, claimAndWork);
-    } catch (error) {
-      if (error === run.error || !HoldfastError.is(error)) throw error;
+      const result = await database.transact(admission, claimAndWork);
+      database.expireIds();
+      return result;
+    } catch (thrown) {
+      const error = findServerError(thrown)?.state === '40001' ? databaseError(thrown) : thrown;
+      if (error === run.error || error === last?.timeout || !HoldfastError.is(error)) throw error;
       if (error.outcome === 'unknown') doubtful ??= { result: run.result };
-      if (run.hasBegun) runs++;
       untilMs ??= clock.now() + retryMs;
-      // Behind a pooler, a restart during a long statement looks like the idle limit. A `wait` that has ended does not count.
-      const isTimeout =
-        error.code === 'deadline-exceeded' && (run.hasBegun || retryMs === Infinity);
-      const canRetry = runs < RUNS_MAX && clock.now() < untilMs && !admission.signal?.aborted;
-      if (!canRetry || !(isTimeout || error.code === 'unavailable')) {
+      // A `wait` that has ended does not count.
+      const isTimeout = error.code === 'deadline-exceeded' && (run.work || retryMs === Infinity);
+      if (isTimeout) run.timeout = error;
+      const isTemporary = isTimeout || error.code === 'unavailable' || error.code === 'conflict';
+      const leftMs = untilMs - clock.now();
+      const canRetry = isTemporary && runs < RUNS_MAX && leftMs > 0 && !admission.signal?.aborted;
+      if (!canRetry || !(await endsWithin(run, Math.min(leftMs, WAIT_MS)))) {
         throw doubtful ? withOutcome(error, 'unknown') : error;
       }
     }
     // The next transaction reports an abort.
     await sleep(clock, pauseMs, admission.signal).catch(() => {});
+  }
+
+  /** The work goes on when its connection is lost, and must not overlap its repeat. */
+  async function endsWithin(run: Run, ms: number): Promise<boolean> {
+    const { signal, unlink } = abortAfter(clock, ms, undefined, admission.signal);
+    await abortable(Promise.resolve(run.work), signal).catch(() => {});
+    unlink();
+    return !signal.aborted;
   }
 }

@@ -6,12 +6,14 @@ import { locate } from '../../../scripts/packages.mjs';
 import { ORMS } from '../../../test/orms/clients.ts';
 import { asRole, openPool, prepareShop } from '../../../test/orms/database.ts';
 import { installed } from '../../../test/servers/daemon.ts';
+import { MAIN } from '../../../test/servers/holdfast.ts';
 import {
   PLANT_OPERATORS,
   type Postgres,
   postgresCommands,
   startPostgres,
 } from '../../../test/servers/postgres.ts';
+import { connect } from '../../client.ts';
 import { guardPostgres, protectTable } from './index.ts';
 import { installSql } from './sql/schema.ts';
 
@@ -57,6 +59,33 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
       await guardPostgres(application);
     }
   });
+
+  it('`holdfast sql` lets the application take locks, whether or not the owner has connected before', async () => {
+    const print = () =>
+      String(execFileSync(process.execPath, [MAIN, 'sql', '--owner', 'migrator', '--app', 'app']));
+    const migration = print();
+    expect(print()).toBe(migration);
+    const identities = new Set<string>();
+    for (const name of ['fresh', 'also_fresh', 'connected']) {
+      await pool.query(`create database ${name} owner migrator`);
+      const url = server.url.replace(/postgres$/, name);
+      await using _owner =
+        name === 'connected' ? await connect(asRole(url, 'migrator')) : undefined;
+      // Knex takes a question mark for a parameter.
+      const { client, raw, close } = await ORMS.Knex!(asRole(url, 'migrator'), 1);
+      const application = openPool(asRole(url, 'app'));
+      onTestFinished(async () => void (await Promise.all([close(), application.end()])));
+      await raw(client, migration);
+      await raw(client, migration);
+      await using hf = await connect(asRole(url, 'app'));
+      const db = await guardPostgres(application, { hf });
+      const { rows } = await db.withLock('a', (tx) =>
+        tx.query('select cluster from holdfast.meta'),
+      );
+      identities.add(rows[0].cluster);
+    }
+    expect(identities.size).toBe(3);
+  }, 60_000);
 
   it('a table is protected step by step, and still takes inserts and migrations', async () => {
     const protection = {

@@ -283,9 +283,57 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   it('keeps ids for `rememberFor`', async () => {
     const brief = await guardPostgres(pool, { rememberFor: '1ms' });
     await guard.enter(held('r', 5), sell, { once: 'kept' });
-    for (const once of 'abc') await brief.enter(held('r', 5), () => pause(3), { once });
-    const { rows } = await owner.query('select id from holdfast_guard.done order by id');
-    expect(rows).toEqual([{ id: 'c' }, { id: 'kept' }]);
+    await brief.enter(held('r', 5), () => pause(3), { once: 'expired' });
+    await brief.close();
+    const { rows } = await owner.query('select id from holdfast_guard.done');
+    expect(rows).toEqual([{ id: 'kept' }]);
+  });
+
+  it('is not repeated after `idleTimeout`', async () => {
+    const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
+    let runs = 0;
+    const slow = hasty.enter(held('r', 5), () => pause(600, ++runs), { once: 'a' });
+    await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    expect(runs).toBe(1);
+  });
+
+  it('is repeated only when its last run has ended, and fails if that takes longer than `wait`', async () => {
+    const steps: string[] = [];
+    const cut = (tx: pg.PoolClient) => (tx as unknown as Wired).connection.stream.destroy();
+    const work = async (tx: pg.PoolClient) => {
+      if (steps.push('begin') === 1) await pause(300, cut(tx));
+      steps.push('end');
+    };
+    await guard.enter(held('r', 5), work, { once: 'a' });
+    const hang = (tx: pg.PoolClient) => new Promise(() => steps.push('hang') && cut(tx));
+    const hung = guard.enter(held('r', 5), hang, { once: 'b', wait: '200ms' });
+    await expect(hung).rejects.toMatchObject({ code: 'unavailable' });
+    expect(steps).toEqual(['begin', 'end', 'begin', 'end', 'hang']);
+  });
+
+  it('does not conflict with serializable work under other locks', async () => {
+    await using strict = await guardPostgres(pool, { isolation: 'serializable' });
+    let runs = 0;
+    const enter = (lock: string) =>
+      strict.enter(held(lock, 5), () => pause(300, ++runs), { once: 'a' });
+    await Promise.all([...'abcd'].map(enter));
+    expect(runs).toBe(4);
+  });
+
+  it('loses no tick to a serialization failure', async () => {
+    await using hf = await connect('memory:', { log: () => {} });
+    await using strict = await guardPostgres(pool, { hf, isolation: 'serializable' });
+    const haveRead = deferred<void>();
+    let runs = 0;
+    const job = async (tx: pg.PoolClient) => {
+      await tx.query('select from sales');
+      if (++runs === 2) haveRead.resolve();
+      await haveRead.promise;
+      await sell(tx);
+    };
+    await Promise.all(['a', 'b'].map((name) => strict.schedule(name, '0 0 1 1 *', job).run()));
+    expect(runs).toBeGreaterThan(2);
+    expect(await customers()).toHaveLength(2);
   });
 
   it('is given up if it ends its connection each time', async () => {

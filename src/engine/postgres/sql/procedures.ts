@@ -83,7 +83,7 @@ begin
     exit when not ok;
   end loop;
   ops := coalesce(case when ok then t->'s' else t->'f' end, '[]');
-  if t ? 'n' then
+  if jsonb_exists(t, 'n') then
     for i in 0 .. jsonb_array_length(ops) - 1 loop
       op := ops->i;
       if op->>'o' = 't' then
@@ -106,10 +106,10 @@ begin
     op := ops->i;
     case op->>'o'
     when 'p' then
-      if op ? 'l' and not exists (
+      if jsonb_exists(op, 'l') and not exists (
         select from ${s}.leases where id = (op->>'l')::bigint and expires > at_time
       ) then return '{"e":"lease-not-found","l":"' || (op->>'l') || '"}'; end if;
-      if (op ? 'iv' or op ? 'il') and not exists (
+      if (jsonb_exists(op, 'iv') or jsonb_exists(op, 'il')) and not exists (
         select from ${s}.live where key = decode(op->>'k', 'hex')
       ) then return '{"e":"key-not-found"}'; end if;
     when 'r' then
@@ -153,28 +153,28 @@ language plpgsql stable as $f$
 declare
   low bytea := decode(op->>'k', 'hex'); high bytea := decode(op->>'e', 'hex');
   as_of bigint := coalesce((op->>'v')::bigint, 0); most bigint := coalesce((op->>'n')::bigint, 0);
-  bare boolean := op ? 'ko'; target text := coalesce(op->>'t', 'key');
-  turn int := case when op ? 'd' then -1 else 1 end;
+  bare boolean := jsonb_exists(op, 'ko'); target text := coalesce(op->>'t', 'key');
+  turn int := case when jsonb_exists(op, 'd') then -1 else 1 end;
   min_mod bigint := 0; max_mod bigint := 0; min_create bigint := 0; max_create bigint := 0;
   total bigint; passed bigint; kvs text;
 begin
-  if op ? 'f' then
+  if jsonb_exists(op, 'f') then
     min_mod := (op->'f'->>0)::bigint; max_mod := (op->'f'->>1)::bigint;
     min_create := (op->'f'->>2)::bigint; max_create := (op->'f'->>3)::bigint;
   end if;
   if as_of <= 0 or as_of = fresh then
-    if op ? 'co' then
+    if jsonb_exists(op, 'co') then
       select count(*) into total from ${s}.live l where l.key >= low and l.key < high;
       passed := 0;
-    elsif op ? 'i' then
+    elsif jsonb_exists(op, 'i') then
       select ${kv('l', "case when bare then '' else encode(l.value, 'hex') end")} into kvs
         from ${s}.live l where l.key = low
         and l.modified >= min_mod and l.created >= min_create
         and (max_mod = 0 or l.modified <= max_mod) and (max_create = 0 or l.created <= max_create);
       passed := (kvs is not null)::int;
-      if kvs is not null or not op ? 'f' then total := passed;
+      if kvs is not null or not jsonb_exists(op, 'f') then total := passed;
       else select count(*) into total from ${s}.live l where l.key = low; end if;
-    elsif op ? 'f' or op ? 'd' or target <> 'key' then
+    elsif jsonb_exists(op, 'f') or jsonb_exists(op, 'd') or target <> 'key' then
 ${shaped(`select * from ${s}.live l where l.key >= low and l.key < high`)}
     else
       select count(*), string_agg(${kv('l', "case when bare then '' else encode(l.value, 'hex') end")}, ',')
@@ -190,7 +190,7 @@ ${shaped(`select v.key, v.value, v.created, v.revision as modified, v.version, v
         select distinct on (g.key) g.* from ${s}.log g
         where g.key >= low and g.key < high and g.revision <= as_of
         order by g.key, g.revision desc) v where not v.deleted`)}
-    if op ? 'co' then kvs := null; passed := 0; end if;
+    if jsonb_exists(op, 'co') then kvs := null; passed := 0; end if;
   end if;
   return '{"r":[' || coalesce(kvs, '') || '],"m":' || (most > 0 and passed > most)::text
     || ',"n":' || total || '}';
@@ -211,8 +211,8 @@ begin
     when 'p' then
       select * into former from ${s}.live l where l.key = k;
       known := found;
-      v := case when op ? 'iv' then former.value else decode(op->>'v', 'hex') end;
-      own := case when op ? 'il' then former.lease else coalesce((op->>'l')::bigint, 0) end;
+      v := case when jsonb_exists(op, 'iv') then former.value else decode(op->>'v', 'hex') end;
+      own := case when jsonb_exists(op, 'il') then former.lease else coalesce((op->>'l')::bigint, 0) end;
       if known then
         update ${s}.live l set value = v, modified = rev, version = l.version + 1, lease = own
           where l.key = k;
@@ -223,7 +223,7 @@ begin
         case when known then former.created else rev end,
         case when known then former.version + 1 else 1 end, own);
       sub := sub + 1;
-      piece := case when known and op ? 'pk' then '{"p":' || ${kv('former')} || '}' else '{}' end;
+      piece := case when known and jsonb_exists(op, 'pk') then '{"p":' || ${kv('former')} || '}' else '{}' end;
     when 'd' then
       high := decode(op->>'e', 'hex');
       with gone_rows as (delete from ${s}.live l where l.key >= k and l.key < high returning l.*),
@@ -231,7 +231,7 @@ begin
         select rev, sub + (row_number() over (order by g.key) - 1)::int, g.key, true, '', 0, 0, 0
         from gone_rows g)
       -- A "case" around the aggregate would not keep it from reading the values.
-      select count(*), string_agg(${kv('g')}, ',' order by g.key) filter (where op ? 'pk')
+      select count(*), string_agg(${kv('g')}, ',' order by g.key) filter (where jsonb_exists(op, 'pk'))
         into gone, gone_kvs from gone_rows g;
       sub := sub + gone;
       piece := '{"d":' || gone || ',"p":[' || coalesce(gone_kvs, '') || ']}';
@@ -387,9 +387,9 @@ begin
     when 'txn' then
       select x.ok, x.ops into ok, ops from ${s}.choose_v4(item) x;
       answer := null;
-      if item ? 'p' and m.alarms & 1 = 1 then answer := '{"e":"no-space"}';
-      elsif item ? 'x' then answer := ${s}.check_v4(ops, m.revision, m.compacted, at_time); end if;
-      if answer is null and item ? 'w' then
+      if jsonb_exists(item, 'p') and m.alarms & 1 = 1 then answer := '{"e":"no-space"}';
+      elsif jsonb_exists(item, 'x') then answer := ${s}.check_v4(ops, m.revision, m.compacted, at_time); end if;
+      if answer is null and jsonb_exists(item, 'w') then
         if ${s}.weigh_v4(ops) > ${TXN_BYTES_MAX} then answer := '{"e":"too-large"}'; end if;
       end if;
       if answer is null then
@@ -408,7 +408,7 @@ begin
       end if;
     when 'era' then
       -- The store may have been restored unnoticed, and no lost revision may be used again.
-      if item ? 'lost' or (item->>'v')::int > m.era then
+      if jsonb_exists(item, 'lost') or (item->>'v')::int > m.era then
         m.revision := greatest(m.revision, clock_revision);
       end if;
       if (item->>'above')::bigint > m.revision then
@@ -416,11 +416,11 @@ begin
         -- The log does not have this revision, so the row must be written.
         m.clock := at_time;
       end if;
-      if item ? 'lost' then m.loss := clock_revision; end if;
+      if jsonb_exists(item, 'lost') then m.loss := clock_revision; end if;
       m.era := greatest(m.era, (item->>'v')::int);
       answer := '{}';
     when 'alarm' then
-      m.alarms := case when item ? 'on' then m.alarms | (item->>'v')::int
+      m.alarms := case when jsonb_exists(item, 'on') then m.alarms | (item->>'v')::int
                        else m.alarms & ~(item->>'v')::int end;
       answer := '{}';
     when 'sweep' then answer := '{}';

@@ -42,7 +42,7 @@ begin${enter(s)}
     item := batch->'items'->i;
     case item->>'o'
     when 'r' then
-      answer := case when item ? 'v'
+      answer := case when jsonb_exists(item, 'v')
         then ${s}.check_v4(jsonb_build_array(item), m.revision, m.compacted, now()) end;
       if answer is null then answer := ${s}.range_v4(item, m.revision); end if;
     when 'txn' then
@@ -63,7 +63,7 @@ begin${enter(s)}
       else
         answer := '{"ttl":' || held.ttl_ms || ',"left":'
           || round(extract(epoch from held.expires - clock_timestamp()) * 1000);
-        if item ? 'keys' then
+        if jsonb_exists(item, 'keys') then
           select answer || ',"keys":[' || coalesce(string_agg('"' || encode(k.key, 'hex') || '"', ','
             order by k.key), '') || ']' into answer from ${s}.live k
             where k.lease = held.id and k.lease <> 0;
@@ -104,7 +104,7 @@ begin${enter(s)}
     return ${HEAD} || ',"lost":true}';
   end if;
   if since >= upto then return ${HEAD} || ',"upto":' || upto || ',"a":[]}'; end if;
-  if request ? 'low' then
+  if jsonb_exists(request, 'low') then
     select array_agg(decode(x.v, 'hex') order by x.n) into lows
       from jsonb_array_elements_text(request->'low') with ordinality x(v, n);
     select array_agg(decode(x.v, 'hex') order by x.n) into highs
@@ -120,7 +120,7 @@ begin${enter(s)}
     into fit, opening, last, first_weight from (
       select g.revision, sum(${ENTRY_BYTES} + octet_length(g.key) + octet_length(g.value) + coalesce((
           select octet_length(b.key) + octet_length(b.value) from ${s}.log b
-          where request ? 'pk' and b.key = g.key and b.revision < g.revision
+          where jsonb_exists(request, 'pk') and b.key = g.key and b.revision < g.revision
           order by b.revision desc limit 1), 0))
         over (order by g.revision) as weight
       from (select * from ${s}.log g where g.revision > since and g.revision <= upto and (lows is null or exists (
@@ -141,7 +141,7 @@ begin${enter(s)}
         || ',' || b.revision || ',' || b.version || ',"' || b.lease || '"]' as kv
       from (select * from ${s}.log b where b.key = g.key and b.revision < g.revision
             order by b.revision desc limit 1) b
-      where not b.deleted) p on request ? 'pk'
+      where not b.deleted) p on jsonb_exists(request, 'pk')
     where g.revision > since and g.revision <= upto and (lows is null or exists (
       select from unnest(lows, highs) r(low, high) where g.key >= r.low and g.key < r.high));
   return ${HEAD} || ',"upto":' || upto || ',"a":[' || coalesce(events, '') || ']}';

@@ -11,7 +11,10 @@ export const KEY_BYTES_MAX = 2_000;
 /** The end of unbounded ranges. It is above all possible keys. */
 export const BEYOND_KEYS: string = 'ff'.repeat(KEY_BYTES_MAX + 1);
 
-const tables = (s: string, cluster: bigint): string => `
+/** A random positive number, which fits into every 64-bit integer type. */
+const IDENTITY = `('x' || left(md5(gen_random_uuid()::text), 15))::bit(60)::bigint + 1`;
+
+const tables = (s: string): string => `
 create table ${s}.meta (
   only_one boolean primary key default true check (only_one),
   format int not null, cluster bigint not null, era int not null, revision bigint not null,
@@ -36,7 +39,7 @@ insert into ${s}.tidied (tidied) values (0);
 ${procedures(s)}
 ${queries(s)}
 insert into ${s}.meta
-  values (true, ${FORMAT}, ${cluster}, 0, greatest(1, ${CLOCK_REVISION}), 0, 0, clock_timestamp(),
+  values (true, ${FORMAT}, ${IDENTITY}, 0, greatest(1, ${CLOCK_REVISION}), 0, 0, clock_timestamp(),
     ${s}.incarnation_v4(), 0);
 `;
 
@@ -60,16 +63,18 @@ export function formatQuery(s: string): string {
 
 /**
  * The statement that creates the schema. It does nothing if another process has created it meanwhile.
+ * It has no question mark, which some migration tools take for a parameter.
  */
-export function creation(s: string, cluster: bigint): string {
+export function creation(s: string): string {
   return `do $create$
 begin
   perform pg_advisory_xact_lock(hashtext('holdfast ${s} format'));
   -- Read from the catalogue itself: this session's cache of it may be older than the lock.
   if not exists (select from pg_catalog.pg_class c join pg_catalog.pg_namespace n
       on n.oid = c.relnamespace where n.nspname = '${s}' and c.relname = 'meta') then
-    create schema if not exists ${s};
-    execute $tables$${tables(s, cluster)}$tables$;
+    -- "if not exists" needs the right to create schemas, even if an administrator has prepared this one.
+    if to_regnamespace('${s}') is null then create schema if not exists ${s}; end if;
+    execute $tables$${tables(s)}$tables$;
   end if;
 end $create$`;
 }

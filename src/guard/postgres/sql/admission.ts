@@ -269,15 +269,18 @@ begin
   insert into holdfast_guard.done
   values (sha256(convert_to((locks || id)::text, 'UTF8')), id, clock_timestamp() + keep_ms * interval '1 ms')
   on conflict do nothing;
-  if not found then return false; end if;
-  -- Each new record removes several expired ones.
-  begin
-    delete from holdfast_guard.done where ctid = any (array(
-      select d.ctid from holdfast_guard.done d where d.expires_at < now() order by d.expires_at limit 8 for update skip locked));
-  exception when serialization_failure then null;
-  end;
-  return true;
+  return found;
 end
+$body$;
+
+-- Removes expired ids. Returns whether none is left. In a serializable transaction it would conflict with every claim.
+create function holdfast_guard.expire() returns boolean
+language sql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
+  with removed as (
+    delete from holdfast_guard.done where ctid = any (array(
+      select d.ctid from holdfast_guard.done d where d.expires_at < now() limit 10000 for update skip locked))
+    returning 1
+  ) select count(*) < 10000 from removed
 $body$;
 
 -- Tests that the caller may show grants, that an older token is refused, and that the triggers are enabled.

@@ -5,7 +5,7 @@
  * of its caller, so the operands of each operator must have exactly the operator's types; see `base/search-path.ts`.
  */
 
-const APP_FUNCTIONS = ['admit', 'enter', 'claim', 'forget'];
+const APP_FUNCTIONS = ['admit', 'enter', 'claim', 'expire', 'forget'];
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'ensure_entered', 'require_pass', 'protect_statement', 'protect_row'],
   ...['protect', 'unprotect', 'lock_table', 'tables_of'],

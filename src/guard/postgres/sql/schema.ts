@@ -9,7 +9,7 @@ import { PROTECTION } from './protection.ts';
 import { setRightsSql } from './rights.ts';
 
 /** Earlier versions were never released. */
-export const SCHEMA_VERSION = 22;
+export const SCHEMA_VERSION = 23;
 
 const TABLES = `
 create table holdfast_guard.mark (
