@@ -143,7 +143,17 @@ test('the help of each command begins with an example', () => {
 
 test('each command that prints data can print JSON', () => {
   // These run until they are stopped, or their output is that of another program or a text for a shell.
-  const others = ['run', 'lead', 'migrate', 'serve', 'demo', 'guard', 'witness', 'completion'];
+  const others = [
+    'sql',
+    'run',
+    'lead',
+    'migrate',
+    'serve',
+    'demo',
+    'guard',
+    'witness',
+    'completion',
+  ];
   const without = [...usages].filter(([, usage]) => !usage.includes('--json'));
   expect(without.map(([name]) => name).sort()).toEqual(others.sort());
 });

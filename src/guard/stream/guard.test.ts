@@ -389,7 +389,8 @@ describe('the stream guard', () => {
     await closed;
     device.push('status');
     device.slowDown();
-    await expect.poll(() => device.taken.length).toBe(150_000);
+    // The device needs 147 writes of 5 ms each, which is most of the default second.
+    await expect.poll(() => device.taken.length, { timeout: 10_000 }).toBe(150_000);
   });
 
   it('does not wait for an older client that goes on sending', async () => {
