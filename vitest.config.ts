@@ -1,8 +1,8 @@
 import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { SOURCE_FLAGS } from './scripts/source.mjs';
-import { readTree } from './test/source-tree.ts';
-import { integrationTests } from './test/unit-tests.ts';
+import { readTree } from './test/support/source-tree.ts';
+import { integrationTests } from './test/support/unit-tests.ts';
 
 /**
  * These take longest, mostly because they wait. A new clone would start some of them last, alone. `hosts` is far behind
@@ -29,12 +29,12 @@ class LongFirst extends BaseSequencer {
 
 /** These tests replace modules or measure their process, so each needs one of its own. */
 const ALONE = [
-  'test/grpc/garbage.test.ts',
-  'src/mvcc/pauses.test.ts',
+  'test/integration/grpc/garbage.test.ts',
+  'src/kv/mvcc/pauses.test.ts',
   // A process warns only of its first long wait.
-  'src/recipes/limits.test.ts',
-  'test/production.test.ts',
-  'src/engine/file/{era-file,handover,living-former-owner}.test.ts',
+  'src/client/limits.test.ts',
+  'test/integration/production.test.ts',
+  'src/storage/file/{era-file,handover,living-former-owner}.test.ts',
   'src/guard/file/permissions.test.ts',
   'src/guard/marks/{shared-file-system,unsynced}.test.ts',
 ];

@@ -12,7 +12,7 @@ import {
   TxnRequest,
   WatchResponse,
 } from '../src/wire/messages/gen/rpc.ts';
-import { protobufEs, protobufJs } from '../test/messages/references.ts';
+import { protobufEs, protobufJs } from '../test/integration/messages/references.ts';
 
 const header = {
   clusterId: 14_841_639_068_965_178_418n,

@@ -11,7 +11,7 @@ import type { Context, Experiment, Report, Results } from '../scripts/experiment
 import { programArguments } from '../scripts/program.ts';
 import { utf8 } from '../src/base/bytes.ts';
 import { type Random, seededRandom } from '../src/base/random.ts';
-import { type FileEngine, openFileEngine } from '../src/engine/file/engine.ts';
+import { type FileKv, openFileKv } from '../src/kv/file/kv.ts';
 
 const VALUE = new Uint8Array(100).fill(0x76);
 const KEYS = 1_000;
@@ -73,7 +73,7 @@ async function rate(
   return Math.round((calls / (performance.now() - begun)) * 1_000);
 }
 
-function putInto(engine: FileEngine, random: Random, keys: number): () => Promise<unknown> {
+function putInto(engine: FileKv, random: Random, keys: number): () => Promise<unknown> {
   return () =>
     engine.txn({
       success: [{ type: 'put', key: keyOf(random.integer(0, keys)), value: VALUE }],
@@ -83,7 +83,7 @@ function putInto(engine: FileEngine, random: Random, keys: number): () => Promis
 /** The same for few and many keys, so that both run equally long before the last rate. */
 async function putRates(
   context: Context,
-  engine: FileEngine,
+  engine: FileKv,
   ms: number,
   random: Random,
   keys: number,
@@ -128,7 +128,7 @@ async function plainFile(context: Context, ms: number): Promise<Results> {
 }
 
 async function smallEngine(context: Context, ms: number, random: Random): Promise<Results> {
-  const engine = await openFileEngine(join(context.scratch, 'small'));
+  const engine = await openFileKv(join(context.scratch, 'small'));
   const results = await putRates(context, engine, ms, random, KEYS);
   results['reads of one key/s'] = await rate(64, ms, () =>
     engine.range({ key: keyOf(random.integer(0, KEYS)) }),
@@ -148,7 +148,7 @@ async function manyKeys(
   keys: number,
 ): Promise<Results> {
   const path = join(context.scratch, 'large');
-  const engine = await openFileEngine(path);
+  const engine = await openFileKv(path);
   const begun = performance.now();
   let next = 0;
   const load = async (): Promise<void> => {
@@ -169,7 +169,7 @@ async function manyKeys(
   const { sizeBytes } = await engine.status();
   await engine.close();
   const restart = measureRestart(path, keys);
-  const again = await openFileEngine(path);
+  const again = await openFileKv(path);
   const puts = await putRates(context, again, ms, random, keys);
   const { rss } = process.memoryUsage();
   await again.close();

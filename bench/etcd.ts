@@ -8,9 +8,9 @@
  */
 import { Etcd3 } from 'etcd3';
 import type { Context, Experiment } from '../scripts/experiment.ts';
-import { connect } from '../src/client.ts';
-import { openEngine } from '../src/open-engine.ts';
-import { type Etcd, startEtcd } from '../test/servers/etcd.ts';
+import { connect } from '../src/client/client.ts';
+import { openEngine } from '../src/engine/open.ts';
+import { type Etcd, startEtcd } from '../test/support/servers/etcd.ts';
 import {
   type Cycle,
   lockCycle,

@@ -10,11 +10,11 @@ import { Redis } from 'ioredis';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { locate } from '../scripts/packages.mjs';
 import { utf8 } from '../src/base/bytes.ts';
-import { Client, connect } from '../src/client.ts';
-import type { Engine } from '../src/engine/contract.ts';
-import { openFileEngine } from '../src/engine/file/engine.ts';
-import { prefixRange } from '../src/model/range.ts';
-import { freePort } from '../test/servers/daemon.ts';
+import { Client, connect } from '../src/client/client.ts';
+import type { Kv } from '../src/kv/contract.ts';
+import { openFileKv } from '../src/kv/file/kv.ts';
+import { prefixRange } from '../src/kv/model/range.ts';
+import { freePort } from '../test/support/servers/daemon.ts';
 import { startHoldfast } from './support/holdfast-server.ts';
 
 const OUTSTANDING = [1, 64, 512];
@@ -37,7 +37,7 @@ export const experiment: Experiment = {
   needs: { 'redis-server': 'redis-server' },
   async run(context: Context): Promise<Report> {
     const ms = context.options.quick === true ? 2_000 : 8_000;
-    const engine = await openFileEngine(join(context.scratch, 'store'));
+    const engine = await openFileKv(join(context.scratch, 'store'));
     context.cleanup(() => engine.close());
     const hf = new Client(engine, { ttl: TTL_MS });
     context.cleanup(() => hf.close());
@@ -189,7 +189,7 @@ function record(
  * Measures the time from the call of `release` until the next waiter has its grant. The queue is
  * refilled between handovers, outside the measured time.
  */
-async function handover(engine: Engine, length: number): Promise<number[]> {
+async function handover(engine: Kv, length: number): Promise<number[]> {
   const clients = Array.from(
     { length: length + 1 },
     (_, i) => new Client(engine, { ttl: TTL_MS * 10, holder: `w${i}` }),
@@ -227,7 +227,7 @@ async function handover(engine: Engine, length: number): Promise<number[]> {
   return times.slice(10);
 }
 
-async function queueLength(engine: Engine): Promise<number> {
+async function queueLength(engine: Kv): Promise<number> {
   const { count } = await engine.range({ ...prefixRange(utf8('line/')), countOnly: true });
   return count;
 }

@@ -7,9 +7,9 @@
  */
 import pg from 'pg';
 import type { Context, Experiment, Results } from '../scripts/experiment.ts';
-import { connect } from '../src/client.ts';
+import { connect } from '../src/client/client.ts';
 import { open } from '../src/engine/postgres/open.ts';
-import { startPostgres } from '../test/servers/postgres.ts';
+import { startPostgres } from '../test/support/servers/postgres.ts';
 import { type Cycle, lockCycle, measureRate, transactionCycle } from './support/cycles.ts';
 
 export const experiment: Experiment = {

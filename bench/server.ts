@@ -23,8 +23,8 @@ import {
   WatchService,
 } from '../src/wire/messages/methods.ts';
 import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
-import { certificate } from '../test/http2/harness.ts';
-import { startEtcd } from '../test/servers/etcd.ts';
+import { certificate } from '../test/integration/http2/harness.ts';
+import { startEtcd } from '../test/support/servers/etcd.ts';
 import { fill, resident } from './support/footprint.ts';
 import { h2load, type Load, type Speed, type Target } from './support/h2load.ts';
 import { type HoldfastServer, startHoldfast } from './support/holdfast-server.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../src/base/bytes.ts';
-import type { KeyValue } from '../src/model/transaction.ts';
+import type { KeyValue } from '../src/kv/model/transaction.ts';
 import { ClaimIndex } from './claim-index.ts';
 
 const HEADER = { revision: 5, era: 0 };

@@ -1,7 +1,7 @@
 /** The remaining time of the leases that are on the screen. */
 import { signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import type { LeaseId } from '../src/model/transaction.ts';
+import type { LeaseId } from '../src/kv/model/transaction.ts';
 import { LeaseService } from '../src/wire/messages/methods.ts';
 import { now } from './clock.ts';
 import { gateway } from './session.ts';

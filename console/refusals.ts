@@ -2,7 +2,7 @@
 import { signal } from '@preact/signals';
 import { utf8 } from '../src/base/bytes.ts';
 import { HoldfastError } from '../src/model/errors.ts';
-import { prefixRange } from '../src/model/range.ts';
+import { prefixRange } from '../src/kv/model/range.ts';
 import { rangeToWire } from '../src/wire/messages/convert.ts';
 import { KVService } from '../src/wire/messages/methods.ts';
 import type { Gateway } from './gateway.ts';

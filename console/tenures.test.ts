@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../src/base/bytes.ts';
-import type { Event } from '../src/model/watch/watch.ts';
+import type { Event } from '../src/kv/model/watch/watch.ts';
 import { bars, Tenures } from './tenures.ts';
 
 const LEASES = { ann: 0xan, bob: 0xbn } as const;

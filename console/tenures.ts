@@ -7,14 +7,14 @@
  * estimated.
  */
 import { text } from '../src/base/bytes.ts';
-import type { Event } from '../src/model/watch/watch.ts';
+import type { Event } from '../src/kv/model/watch/watch.ts';
 import {
   type Claim,
   Claims,
   claimantName,
   type Kind,
   parseClaimKey,
-} from '../src/recipes/line/find-lines.ts';
+} from '../src/engine/etcd/find-lines.ts';
 
 export interface Tenure {
   readonly key: string;

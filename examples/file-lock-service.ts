@@ -14,12 +14,12 @@ import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { utf8 } from '../src/base/bytes.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { type Client, connect } from '../src/index.ts';
-import { prefixRange } from '../src/model/range.ts';
-import { eventually } from '../src/testing/waiting.ts';
+import { prefixRange } from '../src/kv/model/range.ts';
+import { eventually } from '../test/support/waiting.ts';
 import { LeaseService, LockService } from '../src/wire/messages/methods.ts';
 import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
-import { type EtcdCluster, startEtcdCluster } from '../test/servers/etcd.ts';
-import { type Serving, serving } from '../test/servers/holdfast.ts';
+import { type EtcdCluster, startEtcdCluster } from '../test/support/servers/etcd.ts';
+import { type Serving, serving } from '../test/support/servers/holdfast.ts';
 import { startCuttableProxy } from './support/partition.ts';
 import { outcomeOf, TTL_MS } from './support/worker.ts';
 

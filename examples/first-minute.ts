@@ -14,7 +14,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Context, Report, Results, Story } from '../scripts/experiment.ts';
 import { type Files, guardFiles } from '../src/guard/file/index.ts';
-import { connect, type Engine, type Grant, HoldfastError, openEngine } from '../src/index.ts';
+import { connect, type Kv, type Grant, HoldfastError, openEngine } from '../src/index.ts';
 import { pipedEngine, serveEngine } from './support/piped-engine.ts';
 import { plainFiles } from './support/plain-files.ts';
 
@@ -109,7 +109,7 @@ class Worker {
   readonly #messages: Message[] = [];
   #listener = (): void => {};
 
-  constructor(name: Name, engine: Engine, folder: string, guarded: boolean, context: Context) {
+  constructor(name: Name, engine: Kv, folder: string, guarded: boolean, context: Context) {
     const env = { ...process.env, FOLDER: folder, NAME: name, GUARDED: guarded ? 'yes' : '' };
     this.#child = fork(fileURLToPath(import.meta.url), ['worker'], {
       env,

@@ -11,9 +11,9 @@ import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { type Client, connect, openEngine } from '../src/index.ts';
-import { GrowOnlySet, ObservedRemoveSet } from '../src/offline/index.ts';
+import { GrowOnlySet, ObservedRemoveSet } from '../src/client/offline/index.ts';
 import { serve } from '../src/server/serve.ts';
-import { eventually } from '../src/testing/waiting.ts';
+import { eventually } from '../test/support/waiting.ts';
 import { startCuttableProxy } from './support/partition.ts';
 import { TTL_MS } from './support/worker.ts';
 

@@ -8,7 +8,7 @@
  * at the devices can stop them.
  */
 
-import { HOST_NEEDS, startHosts } from '../prove/support/hosts.ts';
+import { HOST_NEEDS, startHosts } from '../test/experiments/support/hosts.ts';
 import type { Results, Story } from '../scripts/experiment.ts';
 import { cutOffHolders, SharedDevice } from './support/charging-pad/shared-device.ts';
 

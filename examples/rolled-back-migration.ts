@@ -10,7 +10,7 @@ import pg from 'pg';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { guardPostgres, type PostgresGuard } from '../src/guard/postgres/index.ts';
 import type { Client, Leadership } from '../src/index.ts';
-import { startPostgres } from '../test/servers/postgres.ts';
+import { startPostgres } from '../test/support/servers/postgres.ts';
 import { startProcesses } from './support/takeover.ts';
 import { outcomeOf } from './support/worker.ts';
 

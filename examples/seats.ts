@@ -8,7 +8,7 @@ import pg from 'pg';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { guardPostgres, protectTable } from '../src/guard/postgres/index.ts';
 import { HoldfastError } from '../src/index.ts';
-import { type Postgres, startPostgres } from '../test/servers/postgres.ts';
+import { type Postgres, startPostgres } from '../test/support/servers/postgres.ts';
 import { isWorker, openAuthority, overtake, runWorker, Worker } from './support/worker.ts';
 
 export const story: Story = {

@@ -9,7 +9,7 @@
  */
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { guardObjects, type Objects } from '../src/guard/object/index.ts';
-import { ObjectServer } from '../src/testing/object-server.ts';
+import { ObjectServer } from '../test/support/servers/object-server.ts';
 import {
   isWorker,
   openAuthority,

@@ -12,7 +12,7 @@ import { Redis } from 'ioredis';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { guardRedis, type RedisHandle } from '../src/guard/redis/index.ts';
 import type { Grant } from '../src/index.ts';
-import { startRedis } from '../test/servers/redis.ts';
+import { startRedis } from '../test/support/servers/redis.ts';
 import {
   isWorker,
   openAuthority,

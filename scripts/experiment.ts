@@ -1,6 +1,6 @@
 /**
  * The interface of the programs that `npm run prove` and `npm run bench` run. Each is a file in
- * `prove/` or `bench/` that exports `experiment`. The name of the file is the name of the
+ * `test/experiments/` or `bench/` that exports `experiment`. The name of the file is the name of the
  * experiment.
  */
 export interface Context {

@@ -1,5 +1,5 @@
 /**
- * Runs one experiment of `prove/` or `bench/`, or one example of `examples/`. See experiment.ts.
+ * Runs one experiment of `test/experiments/` or `bench/`, or one example of `examples/`. See experiment.ts.
  */
 import { existsSync } from 'node:fs';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
@@ -14,7 +14,7 @@ import { BELOW_TARGET, runAll } from './run-all.ts';
 
 /** By kind: the folder, and the name that its files export. */
 export const KINDS = {
-  prove: { folder: 'prove', exported: 'experiment' },
+  prove: { folder: 'test/experiments', exported: 'experiment' },
   bench: { folder: 'bench', exported: 'experiment' },
   example: { folder: 'examples', exported: 'story' },
 } as const;
@@ -137,7 +137,7 @@ async function proveAll({ options: { seed } }: Arguments): Promise<number> {
     'prove',
     ...(seed ? [`--seed=${seed}`] : []),
   ];
-  const programs = new Map((await names('prove')).map((name) => [name, [...runner, name]]));
+  const programs = new Map((await names('test/experiments')).map((name) => [name, [...runner, name]]));
   return (await runAll(programs)) ? 0 : 1;
 }
 

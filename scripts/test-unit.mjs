@@ -1,4 +1,4 @@
-/** `npm run test:unit [-- --watch] [FILTER]`: the tests that need only Node.js. `test/unit-tests.ts` chooses them. */
+/** `npm run test:unit [-- --watch] [FILTER]`: the tests that need only Node.js. `test/support/unit-tests.ts` chooses them. */
 import { ensureInstalled } from './setup.mjs';
 import { runNode } from './source.mjs';
 

@@ -9,15 +9,15 @@ export {
   type ClientStats,
   type CloseOptions,
   connect,
-} from './client.ts';
+} from './client/client.ts';
 export type {
   CallOptions,
   Capabilities,
-  Engine,
+  Kv,
   Operator,
   Status,
   TxnOptions,
-} from './engine/contract.ts';
+} from './kv/contract.ts';
 export type { Duration } from './model/duration.ts';
 export {
   type ErrorCode,
@@ -29,25 +29,25 @@ export {
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type { SealedToken, Sealer, SealRequest } from './model/seal.ts';
 export type { Token } from './model/token.ts';
-export type { Compare, KeyValue, Revision } from './model/transaction.ts';
-export type { Share, ShareInit } from './offline/share.ts';
-export { openEngine } from './open-engine.ts';
-export type { Identity } from './recipes/authority/authority.ts';
-export type { Refusal } from './recipes/authority/refusals.ts';
-export type { StaleOptions, StaleReport } from './recipes/authority/stale.ts';
-export type { Barrier } from './recipes/barrier.ts';
-export type { WaitOptions } from './recipes/call/interruption.ts';
-export type { LevelLogger, Log, LogFields, LogLevel } from './recipes/call/log.ts';
-export type { Counter } from './recipes/counter.ts';
+export type { Compare, KeyValue, Revision } from './kv/model/transaction.ts';
+export type { Share, ShareInit } from './client/offline/share.ts';
+export { openEngine } from './engine/open.ts';
+export type { Identity } from './client/recipes/authority/authority.ts';
+export type { Refusal } from './client/refusals.ts';
+export type { StaleOptions, StaleReport } from './client/stale.ts';
+export type { Barrier } from './client/recipes/barrier.ts';
+export type { WaitOptions } from './client/limits.ts';
+export type { LevelLogger, Log, LogFields, LogLevel } from './client/log.ts';
+export type { Counter } from './client/recipes/counter.ts';
 export type {
   CampaignOptions,
   Election,
   Leader,
   Leadership,
   LeadOptions,
-} from './recipes/election.ts';
-export type { DetachOptions, Grant } from './recipes/grant.ts';
-export type { Group, GroupEvent, JoinOptions, Member, Membership } from './recipes/group.ts';
+} from './client/recipes/election.ts';
+export type { DetachOptions, Grant } from './client/grant.ts';
+export type { Group, GroupEvent, JoinOptions, Member, Membership } from './client/recipes/group.ts';
 export type {
   AcquireResult,
   HoldEnd,
@@ -58,31 +58,31 @@ export type {
   SchedulerStatus,
   TickEnd,
   TickStart,
-} from './recipes/instrumentation.ts';
-export type { Claim, ClaimRecord } from './recipes/line/claim.ts';
-export type { ClaimStatus, ForceReleaseOptions, LineReport } from './recipes/line/inspect.ts';
-export type { AcquireOptions, TryOptions, WaitReport } from './recipes/line/lock-claim.ts';
-export type { Lockable, RunOptions, TtlOptions } from './recipes/line/lockable.ts';
-export type { FenceOptions, TryResult } from './recipes/line/run-with-grant.ts';
-export type { Lock, LockOptions } from './recipes/lock.ts';
-export type { MultiGrant, MultiLock } from './recipes/multi-lock.ts';
-export type { ReadWriteLock, ReadWriteMode } from './recipes/read-write-lock.ts';
-export type { ResumeOptions } from './recipes/resume.ts';
-export type { Permit, Semaphore } from './recipes/semaphore.ts';
-export type { HealthCheck } from './recipes/session/health.ts';
-export type { Renewal } from './recipes/session/session.ts';
-export type { ShareRecord, Stock, StockReport } from './recipes/stock.ts';
+} from './client/instrumentation.ts';
+export type { Claim, ClaimRecord } from './engine/etcd/claim.ts';
+export type { ClaimStatus, ForceReleaseOptions, LineReport } from './client/recipes/line/inspect.ts';
+export type { AcquireOptions, TryOptions, WaitReport } from './client/acquire.ts';
+export type { Lockable, RunOptions, TtlOptions } from './client/recipes/lockable.ts';
+export type { FenceOptions, TryResult } from './client/run-with-grant.ts';
+export type { Lock, LockOptions } from './client/recipes/lock.ts';
+export type { MultiGrant, MultiLock } from './client/recipes/multi-lock.ts';
+export type { ReadWriteLock, ReadWriteMode } from './client/recipes/read-write-lock.ts';
+export type { ResumeOptions } from './client/recipes/resume.ts';
+export type { Permit, Semaphore } from './client/recipes/semaphore.ts';
+export type { HealthCheck } from './client/session/health.ts';
+export type { Renewal } from './client/session/session.ts';
+export type { ShareRecord, Stock, StockReport } from './client/recipes/stock.ts';
 export type {
   Cell,
   Transaction,
   VersionedValue,
-} from './recipes/transact.ts';
-export type { Unique, UniqueClaim } from './recipes/unique.ts';
-export type { View } from './recipes/view.ts';
-export type { Recurrence } from './schedule/expression.ts';
-export type { ScheduleStatus } from './schedule/records.ts';
-export type { Schedule } from './schedule/schedule.ts';
-export type { ScheduleOptions } from './schedule/scheduler.ts';
-export type { HistoryOptions, Schedules } from './schedule/schedules.ts';
-export type { TickReport } from './schedule/state.ts';
-export type { Job, Tick } from './schedule/tick.ts';
+} from './client/recipes/transact.ts';
+export type { Unique, UniqueClaim } from './client/recipes/unique.ts';
+export type { View } from './client/recipes/view.ts';
+export type { Recurrence } from './client/schedule/expression.ts';
+export type { ScheduleStatus } from './client/schedule/records.ts';
+export type { Schedule } from './client/schedule/schedule.ts';
+export type { ScheduleOptions } from './client/schedule/scheduler.ts';
+export type { HistoryOptions, Schedules } from './client/schedule/schedules.ts';
+export type { TickReport } from './client/schedule/state.ts';
+export type { Job, Tick } from './client/schedule/tick.ts';

@@ -13,7 +13,7 @@ import {
   resolveFrom,
   type SourceFile,
   type SourceTree,
-} from './source-tree.ts';
+} from './support/source-tree.ts';
 
 /**
  * What every module that is not pure may import: basic types, and access to the clock, random
@@ -193,9 +193,9 @@ const FOLDER_FILES_MAX = 17;
  * only repeat its members.
  */
 const PART_OF: Readonly<Record<string, string>> = {
-  'src/engine/table/savepoint.ts': './ordered-table.ts',
-  'src/recipes/session/attempt.ts': './session.ts',
-  'src/recipes/session/claim-monitor.ts': './session.ts',
+  'src/storage/table/savepoint.ts': './ordered-table.ts',
+  'src/client/session/attempt.ts': './session.ts',
+  'src/client/session/claim-monitor.ts': './session.ts',
   'src/wire/http2/receiver.ts': './connection.ts',
   'src/wire/http2/stream.ts': './connection.ts',
   'src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
@@ -400,38 +400,38 @@ describe('control: planted faults are reported', () => {
     );
 
   test.each([
-    ['an upward import', 'src/model/a.ts', "import { x } from '../mvcc/b.ts';", 'src/mvcc/b.ts'],
+    ['an upward import', 'src/model/a.ts', "import { x } from '../mvcc/b.ts';", 'src/kv/mvcc/b.ts'],
     ['a type import', 'src/base/a.ts', "import type { X } from '../model/b.ts';", 'src/model/b.ts'],
     ['a re-export', 'src/base/a.ts', "export { x } from '../model/b.ts';", 'src/model/b.ts'],
-    ['a side-effect import', 'src/guard/a.ts', "import '../recipes/b.ts';", 'src/recipes/b.ts'],
+    ['a side-effect import', 'src/guard/a.ts', "import '../recipes/b.ts';", 'src/client/recipes/b.ts'],
     ['a dynamic import', 'src/wire/a.ts', "await import('./net/b.ts');", 'src/wire/net/b.ts'],
     [
       'an import over several lines',
       'src/model/a.ts',
       "import {\n  type X,\n  y,\n} from '../mvcc/b.ts';",
-      'src/mvcc/b.ts',
+      'src/kv/mvcc/b.ts',
     ],
     [
       'an engine that imports another',
-      'src/engine/file/a.ts',
+      'src/storage/file/a.ts',
       "import { x } from '../memory/b.ts';",
-      'src/engine/memory/b.ts',
+      'src/kv/memory/b.ts',
     ],
     [
       'a recipe that names an engine',
-      'src/recipes/a.ts',
+      'src/client/recipes/a.ts',
       "import { x } from '../engine/memory/b.ts';",
-      'src/engine/memory/b.ts',
+      'src/kv/memory/b.ts',
     ],
     [
       'a pure module that uses the real clock',
-      'src/mvcc/a.ts',
+      'src/kv/mvcc/a.ts',
       "import { systemClock } from '../base/node/system.ts';",
       'src/base/node/system.ts',
     ],
     [
       'a module that uses the testing kit',
-      'src/recipes/a.ts',
+      'src/client/recipes/a.ts',
       "import { x } from '../testing/b.ts';",
       'src/testing/b.ts',
     ],
@@ -440,7 +440,7 @@ describe('control: planted faults are reported', () => {
       'a laboratory that imports a recipe',
       'lab/a.ts',
       "import '../src/recipes/b.ts';",
-      'src/recipes/b.ts',
+      'src/client/recipes/b.ts',
     ],
     [
       'an import of a missing file',
@@ -454,23 +454,23 @@ describe('control: planted faults are reported', () => {
 
   test('an allowed import and an import in a comment are accepted', () => {
     const text = "// import { x } from '../mvcc/b.ts';\nimport { y } from '../base/c.ts';";
-    expect(importsIn('src/model/a.ts', text, 'src/mvcc/b.ts', 'src/base/c.ts')).toEqual([]);
+    expect(importsIn('src/model/a.ts', text, 'src/kv/mvcc/b.ts', 'src/base/c.ts')).toEqual([]);
   });
 
   test.each([
-    ['src/mvcc/a.ts', 'const now = Date.now();'],
-    ['src/recipes/a.ts', 'setTimeout(f, 1);'],
+    ['src/kv/mvcc/a.ts', 'const now = Date.now();'],
+    ['src/client/recipes/a.ts', 'setTimeout(f, 1);'],
     ['lab/world/a.ts', 'const now = performance.now();'],
     ['src/guard/a.ts', 'const x = Math.random();'],
     ['src/base/a.ts', 'queueMicrotask(f);'],
-    ['src/mvcc/a.ts', 'if (process.env.X) f();'],
-    ['src/recipes/a.ts', 'console.log(1);'],
-    ['src/recipes/a.ts', 'export default 1;'],
-    ['src/recipes/a.ts', "import { AsyncResource } from 'node:async_hooks';"],
-    ['src/recipes/a.ts', 'AbortSignal.any([a, b]);'],
+    ['src/kv/mvcc/a.ts', 'if (process.env.X) f();'],
+    ['src/client/recipes/a.ts', 'console.log(1);'],
+    ['src/client/recipes/a.ts', 'export default 1;'],
+    ['src/client/recipes/a.ts', "import { AsyncResource } from 'node:async_hooks';"],
+    ['src/client/recipes/a.ts', 'AbortSignal.any([a, b]);'],
     ['src/base/a.test.ts', 'const { promise } = Promise.withResolvers();'],
     ['test/a.ts', 'using stack = new DisposableStack();'],
-    ['prove/a.ts', 'await Array.fromAsync(x);'],
+    ['test/experiments/a.ts', 'await Array.fromAsync(x);'],
     ['test/a.test.ts', "key.export({ format: 'jwk' });"],
     ['test/a.test.ts', "test.only('x', () => {});"],
     ['src/base/a.ts', '// TODO: later'],
@@ -490,7 +490,7 @@ describe('control: planted faults are reported', () => {
   test('a pure module with a node: import, and an undeclared package', () => {
     const planted = plantedTree({
       'src/model/a.ts': "import { join } from 'node:path';",
-      'src/engine/file/a.ts': "import { x } from 'declared';\nimport pg from 'pg';",
+      'src/storage/file/a.ts': "import { x } from 'declared';\nimport pg from 'pg';",
     });
     expect(packageFaults(planted, ['declared'])).toHaveLength(2);
   });

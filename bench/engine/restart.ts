@@ -1,9 +1,9 @@
 /** Opens a store, answers one read, and prints how long that took and how much memory it uses. */
 import { utf8 } from '../../src/base/bytes.ts';
-import { openFileEngine } from '../../src/engine/file/engine.ts';
+import { openFileKv } from '../../src/kv/file/kv.ts';
 
 const startMs = performance.now();
-const engine = await openFileEngine(process.argv[2]!, { create: false });
+const engine = await openFileKv(process.argv[2]!, { create: false });
 const { kvs } = await engine.range({ key: utf8(process.argv[3]!) });
 const firstAnswerMs = performance.now() - startMs;
 const { rss, heapUsed } = process.memoryUsage();

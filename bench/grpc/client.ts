@@ -6,7 +6,7 @@
 import grpc from '@grpc/grpc-js';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
-import { protobufJs } from '../../test/messages/references.ts';
+import { protobufJs } from '../../test/integration/messages/references.ts';
 import { measureRate } from '../support/cycles.ts';
 
 const [which, port, atOnce, forMs] = process.argv.slice(2);

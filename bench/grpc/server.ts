@@ -6,7 +6,7 @@ import grpc from '@grpc/grpc-js';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { GrpcServer } from '../../src/wire/net/server/grpc-server.ts';
 import { listen } from '../../src/wire/net/server/server.ts';
-import { protobufJs } from '../../test/messages/references.ts';
+import { protobufJs } from '../../test/integration/messages/references.ts';
 
 const HEADER = {
   clusterId: 14_841_639_068_965_178_418n,

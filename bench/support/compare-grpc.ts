@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import type { Context, Report } from '../../scripts/experiment.ts';
 import { programArguments } from '../../scripts/program.ts';
 import type { Bytes } from '../../src/base/bytes.ts';
-import { run, start } from '../../test/http2/harness.ts';
+import { run, start } from '../../test/integration/http2/harness.ts';
 
 export interface Comparison {
   /** The folder with the programs `server` and `client`. */

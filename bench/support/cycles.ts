@@ -1,7 +1,7 @@
 /** Measures how often parallel workers can repeat something, such as acquiring and releasing a lock. */
 import { utf8 } from '../../src/base/bytes.ts';
-import type { Client } from '../../src/client.ts';
-import type { Engine } from '../../src/engine/contract.ts';
+import type { Client } from '../../src/client/client.ts';
+import type { Kv } from '../../src/kv/contract.ts';
 
 export type Cycle = (worker: number) => Promise<unknown>;
 
@@ -36,7 +36,7 @@ export function lockCycle(client: Client): Cycle {
 }
 
 /** The two transactions of the lock recipe: claim a free key on a lease, and delete it. */
-export async function transactionCycle(engine: Engine): Promise<Cycle> {
+export async function transactionCycle(engine: Kv): Promise<Cycle> {
   const { id } = await engine.grantLease({ ttlMs: 3_600_000 });
   return async (worker) => {
     const key = utf8(`bare/${worker}`);

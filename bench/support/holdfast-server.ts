@@ -3,7 +3,7 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { systemClock } from '../../src/base/node/system.ts';
-import { accepts, freePort } from '../../test/servers/daemon.ts';
+import { accepts, freePort } from '../../test/support/servers/daemon.ts';
 
 export interface HoldfastServer {
   readonly port: number;

@@ -2,9 +2,9 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { utf8 } from '../../src/base/bytes.ts';
-import { leaseHex } from '../../src/model/lease.ts';
-import { keyAfter, prefixRange } from '../../src/model/range.ts';
-import type { KeyValue } from '../../src/model/transaction.ts';
+import { leaseHex } from '../../src/kv/model/lease.ts';
+import { keyAfter, prefixRange } from '../../src/kv/model/range.ts';
+import type { KeyValue } from '../../src/kv/model/transaction.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { linkTo, route } from '../navigation.ts';
 import { asKey, type Column, Command, etcdctl, Search, Table } from '../parts.tsx';

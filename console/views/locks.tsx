@@ -1,8 +1,8 @@
 /** The locks page: every lock, election, semaphore and group, with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
-import { recordedToken } from '../../src/recipes/line/claim.ts';
-import { type Claim, claimantName, KINDS, type Line } from '../../src/recipes/line/find-lines.ts';
+import { recordedToken } from '../../src/engine/etcd/claim.ts';
+import { type Claim, claimantName, KINDS, type Line } from '../../src/engine/etcd/find-lines.ts';
 import { connection, KEYS_MAX, snapshot } from '../live-claims.ts';
 import { linkTo } from '../navigation.ts';
 import { type Column, HeldFor, Search, Table, TtlBar } from '../parts.tsx';

@@ -1,6 +1,6 @@
 /** The overview page: totals, the rate of changes, and the lines with the most waiters. */
 import type { JSX } from 'preact';
-import type { Line } from '../../src/recipes/line/find-lines.ts';
+import type { Line } from '../../src/engine/etcd/find-lines.ts';
 import { changeRates, connection, RATE_SECONDS, snapshot } from '../live-claims.ts';
 import { linkTo } from '../navigation.ts';
 import { Command, etcdctl } from '../parts.tsx';

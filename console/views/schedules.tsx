@@ -3,7 +3,7 @@ import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { HoldfastError } from '../../src/model/errors.ts';
-import { describeAttempts } from '../../src/schedule/records.ts';
+import { describeAttempts } from '../../src/client/schedule/records.ts';
 import {
   openTickNow,
   pause,
@@ -11,7 +11,7 @@ import {
   resume,
   type ScheduleState,
   type TickReport,
-} from '../../src/schedule/state.ts';
+} from '../../src/client/schedule/state.ts';
 import { formatDuration, now } from '../clock.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, Command, Table } from '../parts.tsx';

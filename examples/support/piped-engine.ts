@@ -6,11 +6,11 @@
 import type { ChildProcess } from 'node:child_process';
 import { abortable } from '../../src/base/abort.ts';
 import { type Deferred, deferred } from '../../src/base/deferred.ts';
-import type { CallOptions, Capabilities, Engine } from '../../src/engine/contract.ts';
+import type { CallOptions, Capabilities, Kv } from '../../src/kv/contract.ts';
 import { abortError, HoldfastError } from '../../src/model/errors.ts';
-import type { Header } from '../../src/model/transaction.ts';
-import { WatchQueue } from '../../src/model/watch/queue.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../src/model/watch/watch.ts';
+import type { Header } from '../../src/kv/model/transaction.ts';
+import { WatchQueue } from '../../src/kv/model/watch/queue.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../src/kv/model/watch/watch.ts';
 
 const QUEUED_BYTES_MAX = 2 ** 20;
 
@@ -25,7 +25,7 @@ const METHODS = [
   'raiseEra',
   'status',
 ] as const;
-type EngineMethod = (typeof METHODS)[number];
+type KvMethod = (typeof METHODS)[number];
 type Failure = Pick<HoldfastError, 'code' | 'message' | 'outcome' | 'details'>;
 
 type Request =
@@ -33,7 +33,7 @@ type Request =
   | {
       readonly type: 'call';
       readonly id: number;
-      readonly method: EngineMethod;
+      readonly method: KvMethod;
       readonly args: unknown[];
     }
   | { readonly type: 'watch'; readonly id: number; readonly request: WatchRequest }
@@ -51,7 +51,7 @@ interface Envelope<T> {
 }
 
 /** The parent's side: serves the child until it exits. */
-export function serveEngine(engine: Engine, child: ChildProcess): void {
+export function serveEngine(engine: Kv, child: ChildProcess): void {
   const watches = new Map<number, Watch>();
   const send = (answer: Answer): void => {
     if (child.connected) child.send({ engine: answer } satisfies Envelope<Answer>, () => {});
@@ -99,7 +99,7 @@ export function serveEngine(engine: Engine, child: ChildProcess): void {
 }
 
 /** The child's side: resolves when the parent is ready. */
-export async function pipedEngine(): Promise<Engine> {
+export async function pipedEngine(): Promise<Kv> {
   const calls = new Map<number, Deferred<unknown>>();
   const watches = new Map<number, WatchQueue>();
   const ready = deferred<Capabilities>();
@@ -132,7 +132,7 @@ export async function pipedEngine(): Promise<Engine> {
 
   send({ type: 'hello' });
 
-  const call = (method: EngineMethod, args: unknown[]): Promise<unknown> => {
+  const call = (method: KvMethod, args: unknown[]): Promise<unknown> => {
     const id = ++lastId;
     const answer = deferred<unknown>();
     calls.set(id, answer);
@@ -160,7 +160,7 @@ export async function pipedEngine(): Promise<Engine> {
   };
   const methods = Object.fromEntries(
     METHODS.map((method) => [method, (...args: unknown[]) => call(method, args)]),
-  ) as unknown as Pick<Engine, EngineMethod>;
+  ) as unknown as Pick<Kv, KvMethod>;
   const close = async (): Promise<void> => {
     for (const open of watches.values()) await open.close();
     process.removeAllListeners('message');

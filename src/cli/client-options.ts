@@ -2,8 +2,8 @@
 
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { type Client, type ClientOptions, connect } from '../client.ts';
-import { pathOf } from '../engine/directory-url.ts';
+import { type Client, type ClientOptions, connect } from '../client/client.ts';
+import { pathOf } from '../storage/directory-url.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { printInBackground } from './run/shared-output.ts';
 import { isDirectory } from './stores.ts';

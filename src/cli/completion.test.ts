@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
-import { installed } from '../../test/servers/daemon.ts';
-import { MAIN } from '../../test/servers/holdfast.ts';
-import { type Client, connect } from '../client.ts';
+import { installed } from '../../test/support/servers/daemon.ts';
+import { MAIN } from '../../test/support/servers/holdfast.ts';
+import { type Client, connect } from '../client/client.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });

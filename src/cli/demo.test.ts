@@ -1,6 +1,6 @@
 /** Runs `holdfast demo` as a process. */
 import { afterEach, expect, test } from 'vitest';
-import { holdfast, type Run, waitForOutput } from '../../test/servers/holdfast.ts';
+import { holdfast, type Run, waitForOutput } from '../../test/support/servers/holdfast.ts';
 
 const runs: Run[] = [];
 afterEach(() => {

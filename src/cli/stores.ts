@@ -1,6 +1,6 @@
 /** Opens the servers and stores that the commands for operators name. */
-import type { Engine } from '../engine/contract.ts';
-import { openEngine } from '../open-engine.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openEngine } from '../engine/open.ts';
 
 /** The server or store that a command for operators uses. */
 export function serverUrl(given: string | undefined): string {
@@ -16,11 +16,11 @@ export function isDirectory(url: string): boolean {
 }
 
 /** Does not create a missing directory, because its path may be mistyped. */
-export function openExisting(url: string): Promise<Engine> {
+export function openExisting(url: string): Promise<Kv> {
   return isDirectory(url) ? openEngine(url, { create: false }) : openPatiently(url);
 }
 
 /** Uses a long timeout for a busy server, because an operator would only try again. */
-export function openPatiently(url: string): Promise<Engine> {
+export function openPatiently(url: string): Promise<Kv> {
   return openEngine(url, /^(etcd|postgres)/i.test(url) ? { callTimeout: SERVER_MS_MAX } : {});
 }

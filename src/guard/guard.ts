@@ -2,8 +2,8 @@
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { TOO_OLD_RETRIES } from '../model/grant.ts';
-import type { Grant } from '../recipes/grant.ts';
-import type { AcquireOptions } from '../recipes/line/lock-claim.ts';
+import type { Grant } from '../client/grant.ts';
+import type { AcquireOptions } from '../client/acquire.ts';
 import type { GuardOptions } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
-import { connect } from '../client.ts';
+import { connect } from '../client/client.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 import { guardJobs, type JobGuardOptions, type Jobs } from './job.ts';
 

@@ -21,7 +21,7 @@ const ADVANCE_MAX = 1.5 * CLOCK_REVISION_MAX;
 /** A new history adds at least this much to a revision that is ahead of the clock. */
 export const RESTORE_GAP = 1_000_000_000;
 
-/** Checks the arguments of `Engine.raiseEra`. Errors: `invalid-argument`. */
+/** Checks the arguments of `Kv.raiseEra`. Errors: `invalid-argument`. */
 export function checkRaise(era: number, above = 0): void {
   if (!Number.isInteger(era) || era < 0 || era > ERA_MAX) {
     throw invalidArgument(`era ${era} is not in 0..${ERA_MAX}`);

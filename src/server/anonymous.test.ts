@@ -4,8 +4,8 @@ import { request } from 'node:http';
 import { connect as connectHttp2 } from 'node:http2';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import type { Engine } from '../engine/contract.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 import { type RunningServer, serve } from './serve.ts';
@@ -15,11 +15,11 @@ const REFUSAL = 'user name is empty';
 /** Length of the first part of a request that never ends. */
 const PART = 100_000;
 
-let engine: Engine;
+let engine: Kv;
 let server: RunningServer;
 
 beforeAll(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
   server = await serve({ engine, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   await client.unary(AuthService.UserAdd, ROOT);

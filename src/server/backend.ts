@@ -8,18 +8,18 @@ import { type LinkedAbort, linkAbort } from '../base/abort.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
 import { systemRandom } from '../base/node/system.ts';
-import type { CallOptions, Engine, LeaseKeys, SynchronousEngine } from '../engine/contract.ts';
+import type { CallOptions, Kv, LeaseKeys, SynchronousKv } from '../kv/contract.ts';
 import { abortError } from '../model/errors.ts';
-import { type LeaseInfo, randomLeaseId } from '../model/lease.ts';
-import { explainServerAsEngine } from '../model/server-engine.ts';
-import type { Header, LeaseId, TxnRequest, TxnResult } from '../model/transaction.ts';
-import { readOrCreateAuthorityName } from '../recipes/authority/authority-name.ts';
+import { type LeaseInfo, randomLeaseId } from '../kv/model/lease.ts';
+import { explainServerAsEngine } from '../kv/model/server-engine.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../kv/model/transaction.ts';
+import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
 import { rpcError } from '../wire/messages/status.ts';
 import { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
 import { Scheduler } from '../wire/net/limits/scheduler.ts';
 import { Authorizer, type Requirement, requiredAccess } from './access/authorizer.ts';
-import { checkedEngine } from './access/checked-engine.ts';
+import { checkedKv } from './access/checked-kv.ts';
 import { LeaseAccess } from './access/lease-access.ts';
 import { LeaseOwners } from './access/lease-owners.ts';
 import { LoginThrottle } from './access/login-throttle.ts';
@@ -32,7 +32,7 @@ import { AdminLog } from './admin-log.ts';
 import { Availability } from './availability.ts';
 import type { Call } from './call.ts';
 import { Admission } from './limits/admission.ts';
-import { EngineCalls, type ScheduledEngine } from './limits/engine-calls.ts';
+import { KvCalls, type ScheduledKv } from './limits/kv-calls.ts';
 import { UserLeases } from './limits/user-leases.ts';
 import { detectForcedRelease, mayForceRelease } from './locks/forced-releases.ts';
 import type { Log } from './log.ts';
@@ -46,7 +46,7 @@ const ACCESS_KEY: Bytes = utf8('\0auth');
 
 /** The options of a server that concern its services. */
 export interface ServiceOptions {
-  readonly engine: Engine;
+  readonly engine: Kv;
   readonly tenantLimits?: TenantLimits | undefined;
   /** Every client may do everything. For a socket that only the owner of the data can open. */
   readonly trusted?: boolean | undefined;
@@ -74,21 +74,21 @@ export interface BackendOptions extends ServiceOptions {
   readonly needsAccessControl?: boolean;
 }
 
-/** The engine methods that services may call directly. Calls that may read a lot of data go through `EngineCalls`. */
-export type ServiceEngine = Omit<
-  Engine,
+/** The engine methods that services may call directly. Calls that may read a lot of data go through `KvCalls`. */
+export type ServiceKv = Omit<
+  Kv,
   'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'
 > & {
-  readonly synchronous?: Omit<SynchronousEngine, 'range'>;
+  readonly synchronous?: Omit<SynchronousKv, 'range'>;
   leaseInfo(id: LeaseId, options?: CallOptions): Promise<LeaseInfo>;
 };
 
-type AuthorizedEngine = ScheduledEngine & Pick<Engine, 'grantLease' | 'revokeLease'>;
+type AuthorizedKv = ScheduledKv & Pick<Kv, 'grantLease' | 'revokeLease'>;
 
 export class Backend {
-  /** The type hides the engine, so that services cannot bypass `EngineCalls`. */
+  /** The type hides the engine, so that services cannot bypass `KvCalls`. */
   readonly options: Omit<BackendOptions, 'engine'>;
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly access: AccessStore;
   readonly authorizer: Authorizer;
   readonly tenants: Tenants;
@@ -103,7 +103,7 @@ export class Backend {
   readonly adminLog: AdminLog;
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
-  readonly engineCalls: EngineCalls;
+  readonly engineCalls: KvCalls;
   readonly availability: Availability = new Availability();
   readonly accessMonitor: AccessMonitor;
   /** The header with the highest era and revision sent so far. Responses without a header of their own use its era. */
@@ -133,7 +133,7 @@ export class Backend {
     this.passwords = new PasswordHasher(options.passwordCost);
     const { engine, clock, log = () => {} } = options;
     this.accessMonitor = new AccessMonitor({ access, availability: this.availability, clock, log });
-    const checked = engine.synchronous ? engine : checkedEngine(engine, access, this.accessMonitor);
+    const checked = engine.synchronous ? engine : checkedKv(engine, access, this.accessMonitor);
     this.tenants = new Tenants(checked, options.clock, options.tenantLimits);
     this.userLeases = new UserLeases(options.engine);
     // A change of permissions is acknowledged only after the writes that were authorized before it have finished.
@@ -152,7 +152,7 @@ export class Backend {
       admission: this.admission,
       view: (call) => this.#view(call),
     });
-    this.engineCalls = new EngineCalls({
+    this.engineCalls = new KvCalls({
       engine,
       admission: this.admission,
       tenants: this.tenants,
@@ -168,7 +168,7 @@ export class Backend {
     });
   }
 
-  get engine(): ServiceEngine {
+  get engine(): ServiceKv {
     return this.#engine;
   }
 
@@ -178,11 +178,11 @@ export class Backend {
   }
 
   /** The engine as this caller sees it. Services authorize the request before they use it. */
-  view(call: Pick<Call, 'identity'>): ServiceEngine {
+  view(call: Pick<Call, 'identity'>): ServiceKv {
     return this.#view(call);
   }
 
-  #view(call: Pick<Call, 'identity'>): Engine {
+  #view(call: Pick<Call, 'identity'>): Kv {
     // Processes that share a directory have all rights of its owner.
     if (this.options.trusted) return this.#engine;
     return this.tenants.view(this.authorizer.tenantOf(call.identity));
@@ -194,7 +194,7 @@ export class Backend {
    */
   authorizeAgain(
     call: Pick<Call, 'identity'>,
-    view: ServiceEngine,
+    view: ServiceKv,
     requirements: readonly Requirement[],
   ): void {
     if (this.isStillAuthorized(call, view, requirements)) return;
@@ -205,7 +205,7 @@ export class Backend {
   /** Whether `authorizeAgain` would succeed. */
   isStillAuthorized(
     call: Pick<Call, 'identity'>,
-    view: ServiceEngine,
+    view: ServiceKv,
     requirements: readonly Requirement[],
   ): boolean {
     if (!this.authorizer.isAuthorized(call.identity, requirements)) return false;
@@ -221,7 +221,7 @@ export class Backend {
     call: Call,
     requirements: readonly Requirement[],
     leases: readonly LeaseId[] = [],
-  ): AuthorizedEngine {
+  ): AuthorizedKv {
     this.authorizer.authorize(call.identity, requirements);
     const view = this.#view(call);
     const { state } = this.access;

@@ -3,13 +3,13 @@ import { describe, it } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { seededRandom } from '../base/random.ts';
 import { open } from '../engine/etcd/open.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { runConformance } from '../testing/conformance/run.ts';
-import type { OpenEngineFixture } from '../testing/conformance/suite.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { runConformance } from '../../test/suites/kv/conformance/run.ts';
+import type { OpenKvFixture } from '../../test/suites/kv/conformance/suite.ts';
 import { serve } from './serve.ts';
 
-const openThroughServer: OpenEngineFixture = async ({ quotaBytes = 0 }) => {
-  const behind = await openMemoryEngine({ random: seededRandom(1), quotaBytes });
+const openThroughServer: OpenKvFixture = async ({ quotaBytes = 0 }) => {
+  const behind = await openMemoryKv({ random: seededRandom(1), quotaBytes });
   const server = await serve({ engine: behind, listen: { port: 0 } });
   const url = `etcd://127.0.0.1:${server.port}`;
   let engine = await open(url);

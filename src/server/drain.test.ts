@@ -5,17 +5,17 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { freePort, installed } from '../../test/servers/daemon.ts';
+import { freePort, installed } from '../../test/support/servers/daemon.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Kv } from '../kv/contract.ts';
 import { open } from '../engine/etcd/open.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import type { TxnRequest, TxnResult } from '../model/transaction.ts';
-import { EngineWrapper } from '../testing/engine-wrapper.ts';
-import { eventually, within } from '../testing/waiting.ts';
-import { WatchRecorder } from '../testing/watch-recorder.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import type { TxnRequest, TxnResult } from '../kv/model/transaction.ts';
+import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
+import { eventually, within } from '../../test/support/waiting.ts';
+import { WatchRecorder } from '../../test/suites/kv/watch-recorder.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import {
   ElectionService,
@@ -33,12 +33,12 @@ const STOPPED = { code: UNAVAILABLE, message: 'etcdserver: server stopped' };
 const LEASES = [7n, 8n];
 const NAME = utf8('line');
 
-let engine: Engine;
+let engine: Kv;
 const servers: RunningServer[] = [];
 const clients: GrpcClient[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
 });
 
 afterEach(async () => {
@@ -92,7 +92,7 @@ function statusOfUnary(call: Promise<unknown>): Promise<unknown> {
 }
 
 /** Blocks transactions until `held` is resolved. */
-class HeldEngine extends EngineWrapper {
+class HeldEngine extends KvWrapper {
   readonly held = deferred<void>();
   waiting = 0;
   holding = false;

@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net';
 import type { Clock } from '../base/clock.ts';
 import type { QueueKey } from '../base/collections/round-robin.ts';
-import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
+import { NOT_AN_ENGINE, SERVER_HEADER } from '../kv/model/server-engine.ts';
 import { FAILED_PRECONDITION, plainRpcError } from '../wire/messages/status.ts';
 import { setRenewing } from '../wire/net/limits/client-group.ts';
 import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/server/grpc-server.ts';

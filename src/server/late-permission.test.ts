@@ -4,9 +4,9 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import type { EmbeddedEngine } from '../engine/embedded.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { turn } from '../testing/waiting.ts';
+import type { EmbeddedKv } from '../kv/embedded.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { turn } from '../../test/support/waiting.ts';
 import { decode, encode } from '../wire/messages/codec.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { ElectionService, KVService, LeaseService, LockService } from '../wire/messages/methods.ts';
@@ -28,12 +28,12 @@ const REQUESTS = [
 ] as const;
 
 let clock: ManualClock;
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let backend: Backend;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryEngine({ clock });
+  engine = await openMemoryKv({ clock });
   const options = {
     name: 'test',
     clientUrls: () => [],

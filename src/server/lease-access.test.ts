@@ -2,9 +2,9 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
-import type { EmbeddedEngine } from '../engine/embedded.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import type { LeaseInfo, LeaseKeysRequest } from '../model/lease.ts';
+import type { EmbeddedKv } from '../kv/embedded.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import type { LeaseInfo, LeaseKeysRequest } from '../kv/model/lease.ts';
 import { LeaseService } from '../wire/messages/methods.ts';
 import { StoredAuthTokens } from './access/stored-tokens.ts';
 import * as users from './access/users.ts';
@@ -15,7 +15,7 @@ import { services } from './services/index.ts';
 const LEASE = 7n;
 const USERS = ['ann', 'tom', 'acme/ann', 'acme/eve'];
 
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let backend: Backend;
 /** Number of keys that the engine returned for each check. */
 let listed: number[];
@@ -25,7 +25,7 @@ let listsAll: boolean;
 
 beforeEach(async () => {
   const clock = new ManualClock();
-  engine = await openMemoryEngine({ clock });
+  engine = await openMemoryKv({ clock });
   listed = [];
   duringCheck = async () => {};
   listsAll = false;

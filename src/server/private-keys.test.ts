@@ -2,15 +2,15 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { ServerFixture } from '../../test/security/server-fixture.ts';
+import { ServerFixture } from '../../test/integration/security/server-fixture.ts';
 import { text, utf8 } from '../base/bytes.ts';
-import type { Engine } from '../engine/contract.ts';
-import { openFileEngine } from '../engine/file/engine.ts';
-import { restore } from '../engine/file/restore.ts';
-import { PRIVATE_KEYS } from '../model/own-keys.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openFileKv } from '../kv/file/kv.ts';
+import { restore } from '../storage/file/restore.ts';
+import { PRIVATE_KEYS } from '../kv/model/own-keys.ts';
 
 /** The stored records of private keys as text. */
-async function privateRecords(engine: Engine): Promise<string[]> {
+async function privateRecords(engine: Kv): Promise<string[]> {
   const results = await Promise.all(PRIVATE_KEYS.map((key) => engine.range({ key })));
   return results.flatMap(({ kvs }) => kvs.map(({ value }) => text(value)));
 }
@@ -36,7 +36,7 @@ test('a snapshot holds no private keys, neither present nor former, and can be r
   const directory = await mkdtemp(join(tmpdir(), 'holdfast-'));
   try {
     await restore([backup], directory);
-    await using engine = await openFileEngine(directory);
+    await using engine = await openFileKv(directory);
     expect(await privateRecords(engine)).toEqual([]);
     const users = { key: utf8('\0auth') };
     expect((await engine.range(users)).kvs[0]?.value).toEqual(

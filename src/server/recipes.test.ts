@@ -4,13 +4,13 @@
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { systemClock } from '../base/node/system.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Kv } from '../kv/contract.ts';
 import { open as openEtcd } from '../engine/etcd/open.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { recipeCases } from '../testing/recipes/cases.ts';
-import { advanceRealTime } from '../testing/recipes/real-time.ts';
-import { runRecipeCase } from '../testing/recipes/run.ts';
-import type { Fixture, OpenFixture } from '../testing/recipes/world.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { recipeCases } from '../../test/suites/recipes/cases.ts';
+import { advanceRealTime } from '../../test/suites/recipes/real-time.ts';
+import { runRecipeCase } from '../../test/suites/recipes/run.ts';
+import type { Fixture, OpenFixture } from '../../test/suites/recipes/world.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 import { serve } from './serve.ts';
@@ -24,7 +24,7 @@ interface Served {
   stop(): Promise<void>;
 }
 
-async function served(behind: Engine): Promise<Served & { readonly port: number }> {
+async function served(behind: Kv): Promise<Served & { readonly port: number }> {
   const server = await serve({ engine: behind, listen: { port: 0 } });
   const stop = async (): Promise<void> => {
     await server.close();
@@ -34,12 +34,12 @@ async function served(behind: Engine): Promise<Served & { readonly port: number 
 }
 
 async function open(): Promise<Served> {
-  return served(await openMemoryEngine());
+  return served(await openMemoryKv());
 }
 
 /** Turns access control on, and connects as a user of a tenant with a key space of its own. */
 async function openForTenant(): Promise<Served> {
-  const { port, stop } = await served(await openMemoryEngine());
+  const { port, stop } = await served(await openMemoryKv());
   const client = new GrpcClient({ port });
   for (const name of ['root', 'acme/ann']) {
     await client.unary(AuthService.UserAdd, { name, password: 'pw' });
@@ -66,7 +66,7 @@ function register({ name, open, oneEngine = false, skip = {} }: Suite): void {
   // The cases wait for leases in real time, so they wait together.
   describe.concurrent(`recipes on ${name}`, () => {
     let shared: Served;
-    let engine: Engine | undefined;
+    let engine: Kv | undefined;
     beforeAll(async () => {
       shared = await open();
       if (oneEngine) engine = await openEtcd(shared.url);
@@ -98,7 +98,7 @@ function register({ name, open, oneEngine = false, skip = {} }: Suite): void {
   });
 }
 
-function fixtureOn(engine: Engine, dispose: () => Promise<void>): Fixture {
+function fixtureOn(engine: Kv, dispose: () => Promise<void>): Fixture {
   const namespace = `case-${++fixtures}/`;
   return {
     engine,

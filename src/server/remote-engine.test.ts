@@ -4,16 +4,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { refusedCall, ServerFixture } from '../../test/security/server-fixture.ts';
-import { installed } from '../../test/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../../test/servers/etcd.ts';
+import { refusedCall, ServerFixture } from '../../test/integration/security/server-fixture.ts';
+import { installed } from '../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../test/support/servers/etcd.ts';
 import { utf8 } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Kv } from '../kv/contract.ts';
 import { open } from '../engine/etcd/open.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { MultiProcessEngine } from '../multi-process/multi-process-engine.ts';
-import { eventually } from '../testing/waiting.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { MultiProcessEngine } from '../engine/directory/multi-process-engine.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import {
   AuthService,
@@ -34,13 +34,13 @@ interface Gateway {
   readonly client: GrpcClient;
 }
 
-async function openEngine(): Promise<Engine> {
+async function openEngine(): Promise<Kv> {
   const engine = await open(`etcd://127.0.0.1:${etcd.port}`);
   onTestFinished(() => engine.close());
   return engine;
 }
 
-async function startGateway(engine: Engine): Promise<Gateway> {
+async function startGateway(engine: Kv): Promise<Gateway> {
   const server = await serve({ engine, listen: { port: 0 }, passwordCost: 2 });
   const client = new GrpcClient({ port: server.port });
   onTestFinished(async () => {
@@ -73,9 +73,9 @@ test('a server that is a guest of its directory passes a limited number of reads
 });
 
 test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   let next = 1n;
-  const grantLease: Engine['grantLease'] = (request, call) =>
+  const grantLease: Kv['grantLease'] = (request, call) =>
     engine.grantLease({ ...request, id: request.id || next++ }, call);
   await using fixture = await ServerFixture.open({ engine: { ...engine, grantLease } });
   await fixture.withAccessControl();
@@ -85,7 +85,7 @@ test('the ids of the leases of users cannot be guessed, whatever ids the engine 
 });
 
 /** Like a remote engine: without synchronous operations, and slow. `most` is the largest number of requests in flight. */
-function slowed(engine: Engine): { readonly engine: Engine; most: number; delay: () => unknown } {
+function slowed(engine: Kv): { readonly engine: Kv; most: number; delay: () => unknown } {
   let running = 0;
   const slow =
     <Args extends unknown[], Result>(run: (...args: Args) => Promise<Result>) =>
@@ -143,7 +143,7 @@ describe('a user has a limited number of requests in flight to a remote engine',
     ['locks without a lease', LockService.Lock, (i) => ({ name: utf8(`a${i}`) })],
     ['renewals of invented leases', LeaseService.LeaseKeepAlive, (i) => ({ ID: BigInt(i) })],
   ])('with %s', async ([, method, request]) => {
-    await using engine = await openMemoryEngine();
+    await using engine = await openMemoryKv();
     const remote = slowed(engine);
     await using fixture = await (
       await ServerFixture.open({ engine: remote.engine })

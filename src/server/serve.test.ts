@@ -3,7 +3,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { ServerFixture } from '../../test/security/server-fixture.ts';
+import { ServerFixture } from '../../test/integration/security/server-fixture.ts';
 import { serve } from './serve.ts';
 
 const hasUnixSockets = process.platform !== 'win32';

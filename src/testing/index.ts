@@ -11,35 +11,35 @@ export {
   type ConformanceOptions,
   type Framework,
   runConformance,
-} from './conformance/run.ts';
+} from '../../test/suites/kv/conformance/run.ts';
 export type {
   ConformanceCase,
-  EngineFeature,
-  OpenEngineFixture,
+  KvFeature,
+  OpenKvFixture,
   OpenOptions,
   Skip,
-} from './conformance/suite.ts';
-export type { Fixture } from './conformance/test-store.ts';
+} from '../../test/suites/kv/conformance/suite.ts';
+export type { Fixture } from '../../test/suites/kv/conformance/test-store.ts';
 export {
   type FaultOptions,
-  type FaultyEngine,
-  faultyEngine,
+  type FaultyKv,
+  faultyKv,
   type InstalledFault,
   type PartitionOptions,
-} from './faults.ts';
+} from '../../test/suites/kv/faults.ts';
 export {
   checkLinearizable,
   type Linearization,
   type Operation,
   type SequentialModel,
-} from './linearizable.ts';
+} from '../../test/suites/linearizable.ts';
 export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
 export {
   type RegisterInput,
   type RegisterOutput,
   type RegisterState,
   registerModel,
-} from './register-model.ts';
+} from '../../test/suites/kv/register-model.ts';
 export {
   type Change,
   type Replay,
@@ -47,7 +47,7 @@ export {
   type Violation,
   validateWatch,
   type WatchRecord,
-} from './validators.ts';
+} from '../../test/suites/kv/validators.ts';
 export {
   type Call,
   delay,
@@ -55,7 +55,7 @@ export {
   dropAnswer,
   dropRequest,
   duplicate,
-  type EngineMethod,
+  type KvMethod,
   failWith,
   onCall,
   onMethod,
@@ -64,4 +64,4 @@ export {
   type Rule,
   sometimes,
   type Verdict,
-} from './verdicts.ts';
+} from '../../test/suites/kv/verdicts.ts';

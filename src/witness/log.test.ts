@@ -4,8 +4,8 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
-import { SIGNER_KEY } from '../model/own-keys.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { SIGNER_KEY } from '../kv/model/own-keys.ts';
 import { certifyFiles } from './directory-state.ts';
 import { CertifiedLog } from './log.ts';
 import { parseVerifierKey } from './note.ts';
@@ -20,7 +20,7 @@ const error = (code: string, why: string): Error =>
 
 async function start() {
   const clock = new ManualClock({ wallMs: 1_000_000 });
-  const [engine, witnessEngine] = [await openMemoryEngine(), await openMemoryEngine()];
+  const [engine, witnessEngine] = [await openMemoryKv(), await openMemoryKv()];
   onTestFinished(() => witnessEngine.close());
   const witness = await Witness.open(witnessEngine, { name: 'w.example/1', clock });
   const askWitness: typeof fetch = async (url, init) => {
@@ -203,7 +203,7 @@ test.each([
 ])(
   'a new log with the name %j is refused, and its store is closed unchanged',
   async (name, why) => {
-    await using engine = await openMemoryEngine();
+    await using engine = await openMemoryKv();
     const close = vi.spyOn(engine, 'close').mockResolvedValueOnce();
     await expect(CertifiedLog.open(engine, { name })).rejects.toEqual(
       error('invalid-argument', why),
@@ -221,7 +221,7 @@ test('a log cannot be opened under another name', async () => {
 });
 
 test('a store with data but without a key gets no new key', async () => {
-  const engine = await openMemoryEngine();
+  const engine = await openMemoryKv();
   await engine.txn({ success: [put(utf8('log/head'), 'restored')] });
   await expect(CertifiedLog.open(engine, { name })).rejects.toMatchObject({
     code: 'unsupported',

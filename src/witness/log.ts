@@ -3,9 +3,9 @@
  * one history to some readers and another one to others. A proof file shows that an entry is in it.
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Kv } from '../kv/contract.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { KeyValue, Operation } from '../model/transaction.ts';
+import type { KeyValue, Operation } from '../kv/model/transaction.ts';
 import { type AskOptions, askWitnesses, type Post } from './ask.ts';
 import {
   type Checkpoint,
@@ -39,13 +39,13 @@ export interface LogOptions extends Omit<AskOptions, 'signal'> {
 }
 
 export class CertifiedLog {
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #store: SignerStore;
   readonly #options: LogOptions;
   /** The log size that each witness has last signed, by the key of the witness. */
   readonly #known = new Map<string, number>();
 
-  private constructor(engine: Engine, store: SignerStore, options: LogOptions) {
+  private constructor(engine: Kv, store: SignerStore, options: LogOptions) {
     this.#engine = engine;
     this.#store = store;
     this.#options = options;
@@ -55,7 +55,7 @@ export class CertifiedLog {
    * The store belongs to this log alone, and is closed with it. Errors: `unsupported` if the store was copied or
    * restored.
    */
-  static async open(engine: Engine, options: LogOptions = {}): Promise<CertifiedLog> {
+  static async open(engine: Kv, options: LogOptions = {}): Promise<CertifiedLog> {
     try {
       const store = await SignerStore.open(engine, LOG_KEY, options.name);
       return new CertifiedLog(engine, store, options);

@@ -5,17 +5,17 @@
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { type Ed25519Pair, generateEd25519 } from '../base/node/ed25519.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Kv } from '../kv/contract.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { SIGNER_KEY } from '../model/own-keys.ts';
-import { prefixRange } from '../model/range.ts';
+import { SIGNER_KEY } from '../kv/model/own-keys.ts';
+import { prefixRange } from '../kv/model/range.ts';
 import type {
   Compare,
   KeyValue,
   Operation,
   OperationResult,
   RangeOperationResult,
-} from '../model/transaction.ts';
+} from '../kv/model/transaction.ts';
 import { type KeyType, type SignerKey, signerKey } from './note.ts';
 
 const FIRST_ERA = 0;
@@ -29,9 +29,9 @@ export interface Change {
 
 export class SignerStore {
   readonly key: SignerKey;
-  readonly #engine: Engine;
+  readonly #engine: Kv;
 
-  private constructor(engine: Engine, key: SignerKey) {
+  private constructor(engine: Kv, key: SignerKey) {
     this.#engine = engine;
     this.key = key;
   }
@@ -40,7 +40,7 @@ export class SignerStore {
    * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `unsupported` if the store
    * was copied or restored; `invalid-argument` if it has another name.
    */
-  static async open(engine: Engine, type: KeyType, name?: string): Promise<SignerStore> {
+  static async open(engine: Kv, type: KeyType, name?: string): Promise<SignerStore> {
     const all: Operation = { type: 'range', ...prefixRange(utf8('')), countOnly: true };
     const own: Operation = { type: 'range', key: SIGNER_KEY };
     const { results, header } = await engine.txn({ success: [own, all] });

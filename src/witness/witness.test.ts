@@ -8,9 +8,9 @@ import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 import { listening } from '../../test/support/listening.ts';
 import { ManualClock } from '../base/clock.ts';
 import { generateEd25519 } from '../base/node/ed25519.ts';
-import { openFileEngine } from '../engine/file/engine.ts';
-import { restore } from '../engine/file/restore.ts';
-import { openMemoryEngine } from '../engine/memory/engine.ts';
+import { openFileKv } from '../kv/file/kv.ts';
+import { restore } from '../storage/file/restore.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../guard/seals/seal.ts';
 import type { SealClaims } from '../model/seal.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
@@ -33,7 +33,7 @@ function seal(token: number, more: Partial<SealClaims> = {}): string {
 }
 
 test('a witness signs only a higher token, and the same one for the same holder', async () => {
-  const witness = await Witness.open(await openMemoryEngine(), options);
+  const witness = await Witness.open(await openMemoryKv(), options);
   await witness.signToken(seal(5));
   await witness.signToken(seal(5, { expiresAtMs: 1_090_000 }));
   await expect(witness.signToken(seal(5, { holder: 'b' }))).rejects.toThrow('was signed for a');
@@ -53,7 +53,7 @@ test('a witness signs only a higher token, and the same one for the same holder'
 });
 
 test('of two holders that ask at once for one token, one gets a signature', async () => {
-  const witness = await Witness.open(await openMemoryEngine(), options);
+  const witness = await Witness.open(await openMemoryKv(), options);
   const asked = Array.from({ length: 20 }, (_, i) =>
     witness.signToken(seal(7, { holder: `${i}` })),
   );
@@ -62,7 +62,7 @@ test('of two holders that ask at once for one token, one gets a signature', asyn
 });
 
 test('a witness that has forgotten a lock signs nothing up to its token', async () => {
-  const engine = await openMemoryEngine();
+  const engine = await openMemoryKv();
   const witness = await Witness.open(engine, { ...options, locksMax: 3 });
   for (const token of [10, 11, 12, 13, 14]) {
     await witness.signToken(seal(token, { resource: `orders/${token}` }));
@@ -78,7 +78,7 @@ test('a witness that has forgotten a lock signs nothing up to its token', async 
 
 test('a copied or restored witness no longer signs', async () => {
   const path = join(directory, 'first');
-  const first = await openFileEngine(path);
+  const first = await openFileKv(path);
   const witness = await Witness.open(first, options);
   await witness.signToken(seal(5));
   const backup: Uint8Array[] = [];
@@ -87,16 +87,16 @@ test('a copied or restored witness no longer signs', async () => {
   cpSync(path, join(directory, 'copy'), { recursive: true, verbatimSymlinks: true });
   await restore(backup, join(directory, 'restored'));
   for (const name of ['copy', 'restored']) {
-    await using engine = await openFileEngine(join(directory, name));
+    await using engine = await openFileKv(join(directory, name));
     await expect(Witness.open(engine, options)).rejects.toThrow('copied or restored');
   }
-  await using again = await openFileEngine(path);
+  await using again = await openFileKv(path);
   const { key } = await Witness.open(again, { ...options, name: undefined });
   expect(key.text).toBe(witness.key.text);
 });
 
 test('a witness signs a checkpoint only if the log continues the last one', async () => {
-  const witness = await Witness.open(await openMemoryEngine(), options);
+  const witness = await Witness.open(await openMemoryKv(), options);
   const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const { read } = await treeOf(Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`)));
   const note = async (size: number, signer = log, root?: Uint8Array): Promise<string> => {
@@ -133,14 +133,14 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   });
   const empty = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const text = writeCheckpointText(empty.name, EMPTY_TREE);
-  const other = await Witness.open(await openMemoryEngine(), options);
+  const other = await Witness.open(await openMemoryKv(), options);
   const body = `old 0\n\n${text}\n${signNote(text, empty)}\n`;
   const request = { method: 'POST', path: '/add-checkpoint', body };
   expect((await answer(other, [empty], request)).status).toBe(200);
 });
 
 test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const witness = await Witness.open(engine, options);
   const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
@@ -157,7 +157,7 @@ test('a witness shows the last checkpoint that it has signed, under the hash of 
 });
 
 test('the status of a refusal tells a forged token from a stale one and from a missing key', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const witness = await Witness.open(engine, options);
   const withoutKeys = await Witness.open(engine, { clock });
   const status = async (path: string, body: string, asked = witness): Promise<number> =>
@@ -170,7 +170,7 @@ test('the status of a refusal tells a forged token from a stale one and from a m
 });
 
 test('a witness gives no signature if it could not store its decision', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const witness = await Witness.open(engine, options);
   const txn = engine.txn.bind(engine);
   const spy = vi.spyOn(engine, 'txn');
@@ -187,7 +187,7 @@ test('a witness gives no signature if it could not store its decision', async ()
 });
 
 test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const closing: (() => unknown)[] = [];
   onTestFinished(async () => void (await closing[0]?.()));
   const server = witnessServer(await Witness.open(engine, options), { logs: [] });

@@ -7,14 +7,14 @@
 import { createHash } from 'node:crypto';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Kv } from '../kv/contract.ts';
 import type { SealRule } from '../guard/grants/guard-options.ts';
 import { verifySeal } from '../guard/seals/seal.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { prefixRange } from '../model/range.ts';
+import { prefixRange } from '../kv/model/range.ts';
 import { ACCEPTED_LIFE_MS_MAX, type SealClaims } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
-import type { KeyValue, Operation } from '../model/transaction.ts';
+import type { KeyValue, Operation } from '../kv/model/transaction.ts';
 import { writeCertificate } from './certificate.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import { type SignerKey, signNote, WITNESS_KEY } from './note.ts';
@@ -59,7 +59,7 @@ export class Witness {
   }
 
   /** Errors: those of `SignerStore.open` and `readShare`. */
-  static async open(engine: Engine, options: WitnessOptions): Promise<Witness> {
+  static async open(engine: Kv, options: WitnessOptions): Promise<Witness> {
     const store = await SignerStore.open(engine, WITNESS_KEY, options.name);
     const { share } = options;
     const secret = share === undefined ? undefined : await readShare(share, store.key);

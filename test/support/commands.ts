@@ -4,10 +4,10 @@ import { expect, onTestFinished, vi } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import type { Command } from '../../src/cli/command.ts';
 import { exitCodeOf } from '../../src/cli/exit-codes.ts';
-import { type Client, connect } from '../../src/client.ts';
-import type { Engine } from '../../src/engine/contract.ts';
+import { type Client, connect } from '../../src/client/client.ts';
+import type { Kv } from '../../src/kv/contract.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
-import { openEngine } from '../../src/open-engine.ts';
+import { openEngine } from '../../src/engine/open.ts';
 import { serve } from '../../src/server/serve.ts';
 
 export interface Output {
@@ -68,7 +68,7 @@ export async function runCommand(
 
 export interface MemoryServer {
   readonly url: string;
-  readonly engine: Engine;
+  readonly engine: Kv;
   /** Runs a command with the `--url` of this server. */
   run(command: Command, ...args: string[]): Promise<Output>;
   connectAs(holder: string): Promise<Client>;

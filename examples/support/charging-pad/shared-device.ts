@@ -1,8 +1,8 @@
 /** The pad or the printer of `robots-in-a-partition.ts`, and a user of it on each host. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Device, guardDevice, startDevice } from '../../../examples/support/device.ts';
-import { HostWorker } from '../../../prove/support/host-worker.ts';
-import type { HostCluster } from '../../../prove/support/hosts.ts';
+import { HostWorker } from '../../../test/experiments/support/host-worker.ts';
+import type { HostCluster } from '../../../test/experiments/support/hosts.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import type { Message, Order, UserOptions } from './user.ts';
 

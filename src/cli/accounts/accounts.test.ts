@@ -2,9 +2,9 @@
 import { spawn } from 'node:child_process';
 import { text } from 'node:stream/consumers';
 import { expect, test, vi } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
-import { startEtcd } from '../../../test/servers/etcd.ts';
-import { MAIN, serving } from '../../../test/servers/holdfast.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { startEtcd } from '../../../test/support/servers/etcd.ts';
+import { MAIN, serving } from '../../../test/support/servers/holdfast.ts';
 import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as role } from './role.ts';

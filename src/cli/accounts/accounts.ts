@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { type EtcdConfig, parseEtcdUrl } from '../../engine/etcd/config.ts';
-import { EtcdEngine } from '../../engine/etcd/engine.ts';
+import { type EtcdConfig, parseEtcdUrl } from '../../kv/etcd/config.ts';
+import { EtcdKv } from '../../kv/etcd/kv.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { Command } from '../command.ts';
@@ -13,7 +13,7 @@ import { SERVER_MS_MAX, serverUrl } from '../stores.ts';
 
 const DEFAULT_URL = 'etcd://127.0.0.1:2379';
 
-type Call = EtcdEngine['unary'];
+type Call = EtcdKv['unary'];
 
 export const READ = { effect: 'read' } as const;
 export const WRITE = { effect: 'write' } as const;
@@ -70,9 +70,9 @@ async function runVerb(
   return 0;
 }
 
-async function openServer(config: EtcdConfig): Promise<EtcdEngine> {
+async function openServer(config: EtcdConfig): Promise<EtcdKv> {
   try {
-    return await EtcdEngine.open(config);
+    return await EtcdKv.open(config);
   } catch (error) {
     if (!HoldfastError.is(error, 'unavailable')) throw error;
     const text = `there is no answer from the server (${error.message}): start it with holdfast serve, or name another one with --url`;

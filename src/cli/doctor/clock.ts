@@ -1,6 +1,6 @@
 /** Checks the clock of this machine. Locks do not need it, but schedules and restores do. */
 import { httpsGet } from '../../base/node/https-get.ts';
-import { parseEtcdUrl } from '../../engine/etcd/config.ts';
+import { parseEtcdUrl } from '../../kv/etcd/config.ts';
 import { type Finding, ok, warning } from './finding.ts';
 
 const CHECK = 'clock';

@@ -1,9 +1,9 @@
 /** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
 import { existsSync } from 'node:fs';
 import { systemClock } from '../../base/node/system.ts';
-import type { Client } from '../../client.ts';
-import { pathOf } from '../../engine/directory-url.ts';
-import { VERSION } from '../../engine/embedded-options.ts';
+import type { Client } from '../../client/client.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { VERSION } from '../../kv/embedded-options.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { openToRead, urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';

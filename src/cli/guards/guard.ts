@@ -12,7 +12,7 @@ import type { SealRule } from '../../guard/grants/guard-options.ts';
 import { guardProxy, type HttpRoute } from '../../guard/http/index.ts';
 import { isPlain } from '../../guard/http/target.ts';
 import { guardStream } from '../../guard/stream/index.ts';
-import { type GuardHooks, holdfastMetrics } from '../../metrics.ts';
+import { type GuardHooks, holdfastMetrics } from '../../integrations/metrics.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';

@@ -8,8 +8,8 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import * as processes from '../../../test/servers/holdfast.ts';
-import { connect } from '../../client.ts';
+import * as processes from '../../../test/support/servers/holdfast.ts';
+import { connect } from '../../client/client.ts';
 import type { SealedToken } from '../../model/seal.ts';
 
 // Processes start slowly on a busy machine.

@@ -7,8 +7,8 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { pathOf } from '../../engine/directory-url.ts';
-import { openFileEngine } from '../../engine/file/engine.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { openFileKv } from '../../kv/file/kv.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { requiredSigners } from '../../witness/certificate.ts';
 import { parseVerifierKey } from '../../witness/note.ts';
@@ -55,7 +55,7 @@ a witness that forgets may sign twice.`)
     const tls = tlsFrom(values);
     const sealKeys = place === undefined ? undefined : await sealKeysFrom(place);
     // Only the newest state matters.
-    await using engine = await openFileEngine(pathOf(directory), { retainRevisions: 1_000 });
+    await using engine = await openFileKv(pathOf(directory), { retainRevisions: 1_000 });
     const share = values.share === undefined ? undefined : `${readFile(values.share)}`;
     const witness = await Witness.open(engine, { name, sealKeys, share, clock: systemClock });
     const server = witnessServer(witness, { logs, tls });

@@ -1,8 +1,8 @@
 /** `holdfast get`: prints the value of a key. */
 import { text } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { type KeyRange, keyAfter } from '../../model/range.ts';
-import type { KeyValue } from '../../model/transaction.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
+import type { KeyValue } from '../../kv/model/transaction.ts';
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { keyCommand, rangeOf, toJson } from './key-options.ts';
@@ -33,7 +33,7 @@ With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.
   });
 
 /** Reads in pages, so that a large range needs little memory. All pages are of one revision. */
-async function* read(engine: Engine, { key, end }: KeyRange): AsyncGenerator<KeyValue> {
+async function* read(engine: Kv, { key, end }: KeyRange): AsyncGenerator<KeyValue> {
   let revision = 0;
   for (let next: Uint8Array | undefined = key; next; ) {
     const { kvs, more, header } = await engine.range({ key: next, end, limit: PAGE, revision });

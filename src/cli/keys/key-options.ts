@@ -1,7 +1,7 @@
 /** Options and helpers for the commands that read and write keys. */
 import { type Bytes, toHex, utf8 } from '../../base/bytes.ts';
-import { type KeyRange, prefixRange } from '../../model/range.ts';
-import type { KeyValue } from '../../model/transaction.ts';
+import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
+import type { KeyValue } from '../../kv/model/transaction.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
 

@@ -1,6 +1,6 @@
 /** `holdfast watch`: prints the changes of keys until it is stopped. */
 import { text } from '../../base/bytes.ts';
-import type { Event } from '../../model/watch/watch.ts';
+import type { Event } from '../../kv/model/watch/watch.ts';
 import { openToRead } from '../client-options.ts';
 import { wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';

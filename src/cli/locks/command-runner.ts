@@ -1,7 +1,7 @@
 /** Runs a command under a grant, passes the signals of this process on to it, and provides its exit code. */
 import { constants } from 'node:os';
 import { onAbort } from '../../base/abort.ts';
-import type { Grant } from '../../recipes/grant.ts';
+import type { Grant } from '../../client/grant.ts';
 import { EXIT } from '../exit-codes.ts';
 import { describeStartError } from '../run/start-problem.ts';
 import { type SupervisedCommand, superviseCommand } from '../run/supervised-command.ts';

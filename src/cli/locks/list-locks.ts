@@ -1,11 +1,11 @@
 /** Reads and prints the locks of an authority, for `holdfast ls` and `holdfast who`. */
 import { utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { keyAfter, prefixRange } from '../../model/range.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { keyAfter, prefixRange } from '../../kv/model/range.ts';
 import type { Token } from '../../model/token.ts';
-import type { Header, RangeResult } from '../../model/transaction.ts';
-import { recordedToken } from '../../recipes/line/claim.ts';
-import { type Claim, Claims, claimantName, type Line } from '../../recipes/line/find-lines.ts';
+import type { Header, RangeResult } from '../../kv/model/transaction.ts';
+import { recordedToken } from '../../engine/etcd/claim.ts';
+import { type Claim, Claims, claimantName, type Line } from '../../engine/etcd/find-lines.ts';
 
 const PAGE = 1_000;
 /** Keys that begin with a zero byte belong to the store itself. */
@@ -21,13 +21,13 @@ export interface ListedLine extends Line {
 }
 
 /** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
-export async function readLocks(engine: Engine, prefix: string): Promise<ListedLine[]> {
+export async function readLocks(engine: Kv, prefix: string): Promise<ListedLine[]> {
   const lines = await readRanges(engine, [prefix, ...reservedPrefixes(prefix)]);
   return lines.filter(({ name }) => name.startsWith(prefix));
 }
 
 /** Like `readLocks`, but for exactly this name. Several kinds of lock may share one name. */
-export async function readLocksNamed(engine: Engine, name: string): Promise<ListedLine[]> {
+export async function readLocksNamed(engine: Kv, name: string): Promise<ListedLine[]> {
   const prefixes = [`${name}/`, `${name}.holdfast/`, ...reservedPrefixes(name)];
   return (await readRanges(engine, prefixes)).filter((line) => line.name === name);
 }
@@ -43,7 +43,7 @@ function reservedPrefixes(name: string): string[] {
   return namespaces.flatMap((ns) => [`${ns}.holdfast/candidate/`, `${ns}.holdfast/group/`]);
 }
 
-async function readRanges(engine: Engine, prefixes: readonly string[]): Promise<ListedLine[]> {
+async function readRanges(engine: Kv, prefixes: readonly string[]): Promise<ListedLine[]> {
   const claims = new Claims();
   let header: Header;
   for (const prefix of prefixes) {

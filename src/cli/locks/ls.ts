@@ -1,4 +1,4 @@
-import { claimantName } from '../../recipes/line/find-lines.ts';
+import { claimantName } from '../../engine/etcd/find-lines.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';

@@ -1,15 +1,15 @@
-/** `prove/gateway.ts` runs two gateways with real addresses. */
+/** `test/experiments/gateway.ts` runs two gateways with real addresses. */
 import { execFile, spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, uptime } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { isStopped } from '../../../test/servers/daemon.ts';
+import { isStopped } from '../../../test/support/servers/daemon.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { Client } from '../../client.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { eventually } from '../../testing/waiting.ts';
+import { Client } from '../../client/client.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { command as lead } from './lead.ts';
 import { parseVirtualAddress, runBefore, runWithAddresses } from './virtual-address.ts';
 
@@ -96,7 +96,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
       const clock = new ManualClock();
       const options = { clock, ttl: 60_000 };
-      await using hf = new Client(await openMemoryEngine(), options, { ownsEngine: true });
+      await using hf = new Client(await openMemoryKv(), options, { ownsEngine: true });
       const grant = await hf.election('gateway').campaign();
       let atEnd = '';
       const untilEnd = (): Promise<void> => {
@@ -122,7 +122,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       vi.stubEnv('PATH', `${directory}${delimiter}${process.env.PATH}`);
       const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
       const options = { clock: new ManualClock(), ttl: 60_000 };
-      await using hf = new Client(await openMemoryEngine(), options, { ownsEngine: true });
+      await using hf = new Client(await openMemoryKv(), options, { ownsEngine: true });
       const grant = await hf.election('gateway').campaign();
       const addresses = [1, 2].map((host) => parseVirtualAddress(`10.0.0.${host}/24 dev eth0`));
       const untilReport = () => eventually(() => reported.mock.calls.length > 0, 'the report');

@@ -1,5 +1,5 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
-import { claimantName, type Kind } from '../../recipes/line/find-lines.ts';
+import { claimantName, type Kind } from '../../engine/etcd/find-lines.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';

@@ -1,6 +1,6 @@
 /** The environment variables in which a command finds the locks that it runs under. */
 
-import type { Grant } from '../../recipes/grant.ts';
+import type { Grant } from '../../client/grant.ts';
 
 /** The environment of a command that starts under `grant` at the wall time `nowMs`. */
 export function environmentOf(grant: Grant, nowMs: number): NodeJS.ProcessEnv {

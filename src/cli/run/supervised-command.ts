@@ -5,7 +5,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
-import type { Grant } from '../../recipes/grant.ts';
+import type { Grant } from '../../client/grant.ts';
 import { environmentOf } from './environment.ts';
 import { signalSession } from './process-groups.ts';
 import { keepOutputBlocking } from './shared-output.ts';

@@ -2,9 +2,9 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
-import { MAIN } from '../../../test/servers/holdfast.ts';
-import { type Client, connect } from '../../client.ts';
-import { JobTerminatedError, type Tick } from '../../schedule/tick.ts';
+import { MAIN } from '../../../test/support/servers/holdfast.ts';
+import { type Client, connect } from '../../client/client.ts';
+import { JobTerminatedError, type Tick } from '../../client/schedule/tick.ts';
 import { runTickCommand } from './tick-command.ts';
 
 // Processes start slowly on a busy machine.

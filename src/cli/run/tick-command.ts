@@ -1,8 +1,8 @@
 /** Runs a command as the attempt of a tick. It is dead before another attempt can start. */
 import { onAbort } from '../../base/abort.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { STOP_MS } from '../../schedule/run-job.ts';
-import { JobTerminatedError, type Tick } from '../../schedule/tick.ts';
+import { STOP_MS } from '../../client/schedule/run-job.ts';
+import { JobTerminatedError, type Tick } from '../../client/schedule/tick.ts';
 import { describeStartError } from './start-problem.ts';
 import { superviseCommand } from './supervised-command.ts';
 import type { Result } from './supervisor.ts';

@@ -2,14 +2,14 @@
 
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { pathOf } from '../../engine/directory-url.ts';
-import { ownerOf, ownerText } from '../../engine/file/owner.ts';
-import { isServer, storeInUse } from '../../engine/file/take-directory.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { ownerOf, ownerText } from '../../storage/file/owner.ts';
+import { isServer, storeInUse } from '../../storage/file/take-directory.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts';
-import { openEngine } from '../../open-engine.ts';
+import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
+import { openEngine } from '../../engine/open.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
 import { hostAndPort } from '../address.ts';
 import { Command } from '../command.ts';
@@ -235,7 +235,7 @@ const STORE_OPTIONS: readonly StoreOption[] = [
  * of that program. Errors: `store-in-use` when the owner is another server, to which this one would only forward
  * requests.
  */
-async function checkOwner(url: string, engine: Engine, log: Logger['log']): Promise<void> {
+async function checkOwner(url: string, engine: Kv, log: Logger['log']): Promise<void> {
   if (!(engine instanceof MultiProcessEngine) || (await engine.role()) === 'owner') return;
   const path = pathOf(url);
   const owner = ownerOf(path);

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
-import { type Serving, serving, waitForOutput } from '../../../test/servers/holdfast.ts';
+import { type Serving, serving, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 
 const PRELOAD = bundled('test/support/preload-spans.ts');
 

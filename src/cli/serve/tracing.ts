@@ -14,7 +14,7 @@ export async function tracerOfProcess(log: Log): Promise<Tracer | undefined> {
     return undefined;
   }
   try {
-    const { openTelemetry } = await import('../../opentelemetry.ts');
+    const { openTelemetry } = await import('../../integrations/opentelemetry.ts');
     log('info', 'tracing with OpenTelemetry');
     return openTelemetry();
   } catch (error) {

@@ -1,6 +1,6 @@
 /** `holdfast adopt`: lets a new store replace a lost one. */
 import { systemClock } from '../../base/node/system.ts';
-import { adoptAuthority } from '../../recipes/authority/authority-name.ts';
+import { adoptAuthority } from '../../kv/authority-name.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult } from '../options.ts';
 import { openExisting } from '../stores.ts';

@@ -1,6 +1,6 @@
 /** `holdfast advance`: raises the tokens of a store that has lost a part of its history. */
 import { systemClock } from '../../base/node/system.ts';
-import { advanceTokens } from '../../recipes/authority/advance.ts';
+import { advanceTokens } from '../../kv/advance.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult, URL_OPTION } from '../options.ts';

@@ -1,10 +1,10 @@
 /** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
 import { createReadStream } from 'node:fs';
-import { pathOf } from '../../engine/directory-url.ts';
-import { parseEtcdUrl } from '../../engine/etcd/config.ts';
-import { EtcdEngine } from '../../engine/etcd/engine.ts';
-import { MultiProcessEngine } from '../../multi-process/multi-process-engine.ts';
-import { readBackup } from '../../mvcc/backup.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { parseEtcdUrl } from '../../kv/etcd/config.ts';
+import { EtcdKv } from '../../kv/etcd/kv.ts';
+import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
+import { readBackup } from '../../kv/mvcc/backup.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { saveFile } from '../save-file.ts';
@@ -32,7 +32,7 @@ See holdfast restore.`)
 
 async function* source(from: string): AsyncGenerator<Uint8Array> {
   if (!isDirectory(from)) {
-    await using engine = await EtcdEngine.open(parseEtcdUrl(from));
+    await using engine = await EtcdKv.open(parseEtcdUrl(from));
     yield* engine.snapshot();
     return;
   }

@@ -1,5 +1,5 @@
 /** `holdfast copy`: copies a store to another one, with any engines. */
-import { copy } from '../../engine/copy.ts';
+import { copy } from '../../kv/copy.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { openExisting, openPatiently } from '../stores.ts';

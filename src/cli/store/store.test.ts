@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openFileEngine } from '../../engine/file/engine.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openFileKv } from '../../kv/file/kv.ts';
 import { revisionByClock } from '../../model/new-history.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as adopt } from './adopt.ts';
@@ -24,14 +24,14 @@ function temporaryDirectory(): string {
   return directory;
 }
 
-async function put(engine: Engine, key: string): Promise<void> {
+async function put(engine: Kv, key: string): Promise<void> {
   await engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('v') }] });
 }
 
 test('a backup of a directory is restored above the token of --above', async () => {
   const home = temporaryDirectory();
   const [store, file, target] = [join(home, 'store'), join(home, 'backup'), join(home, 'new')];
-  const engine = await openFileEngine(store);
+  const engine = await openFileKv(store);
   await put(engine, 'a');
   await engine.close();
   const saved = await runCommand(backup, [file, '--from', store, '--json']);

@@ -1,7 +1,7 @@
 /** `holdfast verify`: checks every record of a store, or a proof file. */
 import { statSync } from 'node:fs';
-import { pathOf } from '../../engine/directory-url.ts';
-import { verifyStore } from '../../engine/file/verify.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { verifyStore } from '../../storage/file/verify.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { verifyProof } from '../../witness/verify.ts';
 import { Command } from '../command.ts';

@@ -1,3 +1,3 @@
 /** The etcd engine. */
-export type { Endpoint, EtcdConfig, EtcdOptions } from './config.ts';
-export { openEtcdEngine } from './open.ts';
+export type { Endpoint, EtcdConfig, EtcdOptions } from '../../kv/etcd/config.ts';
+export { openEtcdKv } from './open.ts';

@@ -1,15 +1,15 @@
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { Engine, OnRetry } from '../contract.ts';
-import { ETCD_OPTIONS, type EtcdConfig, type EtcdOptions, parseEtcdUrl } from './config.ts';
-import { EtcdEngine } from './engine.ts';
+import type { Kv, OnRetry } from '../../kv/contract.ts';
+import { ETCD_OPTIONS, type EtcdConfig, type EtcdOptions, parseEtcdUrl } from '../../kv/etcd/config.ts';
+import { EtcdKv } from '../../kv/etcd/kv.ts';
 
 export const URL_OPTIONS: OptionNames<EtcdOptions> = ETCD_OPTIONS;
 
-export function open(url: string, options: EtcdOptions = {}, onRetry?: OnRetry): Promise<Engine> {
-  return openEtcdEngine({ ...parseEtcdUrl(url, options), onRetry });
+export function open(url: string, options: EtcdOptions = {}, onRetry?: OnRetry): Promise<Kv> {
+  return openEtcdKv({ ...parseEtcdUrl(url, options), onRetry });
 }
 
-export async function openEtcdEngine(config: EtcdConfig): Promise<Engine> {
+export async function openEtcdKv(config: EtcdConfig): Promise<Kv> {
   const own = {
     endpoints: true,
     connectTimeout: true,
@@ -18,5 +18,5 @@ export async function openEtcdEngine(config: EtcdConfig): Promise<Engine> {
     onRetry: 'function',
   } as const;
   checkOptions(config, { ...ETCD_OPTIONS, ...own });
-  return EtcdEngine.open(config);
+  return EtcdKv.open(config);
 }

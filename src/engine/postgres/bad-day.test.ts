@@ -2,20 +2,20 @@
 
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { type Random, seededRandom } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { Operation as StoreOperation, TxnRequest } from '../../model/transaction.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Operation as StoreOperation, TxnRequest } from '../../kv/model/transaction.ts';
 import {
   checkLinearizable,
   dropAnswer,
   dropRequest,
   duplicate,
-  faultyEngine,
+  faultyKv,
   type Operation,
   type RegisterInput,
   type RegisterOutput,
@@ -24,8 +24,8 @@ import {
   sometimes,
   validateWatch,
 } from '../../testing/index.ts';
-import { WatchRecorder } from '../../testing/watch-recorder.ts';
-import type { Engine } from '../contract.ts';
+import { WatchRecorder } from '../../../test/suites/kv/watch-recorder.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { openPostgresEngine } from './open.ts';
 
 type Done = Operation<RegisterInput, RegisterOutput>;
@@ -63,7 +63,7 @@ function requestOf(input: RegisterInput): TxnRequest {
 }
 
 /** The calls of one client, one after the other, with their results. */
-async function play(engine: Engine, name: string, seed: number, count: number): Promise<Done[]> {
+async function play(engine: Kv, name: string, seed: number, count: number): Promise<Done[]> {
   const random = seededRandom(seed);
   const known = new Map<string, number>();
   const history: Done[] = [];
@@ -110,7 +110,7 @@ describe.skipIf(!installed(...postgresCommands))('PostgreSQL on a bad day', () =
     const followers = engines.map((engine) => new WatchRecorder(engine.watch(request), request));
     await Promise.all(followers.map((follower) => follower.created()));
     const faulty = engines.map((engine, i) =>
-      faultyEngine(engine, {
+      faultyKv(engine, {
         random: seededRandom(i + 1),
         rules: [
           sometimes(0.1, dropAnswer()),
@@ -150,7 +150,7 @@ describe.skipIf(!installed(...postgresCommands))('PostgreSQL on a bad day', () =
       [1, 2, 3].map(() => openPostgresEngine({ pool, schema: 'order_of_calls' })),
     );
     const faulty = engines.map((engine, i) =>
-      faultyEngine(engine, {
+      faultyKv(engine, {
         random: seededRandom(i + 1),
         rules: [sometimes(0.15, dropAnswer()), sometimes(0.1, dropRequest())],
       }),

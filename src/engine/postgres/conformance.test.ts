@@ -4,23 +4,23 @@
  */
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
+} from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import type { PutOperation } from '../../model/transaction.ts';
-import { conformanceCases } from '../../testing/conformance/cases.ts';
-import { runCase, runConformance, skipReason } from '../../testing/conformance/run.ts';
-import type { OpenEngineFixture } from '../../testing/conformance/suite.ts';
-import type { Fixture } from '../../testing/conformance/test-store.ts';
-import type { Engine } from '../contract.ts';
-import { openMemoryEngine } from '../memory/engine.ts';
+import type { PutOperation } from '../../kv/model/transaction.ts';
+import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
+import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
+import type { OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
+import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';
 
@@ -28,9 +28,9 @@ const LEASE_MS_MIN = 500;
 let cases = 0;
 
 /** All cases share one schema, with the data of earlier cases, as processes do in production. */
-function openOn(connection: () => PostgresConnection): OpenEngineFixture {
+function openOn(connection: () => PostgresConnection): OpenKvFixture {
   return async (): Promise<Fixture> => {
-    const open = (): Promise<Engine> =>
+    const open = (): Promise<Kv> =>
       openPostgresEngine({ ...connection(), leaseTtlMin: LEASE_MS_MIN });
     let engine = await open();
     return {
@@ -99,7 +99,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
       schema: 'hashed',
       retainRevisions: 0,
     });
-    await using memory = await openMemoryEngine();
+    await using memory = await openMemoryKv();
     await memory.raiseEra(0, { above: (await engine.status()).header.revision });
     const puts = Array.from(
       { length: 1_001 },
@@ -138,7 +138,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('with a real Postg
     'refuses a lease with the TTL %s, as an embedded store does',
     async (ttlMs) => {
       await using engine = await openPostgresEngine({ pool: direct });
-      await using memory = await openMemoryEngine();
+      await using memory = await openMemoryKv();
       for (const one of [memory, engine]) {
         const granting = one.grantLease({ ttlMs: ttlMs as number });
         await expect(granting).rejects.toMatchObject({ code: 'invalid-argument' });

@@ -2,15 +2,15 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
-import { startProxy } from '../../../test/servers/proxy.ts';
+} from '../../../test/support/servers/postgres.ts';
+import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { NotSentError, sqlState } from './driver.ts';

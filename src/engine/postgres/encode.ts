@@ -20,7 +20,7 @@
 
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { interval, type KeyRange } from '../../model/range.ts';
+import { interval, type KeyRange } from '../../kv/model/range.ts';
 import type {
   Compare,
   KeyValue,
@@ -28,8 +28,8 @@ import type {
   OperationResult,
   RangeRequest,
   TxnRequest,
-} from '../../model/transaction.ts';
-import { mayPut } from '../../model/txn-contents.ts';
+} from '../../kv/model/transaction.ts';
+import { mayPut } from '../../kv/model/txn-contents.ts';
 import { BEYOND_KEYS, KEY_BYTES_MAX } from './sql/schema.ts';
 import { mayBeTooLarge } from './weigh.ts';
 

@@ -2,23 +2,23 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   PLANT_OPERATORS,
   type Postgres,
   postgresCommands,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
-import { startProxy } from '../../../test/servers/proxy.ts';
+} from '../../../test/support/servers/postgres.ts';
+import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { type Bytes, text, utf8 } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { connect } from '../../client.ts';
+import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { PutOperation } from '../../model/transaction.ts';
-import { compareWithModel, describeComparison } from '../../testing/random-histories.ts';
-import type { Engine } from '../contract.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { PutOperation } from '../../kv/model/transaction.ts';
+import { compareWithModel, describeComparison } from '../../../test/suites/kv/random-histories.ts';
+import type { Kv } from '../../kv/contract.ts';
 import type { PgClient, PgPool } from './driver.ts';
 import { openPostgresEngine, open as openUrl, type PostgresOptions } from './open.ts';
 
@@ -79,10 +79,10 @@ function streamOf(client: pg.PoolClient): Socket {
 describe.skipIf(!installed(...postgresCommands))('the PostgreSQL engine', () => {
   let server: Postgres;
   let pool: pg.Pool;
-  const opened: Engine[] = [];
+  const opened: Kv[] = [];
   let schemas = 0;
 
-  const open = async (options: PostgresOptions & { pool?: PgPool } = {}): Promise<Engine> => {
+  const open = async (options: PostgresOptions & { pool?: PgPool } = {}): Promise<Kv> => {
     const engine = await openPostgresEngine({ pool, ...options });
     opened.push(engine);
     return engine;

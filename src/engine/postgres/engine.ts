@@ -16,10 +16,10 @@ import {
   type LeaseGrantRequest,
   type LeaseInfo,
   type LeaseRenewal,
-} from '../../model/lease.ts';
+} from '../../kv/model/lease.ts';
 import { checkRaise } from '../../model/new-history.ts';
-import { keyAfter } from '../../model/range.ts';
-import { ALARM_NAMES } from '../../model/status.ts';
+import { keyAfter } from '../../kv/model/range.ts';
+import { ALARM_NAMES } from '../../kv/model/status.ts';
 import type {
   Header,
   LeaseId,
@@ -28,20 +28,20 @@ import type {
   Revision,
   TxnRequest,
   TxnResult,
-} from '../../model/transaction.ts';
-import { flattenTxn, mayWrite } from '../../model/txn-contents.ts';
-import { refusedWatch } from '../../model/watch/queue.ts';
-import { refusalOfWatch, type Watch, type WatchRequest } from '../../model/watch/watch.ts';
-import { checkRange, checkTxn } from '../../mvcc/check.ts';
-import { addToHash, HASH_OF_NOTHING } from '../../mvcc/layout.ts';
+} from '../../kv/model/transaction.ts';
+import { flattenTxn, mayWrite } from '../../kv/model/txn-contents.ts';
+import { refusedWatch } from '../../kv/model/watch/queue.ts';
+import { refusalOfWatch, type Watch, type WatchRequest } from '../../kv/model/watch/watch.ts';
+import { checkRange, checkTxn } from '../../kv/mvcc/check.ts';
+import { addToHash, HASH_OF_NOTHING } from '../../kv/mvcc/layout.ts';
 import type {
   CallOptions,
   Capabilities,
-  Engine,
+  Kv,
   Operator,
   RaiseOptions,
   Status,
-} from '../contract.ts';
+} from '../../kv/contract.ts';
 import type { Driver } from './driver.ts';
 import { decodeRange, decodeResults, encodeRange, encodeTxn, type Json, unhex } from './encode.ts';
 import type { Answer, Exchange } from './exchange.ts';
@@ -73,7 +73,7 @@ const RETAIN_SLACK = 1.25;
 const CLOSE_MS_MAX = 1_000;
 const ALARMS = { 'no-space': 1, corrupt: 2 } as const;
 
-export class PostgresEngine implements Engine {
+export class PostgresEngine implements Kv {
   readonly capabilities: Capabilities;
   readonly operator: Operator;
   readonly #options: PostgresEngineOptions;

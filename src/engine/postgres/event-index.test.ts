@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { contains, interval } from '../../model/range.ts';
-import type { Event } from '../../model/watch/watch.ts';
+import { contains, interval } from '../../kv/model/range.ts';
+import type { Event } from '../../kv/model/watch/watch.ts';
 import { EventIndex } from './event-index.ts';
 
 test('finds the same events as a filter, in the same order', () => {

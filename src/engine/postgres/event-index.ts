@@ -1,7 +1,7 @@
 /** Finds the events of a key range, so that a watch does not have to look at those of all other keys. */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
-import type { Interval } from '../../model/range.ts';
-import type { Event } from '../../model/watch/watch.ts';
+import type { Interval } from '../../kv/model/range.ts';
+import type { Event } from '../../kv/model/watch/watch.ts';
 
 export class EventIndex {
   readonly #events: readonly Event[];

@@ -8,7 +8,7 @@
  */
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { SEARCH_PATH } from '../../base/search-path.ts';
-import type { Header } from '../../model/transaction.ts';
+import type { Header } from '../../kv/model/transaction.ts';
 import type { Driver } from './driver.ts';
 import { type Json, literal } from './encode.ts';
 import { concernsSchema, ExchangeError, faultOf, whileRestoring } from './faults.ts';

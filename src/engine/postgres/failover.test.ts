@@ -1,26 +1,26 @@
 /** A failover to a standby that lags: the latest changes are lost, and tokens must not repeat. */
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type Postgres,
   postgresCommands,
   startPostgres,
   startStandby,
-} from '../../../test/servers/postgres.ts';
-import { startProxy, type TcpProxy } from '../../../test/servers/proxy.ts';
+} from '../../../test/support/servers/postgres.ts';
+import { startProxy, type TcpProxy } from '../../../test/support/servers/proxy.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { connect } from '../../client.ts';
-import { prefixRange } from '../../model/range.ts';
+import { connect } from '../../client/client.ts';
+import { prefixRange } from '../../kv/model/range.ts';
 import { type Token, tokenAt } from '../../model/token.ts';
-import type { View } from '../../recipes/view.ts';
-import type { Engine } from '../contract.ts';
+import type { View } from '../../client/recipes/view.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { openPostgresEngine, open as openUrl } from './open.ts';
 
 /** Creates keys and returns the tokens that locks on them would have. */
-async function grant(engine: Engine, name: string, count: number): Promise<Token[]> {
+async function grant(engine: Kv, name: string, count: number): Promise<Token[]> {
   const tokens: Token[] = [];
   for (let i = 0; i < count; i++) {
     const success = [{ type: 'put', key: utf8(`k/${name}/${i}`) }] as const;
@@ -43,8 +43,8 @@ describe.skipIf(!available)('after a failover to a standby that lags', () => {
   /** In the second schema, the comparison of the incarnation is disabled. */
   const schemas = ['compared', 'not_compared'] as const;
   const servers: Postgres[] = [];
-  const engines: Engine[] = [];
-  let old: readonly Engine[] = [];
+  const engines: Kv[] = [];
+  let old: readonly Kv[] = [];
   const views = new Map<string, View>();
   const lost = new Map<string, Token[]>();
   const granted = new Map<string, Token[]>();
@@ -58,7 +58,7 @@ describe.skipIf(!available)('after a failover to a standby that lags', () => {
     proxy = await startProxy(primary.port);
     const url = `postgres://postgres@127.0.0.1:${proxy.port}/postgres`;
     pool = new pg.Pool({ connectionString: url, max: 20, connectionTimeoutMillis: 10_000 });
-    const open = async (schema: string): Promise<Engine> => {
+    const open = async (schema: string): Promise<Kv> => {
       const engine = await openPostgresEngine({ pool, schema });
       engines.push(engine);
       return engine;

@@ -1,13 +1,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { engineClosed } from '../../model/errors.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { Watch, WatchRequest } from '../../model/watch/watch.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Watch, WatchRequest } from '../../kv/model/watch/watch.ts';
 import { hex } from './encode.ts';
 import type { Exchange } from './exchange.ts';
 import { ExchangeError, faultOf } from './faults.ts';

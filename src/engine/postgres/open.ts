@@ -8,7 +8,7 @@ import type { Random } from '../../base/random.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { abortError, errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { Engine, OnRetry } from '../contract.ts';
+import type { Kv, OnRetry } from '../../kv/contract.ts';
 import { type Driver, type PgPool, pgDriver } from './driver.ts';
 import { PostgresEngine } from './engine.ts';
 import { Exchange } from './exchange.ts';
@@ -93,7 +93,7 @@ export const URL_OPTIONS: OptionNames<PostgresUrlOptions> = {
 
 export async function openPostgresEngine(
   options: PostgresOptions & PostgresConnection,
-): Promise<Engine> {
+): Promise<Kv> {
   checkOptions(options, { ...POSTGRES_OPTIONS, pool: true, direct: true });
   return openOn(driverOf(options), options);
 }
@@ -103,7 +103,7 @@ export async function open(
   url: string,
   options: PostgresUrlOptions = {},
   onRetry?: OnRetry,
-): Promise<Engine> {
+): Promise<Kv> {
   const { Client, Pool } = await loadPg();
   const { direct, connections = 6 } = options;
   const callTimeoutMs = parseDuration(options.callTimeout ?? 10_000, 'callTimeout');
@@ -178,7 +178,7 @@ async function openOn(
   driver: Driver,
   options: PostgresOptions,
   onRetry?: OnRetry,
-): Promise<Engine> {
+): Promise<Kv> {
   const { clock = systemClock, random = systemRandom, signal } = options;
   const callTimeoutMs = parseDuration(options.callTimeout ?? 10_000, 'callTimeout');
   const schema = checkSchema(options.schema ?? 'holdfast');

@@ -1,19 +1,19 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
+} from '../../../test/support/servers/postgres.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { recipeCases } from '../../testing/recipes/cases.ts';
-import { advanceRealTime } from '../../testing/recipes/real-time.ts';
-import { runRecipeCase } from '../../testing/recipes/run.ts';
-import type { Fixture, OpenFixture } from '../../testing/recipes/world.ts';
-import type { Engine } from '../contract.ts';
+import { recipeCases } from '../../../test/suites/recipes/cases.ts';
+import { advanceRealTime } from '../../../test/suites/recipes/real-time.ts';
+import { runRecipeCase } from '../../../test/suites/recipes/run.ts';
+import type { Fixture, OpenFixture } from '../../../test/suites/recipes/world.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 
 /** Long enough that no session is lost on a busy machine. */
@@ -23,7 +23,7 @@ let fixtures = 0;
 /** Groups that expect an era that was never raised, so each of their cases has a schema of its own. */
 const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
 
-function fixtureOn(engine: Engine, dispose: () => Promise<void>): Fixture {
+function fixtureOn(engine: Kv, dispose: () => Promise<void>): Fixture {
   const namespace = `case_${++fixtures}/`;
   return {
     engine,
@@ -39,7 +39,7 @@ function register(name: string, connection: () => PostgresConnection): void {
   // The cases wait for leases in real time, so they run concurrently.
   describe.concurrent(`recipes on ${name}`, () => {
     /** Most cases share this engine, because connecting a new one takes longer than a case. */
-    let shared: Engine;
+    let shared: Kv;
     beforeAll(async () => {
       shared = await openPostgresEngine({ ...connection(), schema: 'shared' });
     });

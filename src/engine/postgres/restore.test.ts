@@ -3,15 +3,15 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
-import { installed } from '../../../test/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
-import { startProxy } from '../../../test/servers/proxy.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
+import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { utf8 } from '../../base/bytes.ts';
-import { type Client, connect } from '../../client.ts';
+import { type Client, connect } from '../../client/client.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
-import { openEngine } from '../../open-engine.ts';
-import { eventually } from '../../testing/waiting.ts';
+import { openEngine } from '../open.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 
 const run = promisify(execFile);
 

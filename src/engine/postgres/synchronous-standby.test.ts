@@ -1,8 +1,8 @@
 /** Writes while a synchronous standby is away. */
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { openPostgresEngine } from './open.ts';
 

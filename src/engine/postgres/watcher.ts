@@ -4,10 +4,10 @@
  * The memory for slow readers is limited. When it is used up, the watch falls behind. It reads the log again
  * when the reader has taken the queued batches. If that part of the log has been compacted, the watch fails.
  */
-import type { Interval } from '../../model/range.ts';
-import type { Header, Revision } from '../../model/transaction.ts';
-import { type QueueMemory, type WatchProducer, WatchQueue } from '../../model/watch/queue.ts';
-import { type Event, type WatchRequest, watchedInterval } from '../../model/watch/watch.ts';
+import type { Interval } from '../../kv/model/range.ts';
+import type { Header, Revision } from '../../kv/model/transaction.ts';
+import { type QueueMemory, type WatchProducer, WatchQueue } from '../../kv/model/watch/queue.ts';
+import { type Event, type WatchRequest, watchedInterval } from '../../kv/model/watch/watch.ts';
 
 /** The part of the follower that a watcher uses. */
 export interface WatchFeed {

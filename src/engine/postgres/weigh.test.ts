@@ -1,11 +1,11 @@
 /** Tests the limits for work under the lock that all writes need. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../test/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../../../test/servers/postgres.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { Operation } from '../../model/transaction.ts';
-import type { Engine } from '../contract.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Operation } from '../../kv/model/transaction.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { open } from './open.ts';
 
 const DATA = prefixRange(utf8('data/'));
@@ -14,7 +14,7 @@ const keys = Array.from({ length: 9 }, (_, i) => utf8(`data/${i}`));
 
 describe.skipIf(!installed(...postgresCommands))('a transaction that writes', () => {
   let server: Awaited<ReturnType<typeof startPostgres>>;
-  let engine: Engine;
+  let engine: Kv;
   beforeAll(async () => {
     server = await startPostgres();
     engine = await open(server.url);

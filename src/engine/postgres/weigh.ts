@@ -2,9 +2,9 @@
  * Limits how much one writing transaction reads and deletes. Such a transaction holds the lock that all
  * writes and renewals need, and the database keeps running it after its caller has given up.
  */
-import { isSingle } from '../../model/range.ts';
-import type { PlainOperation, TxnRequest } from '../../model/transaction.ts';
-import { flattenTxn } from '../../model/txn-contents.ts';
+import { isSingle } from '../../kv/model/range.ts';
+import type { PlainOperation, TxnRequest } from '../../kv/model/transaction.ts';
+import { flattenTxn } from '../../kv/model/txn-contents.ts';
 
 /** Returning this much takes up to about two seconds on a busy machine. */
 export const TXN_BYTES_MAX: number = 8 * 2 ** 20;

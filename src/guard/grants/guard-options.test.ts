@@ -1,7 +1,7 @@
 /** A mistyped option must not silently switch off a protection. */
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
-import { freshDirectory } from '../../../test/servers/daemon.ts';
+import { freshDirectory } from '../../../test/support/servers/daemon.ts';
 import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
 import { guardFiles } from '../file/guard.ts';

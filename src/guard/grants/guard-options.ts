@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
-import type { Client } from '../../client.ts';
+import type { Client } from '../../client/client.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';

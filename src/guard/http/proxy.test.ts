@@ -13,7 +13,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '../../../test/support/listening.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { within } from '../../testing/waiting.ts';
+import { within } from '../../../test/support/waiting.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { refusalOf } from './problems.ts';

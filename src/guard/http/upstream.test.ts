@@ -23,7 +23,7 @@ import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { certificate } from '../../../test/http2/harness.ts';
+import { certificate } from '../../../test/integration/http2/harness.ts';
 import { keepAliveMs } from '../../../test/support/keep-alive.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { CacheAgent } from '../cache/agent.ts';

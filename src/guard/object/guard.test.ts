@@ -4,7 +4,7 @@ import { markOf } from '../../../test/support/marks.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { ObjectServer } from '../../testing/object-server.ts';
+import { ObjectServer } from '../../../test/support/servers/object-server.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { guardObjects, type ObjectGuard } from './index.ts';
 

@@ -2,15 +2,15 @@
 import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { lateKeys } from '../../../test/late-keys.ts';
-import { installed } from '../../../test/servers/daemon.ts';
+import { lateKeys } from '../../../test/support/late-keys.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
+} from '../../../test/support/servers/postgres.ts';
 import { grantOfStep, RULE_CASES } from '../../../test/support/rule-cases.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';

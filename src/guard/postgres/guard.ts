@@ -3,12 +3,12 @@ import { type Duration, parseDuration, parseDurationStrict } from '../../model/d
 import { invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
-import type { Grant } from '../../recipes/grant.ts';
-import type { AcquireOptions } from '../../recipes/line/lock-claim.ts';
-import type { Recurrence } from '../../schedule/expression.ts';
-import type { Schedule } from '../../schedule/schedule.ts';
-import type { ScheduleOptions } from '../../schedule/scheduler.ts';
-import { atomicJobs, type Tick } from '../../schedule/tick.ts';
+import type { Grant } from '../../client/grant.ts';
+import type { AcquireOptions } from '../../client/acquire.ts';
+import type { Recurrence } from '../../client/schedule/expression.ts';
+import type { Schedule } from '../../client/schedule/schedule.ts';
+import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
+import { atomicJobs, type Tick } from '../../client/schedule/tick.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';

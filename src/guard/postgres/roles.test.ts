@@ -3,17 +3,17 @@ import { execFileSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
-import { ORMS } from '../../../test/orms/clients.ts';
-import { asRole, openPool, prepareShop } from '../../../test/orms/database.ts';
-import { installed } from '../../../test/servers/daemon.ts';
-import { MAIN } from '../../../test/servers/holdfast.ts';
+import { ORMS } from '../../../test/support/orms/clients.ts';
+import { asRole, openPool, prepareShop } from '../../../test/support/orms/database.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import {
   PLANT_OPERATORS,
   type Postgres,
   postgresCommands,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
-import { connect } from '../../client.ts';
+} from '../../../test/support/servers/postgres.ts';
+import { connect } from '../../client/client.ts';
 import { guardPostgres, protectTable } from './index.ts';
 import { installSql } from './sql/schema.ts';
 

@@ -12,19 +12,19 @@ import pg from 'pg';
 import postgres from 'postgres';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
-import { ORMS, type Orm } from '../../../test/orms/clients.ts';
-import { asRole, customersOf, openPool, prepareShop } from '../../../test/orms/database.ts';
-import { installed } from '../../../test/servers/daemon.ts';
+import { ORMS, type Orm } from '../../../test/support/orms/clients.ts';
+import { asRole, customersOf, openPool, prepareShop } from '../../../test/support/orms/database.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../test/servers/postgres.ts';
+} from '../../../test/support/servers/postgres.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { connect } from '../../client.ts';
+import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import {

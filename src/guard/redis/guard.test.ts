@@ -1,9 +1,9 @@
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { lateKeys } from '../../../test/late-keys.ts';
-import { installed } from '../../../test/servers/daemon.ts';
-import { type Redis, startRedis } from '../../../test/servers/redis.ts';
+import { lateKeys } from '../../../test/support/late-keys.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { type Redis, startRedis } from '../../../test/support/servers/redis.ts';
 import { markOf } from '../../../test/support/marks.ts';
 import { grantOfStep, RULE_CASES } from '../../../test/support/rule-cases.ts';
 import { ManualClock } from '../../base/clock.ts';

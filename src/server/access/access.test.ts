@@ -5,9 +5,9 @@ import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemClock } from '../../base/node/system.ts';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import type { Operation, TxnRequest } from '../../model/transaction.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import type { Operation, TxnRequest } from '../../kv/model/transaction.ts';
 import { Authorizer, requiredAccess } from './authorizer.ts';
 import { LoginThrottle } from './login-throttle.ts';
 import { PasswordHasher } from './passwords.ts';
@@ -306,10 +306,10 @@ describe('tokens', () => {
 });
 
 describe('the access store', () => {
-  let engine: EmbeddedEngine;
+  let engine: EmbeddedKv;
 
   beforeEach(async () => {
-    engine = await openMemoryEngine({ clock: new ManualClock() });
+    engine = await openMemoryKv({ clock: new ManualClock() });
   });
 
   test('two servers on one engine do not overwrite the changes of each other', async () => {
@@ -348,7 +348,7 @@ describe('the access store', () => {
   });
 
   test('a user for whom the record has no room is refused with the reason, and others can be deleted', async () => {
-    const small = await openMemoryEngine({ clock: new ManualClock(), requestBytesMax: 1_000 });
+    const small = await openMemoryKv({ clock: new ManualClock(), requestBytesMax: 1_000 });
     const store = await AccessStore.open(small, KEY);
     await store.change((state) => users.addUser(state, { name: 'a'.repeat(400) }));
     const add = store.change((state) => users.addUser(state, { name: 'b'.repeat(300) }));
@@ -364,7 +364,7 @@ describe('the access store', () => {
   test('a late answer to a read does not undo a change', async () => {
     const late = deferred<void>();
     let isLate = false;
-    const range: EmbeddedEngine['range'] = async (request) => {
+    const range: EmbeddedKv['range'] = async (request) => {
       const answer = await engine.range(request);
       if (isLate) {
         isLate = false;
@@ -385,14 +385,14 @@ describe('the access store', () => {
 
   test('notices changes after a restore, although revisions are lower', async () => {
     let current = engine;
-    const range: EmbeddedEngine['range'] = (request) => current.range(request);
-    const txn: EmbeddedEngine['txn'] = (request) => current.txn(request);
+    const range: EmbeddedKv['range'] = (request) => current.range(request);
+    const txn: EmbeddedKv['txn'] = (request) => current.txn(request);
     const store = await AccessStore.open({ ...engine, range, txn }, KEY);
     for (const name of ['a', 'b', 'c']) await store.change((state) => users.addRole(state, name));
     await store.change(() => withReader());
     const { kvs } = await engine.range({ key: KEY, end: Uint8Array.of(0) });
 
-    await using restored = await openMemoryEngine({ clock: new ManualClock() });
+    await using restored = await openMemoryKv({ clock: new ManualClock() });
     await restored.txn({ success: kvs.map(({ key, value }) => ({ type: 'put', key, value })) });
     current = restored;
     const other = await AccessStore.open(restored, KEY);
@@ -402,7 +402,7 @@ describe('the access store', () => {
     await store.change((state) => users.addRole(state, 'd'));
 
     // An empty store does not turn access control off.
-    await using empty = await openMemoryEngine({ clock: new ManualClock() });
+    await using empty = await openMemoryKv({ clock: new ManualClock() });
     current = empty;
     await store.reload();
     expect(store.state.enabled).toBe(true);

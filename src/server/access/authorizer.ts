@@ -7,7 +7,7 @@
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { AUTHORITY_KEY } from '../../model/own-keys.ts';
+import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,
   fromKey,
@@ -17,10 +17,10 @@ import {
   isSingle,
   type KeyRange,
   prefixRange,
-} from '../../model/range.ts';
-import type { LeaseId, PlainOperation, TxnRequest } from '../../model/transaction.ts';
-import { countLongestPath, flattenTxn } from '../../model/txn-contents.ts';
-import { parseAttemptKey } from '../../recipes/authority/keys.ts';
+} from '../../kv/model/range.ts';
+import type { LeaseId, PlainOperation, TxnRequest } from '../../kv/model/transaction.ts';
+import { countLongestPath, flattenTxn } from '../../kv/model/txn-contents.ts';
+import { parseAttemptKey } from '../../engine/etcd/keys.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
 import { covers, gaps, grantedIntervals, overlaps, type Right } from './permission.ts';

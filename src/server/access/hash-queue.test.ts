@@ -1,7 +1,7 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, test } from 'vitest';
-import { turn } from '../../testing/waiting.ts';
+import { turn } from '../../../test/support/waiting.ts';
 import { HashQueue } from './hash-queue.ts';
 
 setFlagsFromString('--expose-gc');

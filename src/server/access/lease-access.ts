@@ -5,13 +5,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Bytes, utf8 } from '../../base/bytes.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
-import type { Engine, LeaseKeys } from '../../engine/contract.ts';
+import type { Kv, LeaseKeys } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type LeaseInfo, type LeaseKeysRequest, leaseHex } from '../../model/lease.ts';
-import { isServerKey } from '../../model/own-keys.ts';
-import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../../model/range.ts';
-import type { LeaseId } from '../../model/transaction.ts';
-import { forcedReleaseKey } from '../../recipes/authority/keys.ts';
+import { type LeaseInfo, type LeaseKeysRequest, leaseHex } from '../../kv/model/lease.ts';
+import { isServerKey } from '../../kv/model/own-keys.ts';
+import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../../kv/model/range.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
+import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import type { Call } from '../call.ts';
 import type { Admission } from '../limits/admission.ts';
@@ -35,13 +35,13 @@ const KEYS_PER_TURN = 1_024;
 type LeaseUse = 'show' | 'read' | 'renew' | 'write';
 
 export interface LeaseAccessOptions {
-  readonly engine: Engine;
+  readonly engine: Kv;
   readonly access: AccessStore;
   readonly authorizer: Authorizer;
   readonly owners: LeaseOwners;
   readonly admission: Admission;
   /** Returns the engine as the caller sees it. */
-  readonly view: (call: Call) => Engine;
+  readonly view: (call: Call) => Kv;
 }
 
 export class LeaseAccess {

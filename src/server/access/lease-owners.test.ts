@@ -1,17 +1,17 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { LeaseId } from '../../model/transaction.ts';
-import { eventually } from '../../testing/waiting.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { LeaseOwners } from './lease-owners.ts';
 
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let owners: LeaseOwners;
 
 beforeEach(async () => {
-  engine = await openMemoryEngine({ clock: new ManualClock() });
+  engine = await openMemoryKv({ clock: new ManualClock() });
   owners = new LeaseOwners(engine);
 });
 

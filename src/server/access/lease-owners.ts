@@ -11,11 +11,11 @@
 
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
-import type { CallOptions, Engine } from '../../engine/contract.ts';
+import type { CallOptions, Kv } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { leaseHex } from '../../model/lease.ts';
-import { keyAfter, prefixRange } from '../../model/range.ts';
-import type { LeaseId } from '../../model/transaction.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { keyAfter, prefixRange } from '../../kv/model/range.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
 
 /** The number of owners that are kept in memory. Others are read again. */
 const KNOWN_MAX = 100_000;
@@ -26,11 +26,11 @@ const RECORDS = utf8('\0lease/');
 const NAME_DECODER = new TextDecoder('utf-8', { ignoreBOM: true });
 
 export class LeaseOwners {
-  readonly #engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>;
+  readonly #engine: Pick<Kv, 'range' | 'txn' | 'revokeLease'>;
   /** The cache of owners, least recently used first. */
   readonly #known = new IdMap<LeaseId, string>();
 
-  constructor(engine: Pick<Engine, 'range' | 'txn' | 'revokeLease'>) {
+  constructor(engine: Pick<Kv, 'range' | 'txn' | 'revokeLease'>) {
     this.#engine = engine;
   }
 

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { type Bytes, utf8 } from '../../base/bytes.ts';
-import { contains, interval } from '../../model/range.ts';
+import { contains, interval } from '../../kv/model/range.ts';
 import {
   covers,
   gaps,

@@ -1,6 +1,6 @@
 /** Permissions: the key ranges that a role may read or write. Pure functions. */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
-import { type Interval, interval, isEmptyInterval, type KeyRange } from '../../model/range.ts';
+import { type Interval, interval, isEmptyInterval, type KeyRange } from '../../kv/model/range.ts';
 
 const FIRST_KEY: Bytes = Uint8Array.of(0);
 /** As the end of a range: up to the last key. */

@@ -6,17 +6,17 @@
  * is gone counts as deleted.
  */
 import { type Bytes, concatBytes, equalBytes, text, toHex, utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
-import type { KeyRange } from '../../model/range.ts';
+import { TOKEN_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import type { KeyRange } from '../../kv/model/range.ts';
 import type {
   Compare,
   Header,
   Operation,
   RangeResult,
   TxnRequest,
-} from '../../model/transaction.ts';
+} from '../../kv/model/transaction.ts';
 import type { Permission } from './permission.ts';
 import { type AccessState, NO_ACCESS_CONTROL, type Role, type User } from './users.ts';
 
@@ -28,7 +28,7 @@ const CHANGE_ATTEMPTS = 16;
 type Listener = (state: AccessState) => Promise<void> | void;
 
 export class AccessStore {
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #key: Bytes;
   /** Each change replaces this object, so comparing references detects a change. */
   #state: AccessState = NO_ACCESS_CONTROL;
@@ -42,13 +42,13 @@ export class AccessStore {
   readonly #listeners = new Set<Listener>();
   #settled: Promise<void> = Promise.resolve();
 
-  static async open(engine: Engine, key: Bytes): Promise<AccessStore> {
+  static async open(engine: Kv, key: Bytes): Promise<AccessStore> {
     const store = new AccessStore(engine, key);
     await store.reload();
     return store;
   }
 
-  private constructor(engine: Engine, key: Bytes) {
+  private constructor(engine: Kv, key: Bytes) {
     this.#engine = engine;
     this.#key = key;
     this.#range = { key, end: concatBytes(key, utf8('0')) };

@@ -1,13 +1,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
-import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
+import { TOKEN_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { AuthService, KVService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { serve } from '../serve.ts';
@@ -16,11 +16,11 @@ import { StoredAuthTokens } from './stored-tokens.ts';
 const ANN = { user: 'ann', revision: 3 };
 const HOUR_MS = 3_600_000;
 let clock: ManualClock;
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 
 beforeEach(async () => {
   clock = new ManualClock({ wallMs: 1_800_000_000_000 });
-  engine = await openMemoryEngine({ clock });
+  engine = await openMemoryKv({ clock });
 });
 
 afterEach(() => engine.close());
@@ -75,7 +75,7 @@ test('a login stays valid on a new server that cannot store the next keys', asyn
 test('a server that could not read the keys accepts the logins of others a second later', async () => {
   const token = await (await opened()).issue(ANN);
   let reads = 0;
-  const range: EmbeddedEngine['range'] = async (request) => {
+  const range: EmbeddedKv['range'] = async (request) => {
     if (++reads === 1) throw new HoldfastError('unavailable', 'etcd elects a leader');
     return engine.range(request);
   };
@@ -101,7 +101,7 @@ test('with a copy of the store, no valid token can be signed after a few days', 
     clock.advance(24 * HOUR_MS);
     await tokens.refresh();
   }
-  const copy = await openMemoryEngine({ clock: new ManualClock({ wallMs: clock.wall() }) });
+  const copy = await openMemoryKv({ clock: new ManualClock({ wallMs: clock.wall() }) });
   const { sinceMs: _, ...secrets } = JSON.parse(Buffer.from(copied).toString());
   const value = utf8(JSON.stringify({ ...secrets, sinceMs: clock.wall() }));
   await copy.txn({ success: [{ type: 'put', key: TOKEN_KEYS_KEY, value }] });

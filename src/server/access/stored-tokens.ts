@@ -12,8 +12,8 @@ import { createSecretKey, randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { TOKEN_KEYS_KEY } from '../../model/own-keys.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { TOKEN_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { type AuthTokens, signedAuthTokens } from './tokens.ts';
 
 const TOKEN_LIFE_MS = 86_400_000;
@@ -31,13 +31,13 @@ interface Keys {
 }
 
 export class StoredAuthTokens implements AuthTokens {
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #clock: Clock;
   #keys!: Keys;
   #tokens!: AuthTokens;
   #nextReadMs = Number.NEGATIVE_INFINITY;
 
-  constructor(engine: Engine, clock: Clock) {
+  constructor(engine: Kv, clock: Clock) {
     this.#engine = engine;
     this.#clock = clock;
     this.replaceKeys();

@@ -2,7 +2,7 @@
  * Users and roles as an immutable value, and a pure function for each change. The rules and the
  * error messages are etcd's.
  */
-import { interval, isEmptyInterval, type KeyRange } from '../../model/range.ts';
+import { interval, isEmptyInterval, type KeyRange } from '../../kv/model/range.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import { type Permission, sameRange } from './permission.ts';
 

@@ -1,6 +1,6 @@
 /** Tests the pages that report the health of the server, and the paths that lead to other pages. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { ServerFixture } from '../../../test/security/server-fixture.ts';
+import { ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../../model/seal-keys.ts';

@@ -1,14 +1,14 @@
 /** Tests servers whose engine leads back to themselves. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
-import { freePort, installed } from '../../../test/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../../../test/servers/etcd.ts';
-import { startProxy, type TcpProxy } from '../../../test/servers/proxy.ts';
+import { freePort, installed } from '../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../test/support/servers/etcd.ts';
+import { startProxy, type TcpProxy } from '../../../test/support/servers/proxy.ts';
 import { utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { open } from '../../engine/etcd/open.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { NOT_AN_ENGINE } from '../../model/server-engine.ts';
-import { eventually, within } from '../../testing/waiting.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { NOT_AN_ENGINE } from '../../kv/model/server-engine.ts';
+import { eventually, within } from '../../../test/support/waiting.ts';
 import { KVService } from '../../wire/messages/methods.ts';
 import { attachedStatus } from '../../wire/messages/status.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
@@ -20,7 +20,7 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
 });
 
-async function serving(engine: Engine, port: number): Promise<RunningServer> {
+async function serving(engine: Kv, port: number): Promise<RunningServer> {
   const server = await serve({ engine, listen: { port } });
   cleanups.push(() => server.close());
   return server;
@@ -112,7 +112,7 @@ describe.skipIf(!installed('etcd'))('two gateways of an etcd that fall back to e
 });
 
 test('a server refuses to start with another Holdfast server as its engine', async () => {
-  const engine = await openMemoryEngine();
+  const engine = await openMemoryKv();
   cleanups.push(() => engine.close());
   const { port } = await serving(engine, 0);
   await expect(gateway(0, [port], true)).rejects.toThrow(NOT_AN_ENGINE);

@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { serve } from '../serve.ts';
 
 const STREAMS = 200;
@@ -27,7 +27,7 @@ test.each([
 ] as const)(
   'requests to $path that arrive together begin in different turns',
   async ({ path, body, method }) => {
-    const engine = await openMemoryEngine();
+    const engine = await openMemoryKv();
     onTestFinished(() => engine.close());
     const clock = new ManualClock();
     let [calls, inThisTurn, most] = [0, 0, 0];
@@ -53,7 +53,7 @@ test.each([
 );
 
 test('deadlines that end together expire in different turns', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const server = await serve({ engine, listen: { port: 0 } });
   onTestFinished(() => server.close());
   let [inThisTurn, most] = [0, 0];
@@ -77,7 +77,7 @@ test('deadlines that end together expire in different turns', async () => {
 });
 
 test('an open stream counts at least 14 KiB towards the memory budget, until its client leaves', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const server = await serve({ engine, listen: { port: 0 } });
   onTestFinished(() => server.close());
   const { clientMemory } = server.backend;

@@ -1,6 +1,6 @@
 /** Tests the paths of the JSON gateway, and the lines of its streams. */
 import { expect, test, vi } from 'vitest';
-import { ServerFixture } from '../../../test/security/server-fixture.ts';
+import { ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { DeadlineTimer } from '../../wire/net/deadline-timer.ts';
 

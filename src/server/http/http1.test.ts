@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net';
 import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
-import { eventually, turn, within } from '../../testing/waiting.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { ClientMemoryBudget } from '../../wire/net/limits/client-memory-budget.ts';
 import { REQUEST_MS } from '../../wire/net/server/grpc-server-call.ts';
 import { type Exchange, page, respond } from './exchange.ts';

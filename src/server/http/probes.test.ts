@@ -2,13 +2,13 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { expect, test } from 'vitest';
 import { deferred } from '../../base/deferred.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { eventually } from '../../testing/waiting.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { serve } from '../serve.ts';
 import { PROBE_CONNECTIONS_MAX } from './probes.ts';
 
 test('idle connections do not block the probes', async () => {
-  const engine = await openMemoryEngine();
+  const engine = await openMemoryKv();
   const server = await serve({ engine, listen: { port: 0 }, probes: { port: 0 } });
   const idle: Socket[] = [];
   const closed: number[] = [];
@@ -36,7 +36,7 @@ test('idle connections do not block the probes', async () => {
 });
 
 test('while the store stalls, health checks share one read, and later ones get a newer answer', async () => {
-  const engine = await openMemoryEngine();
+  const engine = await openMemoryKv();
   const server = await serve({ engine, listen: { port: 0 } });
   const stall = deferred<void>();
   let reads = 0;
@@ -65,7 +65,7 @@ test('while the store stalls, health checks share one read, and later ones get a
 test.skipIf(process.platform !== 'linux')(
   'a flood does not close the connection of another address',
   async () => {
-    await using engine = await openMemoryEngine();
+    await using engine = await openMemoryKv();
     const server = await serve({ engine, listen: { port: 0 }, probes: { port: 0 } });
     const sockets: Socket[] = [];
     const closed: number[] = [];

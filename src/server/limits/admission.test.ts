@@ -1,12 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { ServerFixture } from '../../../test/security/server-fixture.ts';
+import { ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { eventually, turn, within } from '../../testing/waiting.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { KVService, LeaseService, LockService } from '../../wire/messages/methods.ts';
 import { Scheduler } from '../../wire/net/limits/scheduler.ts';
@@ -18,7 +18,7 @@ const MIB = 2 ** 20;
 const forever = (): Promise<never> => new Promise(() => {});
 
 function open(clock = new ManualClock()): Admission {
-  const engine = { synchronous: {}, capabilities: { requestBytesMax: 1 } } as Engine;
+  const engine = { synchronous: {}, capabilities: { requestBytesMax: 1 } } as Kv;
   return new Admission({ engine, clock, scheduler: new Scheduler(clock), valueBytesMax: 10 });
 }
 
@@ -71,7 +71,7 @@ test('a costly call holds no slot while its client has unread answers', async ()
   expect(begun).toEqual(['other', 'slow']);
 });
 
-test.each<[string, keyof Engine, Method, object, number]>([
+test.each<[string, keyof Kv, Method, object, number]>([
   ['puts', 'txn', KVService.Put, { key: utf8('k') }, CHEAP_SLOTS],
   ['long puts', 'txn', KVService.Put, { key: utf8('k'), value: new Uint8Array(2 ** 20) }, 4],
   ['locks', 'txn', LockService.Lock, { name: utf8('a'), lease: 1n }, CHEAP_SLOTS],
@@ -80,7 +80,7 @@ test.each<[string, keyof Engine, Method, object, number]>([
 ])(
   '%s keep their slots after their client has left, and those that wait are dropped',
   async (_, name, method, request, room) => {
-    await using memory = await openMemoryEngine();
+    await using memory = await openMemoryKv();
     const engine = { ...memory };
     await using fixture = await ServerFixture.open({ engine });
     const disk = deferred<never>();
@@ -132,10 +132,10 @@ test('clients that read long ranges together keep their connections', async () =
 });
 
 test('all clients together request no more values from a remote engine than fit into the budget', async () => {
-  await using memory = await openMemoryEngine({ requestBytesMax: MIB });
+  await using memory = await openMemoryKv({ requestBytesMax: MIB });
   const { synchronous: _, ...remote } = memory;
   let [running, most] = [0, 0];
-  const range: Engine['range'] = async (request) => {
+  const range: Kv['range'] = async (request) => {
     if (request.key[0] === 0) return memory.range(request);
     most = Math.max(most, ++running);
     await pause(20);

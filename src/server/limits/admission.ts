@@ -8,7 +8,7 @@
 
 import { abortable, endOf } from '../../base/abort.ts';
 import { type Clock, inBackground, sleep } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { ConcurrencyLimit, cancelledBy } from '../../model/concurrency-limit.ts';
 import { abortError } from '../../model/errors.ts';
 import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
@@ -35,7 +35,7 @@ type Kind = keyof typeof SLOTS.embedded;
 type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
 
 export interface AdmissionOptions {
-  readonly engine: Pick<Engine, 'capabilities' | 'synchronous' | 'isForwarding'>;
+  readonly engine: Pick<Kv, 'capabilities' | 'synchronous' | 'isForwarding'>;
   readonly scheduler: Scheduler;
   readonly clock: Clock;
   /** The memory for the values that cheap calls have requested from a remote engine. */

@@ -2,14 +2,14 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { addRole } from '../access/users.ts';
 import { serve } from '../serve.ts';
 
-async function start(engine: Engine) {
+async function start(engine: Kv) {
   const server = await serve({ engine, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   onTestFinished(async () => {
@@ -22,7 +22,7 @@ async function start(engine: Engine) {
 
 test('a change of roles does not take a turn of the event loop for each watch stream', async () => {
   const STREAMS = 1_000;
-  const { server, client } = await start(await openMemoryEngine());
+  const { server, client } = await start(await openMemoryKv());
   const watch = (): Promise<unknown> =>
     new Promise((onMessage) => {
       const listener = { onMessage, onEnd: () => {} };

@@ -10,10 +10,10 @@ import {
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { prefixRange } from '../../model/range.ts';
-import { eventually } from '../../testing/waiting.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { encodeFramed } from '../../wire/messages/codec.ts';
 import { PutRequest, RangeRequest, WatchRequest } from '../../wire/messages/gen/rpc.ts';
 import { KVService, WatchService } from '../../wire/messages/methods.ts';
@@ -23,12 +23,12 @@ import { type RunningServer, serve } from '../serve.ts';
 const MIB = 2 ** 20;
 const VALUE = new Uint8Array(MIB);
 
-let engine: Engine;
+let engine: Kv;
 let server: RunningServer;
 const cleanups: (() => unknown)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
   server = await serve({ engine, listen: { port: 0 } });
 });
 

@@ -7,9 +7,9 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { eventually } from '../../testing/waiting.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { PREFACE } from '../../wire/http2/frame.ts';
 import { decode, encode, encodeFramed } from '../../wire/messages/codec.ts';
 import {
@@ -29,11 +29,11 @@ import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, type ServeOptions, serve } from '../serve.ts';
 import { parseConnectionLimit } from './descriptors.ts';
 
-let engine: Engine;
+let engine: Kv;
 const cleanups: (() => unknown)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
 });
 
 afterEach(async () => {
@@ -234,7 +234,7 @@ describe('connections and streams', () => {
 test('a long read ends when its client leaves', async () => {
   let signal: AbortSignal | undefined;
   const { synchronous: _synchronous, ...slow } = engine;
-  const reading: Engine = {
+  const reading: Kv = {
     ...slow,
     range: (request, options) => {
       if (request.key[0] !== 0x61) return engine.range(request, options);

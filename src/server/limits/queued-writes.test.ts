@@ -3,9 +3,9 @@ import { expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { turn } from '../../testing/waiting.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { turn } from '../../../test/support/waiting.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';
@@ -22,9 +22,9 @@ test.each([
   ['access control is turned on', undefined, users.enable],
 ])('a queued write is refused, and the change waits for it, when %s', async (_, user, change) => {
   const clock = new ManualClock();
-  await using engine = await openMemoryEngine({ clock });
+  await using engine = await openMemoryKv({ clock });
   const queue = deferred<void>();
-  const txn: Engine['txn'] = async (request, options) => {
+  const txn: Kv['txn'] = async (request, options) => {
     if (options?.authorize) await queue.promise;
     return engine.txn(request, options);
   };
@@ -65,7 +65,7 @@ test.each([undefined, 'root'])(
   'a queued write of %s is dropped when its client leaves',
   async (user) => {
     const clock = new ManualClock();
-    await using engine = await openMemoryEngine({ clock });
+    await using engine = await openMemoryKv({ clock });
     await engine.txn({ success: [{ type: 'put', key: KEY }] });
     const tokens = new StoredAuthTokens(engine, clock);
     const options = { name: 'test', clientUrls: () => [], tokens };
@@ -98,10 +98,10 @@ test.each([
   '%s reports its outcome if its client leaves during the commit',
   async (_, user, ignoreValue) => {
     const clock = new ManualClock();
-    await using engine = await openMemoryEngine({ clock });
+    await using engine = await openMemoryKv({ clock });
     await engine.txn({ success: [{ type: 'put', key: KEY }] });
     const leaving = new AbortController();
-    const txn: Engine['txn'] = (request, options) => {
+    const txn: Kv['txn'] = (request, options) => {
       if (!options?.authorize) return engine.txn(request, options);
       const authorize = (): void => {
         options.authorize!();

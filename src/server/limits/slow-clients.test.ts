@@ -3,10 +3,10 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { Engine } from '../../engine/contract.ts';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { eventually, turn, within } from '../../testing/waiting.ts';
+import type { Kv } from '../../kv/contract.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
@@ -17,11 +17,11 @@ import { services } from '../services/index.ts';
 const LARGE = { key: utf8('large/'), end: utf8('large0') };
 const WRITTEN = utf8('written');
 
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let backend: Backend;
 
 beforeEach(async () => {
-  engine = await openMemoryEngine({ clock: new ManualClock() });
+  engine = await openMemoryKv({ clock: new ManualClock() });
 });
 
 afterEach(async () => {
@@ -29,7 +29,7 @@ afterEach(async () => {
   await engine.close();
 });
 
-async function open(store: Engine): Promise<void> {
+async function open(store: Kv): Promise<void> {
   const clock = new ManualClock();
   const options = {
     name: 'test',
@@ -62,11 +62,11 @@ function callOf(user: string, parts: Partial<Call> = {}): Call {
 }
 
 /** An engine in another process does not know which transactions read much. */
-const asRemote = ({ synchronous: _synchronous, operator: _operator, ...rest }: Engine): Engine =>
+const asRemote = ({ synchronous: _synchronous, operator: _operator, ...rest }: Kv): Kv =>
   rest;
 
 test.each([
-  ['an embedded engine', (store: Engine) => store],
+  ['an embedded engine', (store: Kv) => store],
   ['a remote engine', asRemote],
 ])('a client that does not read its responses delays no change of users, on %s', async (_, as) => {
   await open(as(engine));

@@ -1,16 +1,16 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import type { LeaseGrant } from '../../model/lease.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import type { LeaseGrant } from '../../kv/model/lease.ts';
 import { UserLeases } from './user-leases.ts';
 
 const LEASES_MAX = 10;
 
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let leases: UserLeases;
 
 beforeEach(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
   leases = new UserLeases(engine, LEASES_MAX);
 });
 

@@ -6,9 +6,9 @@
  * forgets those that have ended. At most about half of the set are ended leases.
  */
 import { IdMap } from '../../base/collections/id-map.ts';
-import type { Engine } from '../../engine/contract.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { LeaseId } from '../../model/transaction.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
 
 const USER_LEASES_MAX = 100_000;
 const CHECKS_PER_GRANT = 2;
@@ -20,11 +20,11 @@ interface LeasesOfUser {
 }
 
 export class UserLeases {
-  readonly #engine: Pick<Engine, 'leaseInfo'>;
+  readonly #engine: Pick<Kv, 'leaseInfo'>;
   readonly #max: number;
   readonly #users = new Map<string, LeasesOfUser>();
 
-  constructor(engine: Pick<Engine, 'leaseInfo'>, max: number = USER_LEASES_MAX) {
+  constructor(engine: Pick<Kv, 'leaseInfo'>, max: number = USER_LEASES_MAX) {
     this.#engine = engine;
     this.#max = max;
   }

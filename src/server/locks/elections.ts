@@ -1,11 +1,11 @@
 /** etcd's Lock and Election recipes on any engine. The server waits on behalf of the client. */
 import type { Bytes } from '../../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { leaseHex } from '../../model/lease.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { Header, KeyValue, LeaseId, Revision } from '../../model/transaction.ts';
-import { weighEvents } from '../../model/watch/watch.ts';
-import type { ScheduledEngine } from '../limits/engine-calls.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Header, KeyValue, LeaseId, Revision } from '../../kv/model/transaction.ts';
+import { weighEvents } from '../../kv/model/watch/watch.ts';
+import type { ScheduledKv } from '../limits/kv-calls.ts';
 import { type Claim, type ClaimRequest, claim, leaseOf, linePrefix } from './line.ts';
 
 /**
@@ -23,7 +23,7 @@ export interface LeaderKey {
 export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'withoutQuotas'>;
 
 export function lock(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   { name, lease }: { readonly name: Bytes; readonly lease: LeaseId },
   wait: Wait,
 ): Promise<Claim> {
@@ -32,7 +32,7 @@ export function lock(
 }
 
 /** Deletes a claim. Other keys are not deleted: a claim is attached to the lease in its name. */
-export async function unlock(engine: ScheduledEngine, key: Bytes): Promise<Header> {
+export async function unlock(engine: ScheduledKv, key: Bytes): Promise<Header> {
   const lease = leaseOf(key);
   if (lease === undefined) {
     throw invalidArgument('not the key of a lock: expected <name>/<lease in hex>');
@@ -45,7 +45,7 @@ export async function unlock(engine: ScheduledEngine, key: Bytes): Promise<Heade
 }
 
 export async function campaign(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   request: { readonly name: Bytes; readonly lease: LeaseId; readonly value: Bytes },
   wait: Wait,
 ): Promise<{ readonly header: Header; readonly leader: LeaderKey }> {
@@ -59,7 +59,7 @@ export async function campaign(
 }
 
 export async function proclaim(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   leader: LeaderKey,
   value: Bytes,
 ): Promise<Header> {
@@ -72,7 +72,7 @@ export async function proclaim(
 }
 
 /** Ends the term of this leader. Succeeds even if the term has already ended. */
-export async function resign(engine: ScheduledEngine, leader: LeaderKey): Promise<Header> {
+export async function resign(engine: ScheduledKv, leader: LeaderKey): Promise<Header> {
   const { header } = await engine.txn({
     compare: [{ key: leader.key, target: 'create', result: '=', value: leader.rev }],
     success: [{ type: 'delete', key: leader.key }],
@@ -81,7 +81,7 @@ export async function resign(engine: ScheduledEngine, leader: LeaderKey): Promis
 }
 
 export async function leader(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   name: Bytes,
   signal: AbortSignal,
 ): Promise<{ readonly header: Header; readonly kv: KeyValue }> {
@@ -96,7 +96,7 @@ export async function leader(
  * `onHeld` the bytes that it keeps in memory, because a slow client may suspend the generator for hours.
  */
 export async function* observe(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   name: Bytes,
   { signal, onHeld }: { readonly signal: AbortSignal; readonly onHeld: (bytes: number) => void },
 ): AsyncGenerator<{ readonly header: Header; readonly kv: KeyValue }> {
@@ -129,10 +129,10 @@ export async function* observe(
 }
 
 function oldest(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   name: Bytes,
   signal: AbortSignal,
-): ReturnType<ScheduledEngine['range']> {
+): ReturnType<ScheduledKv['range']> {
   return engine.range(
     { ...prefixRange(linePrefix(name)), sortTarget: 'create', sortOrder: 'ascend', limit: 1 },
     { signal },

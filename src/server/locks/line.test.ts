@@ -2,12 +2,12 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { WatchQueue } from '../../model/watch/queue.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { eventually, turn, within } from '../../testing/waiting.ts';
+import { WatchQueue } from '../../kv/model/watch/queue.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { ElectionService, LeaseService, LockService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, serve } from '../serve.ts';
@@ -17,12 +17,12 @@ import { claim } from './line.ts';
 const NAME = utf8('line');
 const [HOLDER, WAITER, NEXT] = [7n, 8n, 9n] as const;
 
-let engine: Engine;
+let engine: Kv;
 let server: RunningServer;
 const clients: GrpcClient[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
   server = await serve({ engine, listen: { port: 0 } });
   const client = clientOf();
   for (const ID of [HOLDER, WAITER, NEXT]) {
@@ -73,7 +73,7 @@ test('calls that wait in a long line do not hold back the other calls of their c
 test('a wait that a limit of the tenant ends leaves no claim', async () => {
   await lock(clientOf(), HOLDER);
   const limit = new HoldfastError('resource-exhausted', 'the limit of this tenant');
-  const limited = new EngineWrapper(engine);
+  const limited = new KvWrapper(engine);
   limited.range = () => {
     limited.txn = () => Promise.reject(limit);
     return Promise.reject(limit);
@@ -139,7 +139,7 @@ describe('a client that leaves while it waits', () => {
     await eventually(async () => (await line()).length === 2, 'two in line');
     // The second call sees its turn late.
     const turn = deferred<void>();
-    const slow = new EngineWrapper(engine);
+    const slow = new KvWrapper(engine);
     slow.range = (request, options) => turn.promise.then(() => engine.range(request, options));
     const caller = new AbortController();
     const second = claim(slow, {
@@ -202,7 +202,7 @@ describe('a client that leaves while it waits', () => {
 test('a waiting claim reads no values, which would stay in memory', async () => {
   await campaign(clientOf(), HOLDER);
   const values: Uint8Array[] = [];
-  const spy = new EngineWrapper(engine);
+  const spy = new KvWrapper(engine);
   spy.range = async (request) => {
     const result = await engine.range(request);
     values.push(...result.kvs.map(({ value }) => value));
@@ -255,8 +255,8 @@ describe('after a watch has failed because of a compaction', () => {
   const wait = { expired, signal, abandoned: signal };
 
   /** An engine whose first watches fail after `before`, like those of an etcd that reconnects. */
-  function compactedAfter(before: () => Promise<unknown>, watches: number): Engine {
-    const wrapper = new EngineWrapper(engine);
+  function compactedAfter(before: () => Promise<unknown>, watches: number): Kv {
+    const wrapper = new KvWrapper(engine);
     let failure: Promise<HoldfastError> | undefined;
     let left = watches;
     wrapper.watch = (request, options) => {

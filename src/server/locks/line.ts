@@ -11,10 +11,10 @@
 
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
-import type { CallOptions, Engine } from '../../engine/contract.ts';
+import type { CallOptions, Kv } from '../../kv/contract.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
-import { leaseHex } from '../../model/lease.ts';
-import { prefixRange } from '../../model/range.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
 import type {
   Header,
   KeyValue,
@@ -23,8 +23,8 @@ import type {
   RangeOperation,
   Revision,
   TxnRequest,
-} from '../../model/transaction.ts';
-import type { ScheduledEngine } from '../limits/engine-calls.ts';
+} from '../../kv/model/transaction.ts';
+import type { ScheduledKv } from '../limits/kv-calls.ts';
 
 export interface Claim {
   readonly key: Bytes;
@@ -47,7 +47,7 @@ export interface ClaimRequest {
   /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
   readonly abandoned: AbortSignal;
   /** The engine that deletes the claim after an error. It has no quotas, because a quota may have caused the error. */
-  readonly withoutQuotas: Pick<Engine, 'txn'>;
+  readonly withoutQuotas: Pick<Kv, 'txn'>;
 }
 
 /** A claim after it has joined the line. */
@@ -75,7 +75,7 @@ export function leaseOf(key: Bytes): LeaseId | undefined {
 }
 
 /** Joins the line, waits until the claim is first, and returns it. */
-export async function claim(engine: ScheduledEngine, request: ClaimRequest): Promise<Claim> {
+export async function claim(engine: ScheduledKv, request: ClaimRequest): Promise<Claim> {
   const prefix = linePrefix(request.name);
   request.signal.throwIfAborted();
   const joined = await join(engine, prefix, request);
@@ -91,7 +91,7 @@ export async function claim(engine: ScheduledEngine, request: ClaimRequest): Pro
 }
 
 async function waitForTurn(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   prefix: Bytes,
   joined: Claim,
   { signal, abandoned, expired }: ClaimRequest,
@@ -115,7 +115,7 @@ async function waitForTurn(
 }
 
 /** Deletes the claim unless another call has changed it. If this fails, the end of its lease deletes it. */
-async function deleteClaim(engine: Pick<Engine, 'txn'>, { key, header }: Claim): Promise<void> {
+async function deleteClaim(engine: Pick<Kv, 'txn'>, { key, header }: Claim): Promise<void> {
   const untouched = { key, target: 'mod', result: '=', value: header.revision } as const;
   await engine.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
 }
@@ -126,7 +126,7 @@ async function deleteClaim(engine: Pick<Engine, 'txn'>, { key, header }: Claim):
  * transaction is not cancelled when the client leaves: its outcome must be known for the clean-up.
  */
 async function join(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   prefix: Bytes,
   { lease, value, abandoned }: ClaimRequest,
 ): Promise<Joined> {
@@ -153,7 +153,7 @@ async function join(
 
 /** Waits until no earlier claim is left, or until this one is deleted. */
 async function waitUntilFirst(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   prefix: Bytes,
   own: Claim,
   signal: AbortSignal,
@@ -179,7 +179,7 @@ async function waitUntilFirst(
 }
 
 async function exists(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   claim: Claim,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -194,7 +194,7 @@ async function exists(
  * remote engine reconnects after a long wait.
  */
 async function waitForDeletion(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   key: Bytes,
   startRevision: Revision,
   own: Bytes,
@@ -217,7 +217,7 @@ async function waitForDeletion(
 }
 
 async function deletion(
-  engine: ScheduledEngine,
+  engine: ScheduledKv,
   from: { readonly key: Bytes; readonly startRevision: Revision },
   signal: AbortSignal,
 ): Promise<Bytes> {

@@ -2,20 +2,20 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { connect } from '../../client.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { eventually } from '../../testing/waiting.ts';
+import { connect } from '../../client/client.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { KVService, LockService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, type ServeOptions, serve } from '../serve.ts';
 
-let engine: Engine;
+let engine: Kv;
 const closing: (() => Promise<unknown>)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryEngine();
+  engine = await openMemoryKv();
   closing.push(() => engine.close());
 });
 
@@ -116,7 +116,7 @@ describe('locks', () => {
 describe('leases', () => {
   test('are counted while live, when expired and when renewed late', async () => {
     const clock = new ManualClock();
-    const store = await openMemoryEngine({ clock });
+    const store = await openMemoryKv({ clock });
     closing.push(() => store.close());
     const server = await serving({ engine: store });
     await store.grantLease({ id: 7n, ttlMs: 9_000 });
@@ -182,8 +182,8 @@ describe('the store', () => {
     const server = await serving();
     let reachable = true;
     let leader = 1n;
-    class RemoteEngine extends EngineWrapper {
-      override async status(): ReturnType<Engine['status']> {
+    class RemoteEngine extends KvWrapper {
+      override async status(): ReturnType<Kv['status']> {
         if (!reachable) throw new Error('gone');
         return { ...(await super.status()), leader };
       }

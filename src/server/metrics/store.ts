@@ -6,8 +6,8 @@
 import type { Registry } from 'prom-client';
 import { abortAfter } from '../../base/clock.ts';
 import { collectors, type Reading } from '../../base/node/collectors.ts';
-import type { EngineMetricsSnapshot, Status } from '../../engine/contract.ts';
-import { ALARM_NAMES } from '../../model/status.ts';
+import type { KvMetricsSnapshot, Status } from '../../kv/contract.ts';
+import { ALARM_NAMES } from '../../kv/model/status.ts';
 import type { Backend } from '../backend.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
 import { Durations, registerDurations } from './durations.ts';
@@ -79,7 +79,7 @@ export class StoreMetrics {
   }
 
   #gauges(): Table {
-    const snapshot = (name: keyof EngineMetricsSnapshot) => () => this.#snapshot(name);
+    const snapshot = (name: keyof KvMetricsSnapshot) => () => this.#snapshot(name);
     const status = (name: 'sizeBytes' | 'sizeInUseBytes') => () => this.#status?.[name];
     const revision = (): number => this.#backend.highestHeader.revision;
     const isLed = (): boolean => this.#status !== undefined && this.#status.leader !== 0n;
@@ -134,7 +134,7 @@ export class StoreMetrics {
     };
   }
 
-  #snapshot(name: keyof EngineMetricsSnapshot): number | undefined {
+  #snapshot(name: keyof KvMetricsSnapshot): number | undefined {
     return this.#backend.engine.metrics?.read()?.[name];
   }
 }

@@ -2,29 +2,29 @@ import { createPublicKey, verify } from 'node:crypto';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';
+import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { SealKeys } from './keys.ts';
 
 const DAY_MS = 86_400_000;
 
-class FullEngine extends EngineWrapper {
-  override txn(): ReturnType<EngineWrapper['txn']> {
+class FullEngine extends KvWrapper {
+  override txn(): ReturnType<KvWrapper['txn']> {
     return Promise.reject(new HoldfastError('no-space', 'the disk is full'));
   }
 }
 
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let clock: ManualClock;
 let rotatedTo: string[];
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryEngine({ clock });
+  engine = await openMemoryKv({ clock });
   rotatedTo = [];
 });
 

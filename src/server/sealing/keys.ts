@@ -9,11 +9,11 @@ import { createPrivateKey, type KeyObject, sign } from 'node:crypto';
 import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { generateEd25519 } from '../../base/node/ed25519.ts';
-import type { Engine } from '../../engine/contract.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';
+import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import type { PublicSealKey } from '../../model/seal-keys.ts';
-import type { Header } from '../../model/transaction.ts';
+import type { Header } from '../../kv/model/transaction.ts';
 import {
   decodeKeyring,
   encodeKeyring,
@@ -30,7 +30,7 @@ import {
 const CHANGE_ATTEMPTS = 16;
 
 export interface SealKeysOptions {
-  readonly engine: Engine;
+  readonly engine: Kv;
   readonly clock: Clock;
   /** Called with the id of the new signing key. */
   readonly onRotate: (keyId: string) => void;

@@ -2,11 +2,11 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { equalBytes, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { SEAL_KEYS_KEY } from '../../model/own-keys.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
@@ -24,14 +24,14 @@ const call: Call = {
 };
 
 /** Runs `interrupt` between reading the claim and reading the keys. */
-class InterruptedEngine extends EngineWrapper {
+class InterruptedEngine extends KvWrapper {
   interrupt: () => Promise<unknown> = async () => {};
   /** The most keys that a range of a transaction returned. */
   mostKeys = 0;
   /** The bytes of all values that transactions returned. */
   valueBytes = 0;
 
-  override async txn(...request: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
+  override async txn(...request: Parameters<Kv['txn']>): ReturnType<Kv['txn']> {
     const result = await super.txn(...request);
     for (const part of result.results) {
       if (part.type !== 'range') continue;
@@ -41,7 +41,7 @@ class InterruptedEngine extends EngineWrapper {
     return result;
   }
 
-  override async range(...request: Parameters<Engine['range']>): ReturnType<Engine['range']> {
+  override async range(...request: Parameters<Kv['range']>): ReturnType<Kv['range']> {
     if (equalBytes(request[0].key, SEAL_KEYS_KEY)) await this.interrupt();
     return super.range(...request);
   }
@@ -53,7 +53,7 @@ let backend: Backend;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = new InterruptedEngine(await openMemoryEngine({ clock }));
+  engine = new InterruptedEngine(await openMemoryKv({ clock }));
   const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
   backend = await Backend.open({ engine, clock, ...options });

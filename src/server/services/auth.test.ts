@@ -1,6 +1,6 @@
 /** Tests the responses of the Auth service. Clients of etcd recognise its errors by their code and text. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
+import { refusedCall, ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { AuthService as Auth } from '../../wire/messages/methods.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
+import { refusedCall, ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { ClusterService } from '../../wire/messages/methods.ts';
 
 test.each([

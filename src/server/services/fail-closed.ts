@@ -7,7 +7,7 @@ import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import type { Handler, StreamHandler, UnaryHandler } from './service.ts';
 
-/** `checkedEngine` covers the keys that these methods read and write, so they need no confirmation beforehand. */
+/** `checkedKv` covers the keys that these methods read and write, so they need no confirmation beforehand. */
 const CHECKED_BY_ENGINE = new Set<Method>([
   KV.Range,
   KV.Put,

@@ -6,7 +6,7 @@ import type {
   PutOperation,
   RangeRequest,
   RangeResult,
-} from '../../model/transaction.ts';
+} from '../../kv/model/transaction.ts';
 import {
   deleteToModel,
   putToModel,

@@ -1,6 +1,6 @@
 /** Tests the terms of a leader through the Election service. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';
+import { refusedCall, ServerFixture } from '../../../test/integration/security/server-fixture.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import type { LeaderKey } from '../../wire/messages/gen/election.ts';
 import { ElectionService as Election, LeaseService } from '../../wire/messages/methods.ts';

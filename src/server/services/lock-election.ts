@@ -1,7 +1,7 @@
 /** The Lock and Election services. */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { type KeyRange, prefixRange } from '../../model/range.ts';
-import type { LeaseId } from '../../model/transaction.ts';
+import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import type { LeaderKey as WireLeaderKey } from '../../wire/messages/gen/election.ts';
 import { ElectionService, LockService } from '../../wire/messages/methods.ts';
@@ -15,7 +15,7 @@ import {
 import type { Requirement } from '../access/authorizer.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import type { ScheduledEngine } from '../limits/engine-calls.ts';
+import type { ScheduledKv } from '../limits/kv-calls.ts';
 import * as elections from '../locks/elections.ts';
 import { linePrefix } from '../locks/line.ts';
 import { type Handler, singleRequest, stream, unary } from './service.ts';
@@ -44,7 +44,7 @@ function electionService(backend: Backend): Handler[] {
   const authorizeLeader = (
     own: WireLeaderKey | undefined,
     call: Call,
-  ): { readonly own: elections.LeaderKey; readonly view: ScheduledEngine } => {
+  ): { readonly own: elections.LeaderKey; readonly view: ScheduledKv } => {
     if (!own) {
       throw invalidArgument('"leader" field must be provided');
     }
@@ -123,7 +123,7 @@ function reserveMemory(call: Call, name: Uint8Array): void {
 }
 
 /** No candidate can campaign under a name that does not fit in a key. Observing it would only waste memory. */
-function requireShortName({ length }: Uint8Array, { capabilities }: ScheduledEngine): void {
+function requireShortName({ length }: Uint8Array, { capabilities }: ScheduledKv): void {
   const { keyBytesMax } = capabilities;
   if (length < keyBytesMax) return;
   throw new HoldfastError(

@@ -1,8 +1,8 @@
 /** The Maintenance service: status, alarms, checksums and snapshots. */
 import { createHash } from 'node:crypto';
-import type { Operator } from '../../engine/contract.ts';
+import type { Operator } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { ALARM_NAMES, type AlarmName } from '../../model/status.ts';
+import { ALARM_NAMES, type AlarmName } from '../../kv/model/status.ts';
 import {
   AlarmAction,
   type AlarmMemberInit,

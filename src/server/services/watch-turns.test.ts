@@ -3,9 +3,9 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import { relayWatch } from '../../model/watch/relay.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { relayWatch } from '../../kv/model/watch/relay.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import type { WatchResponseInit } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
@@ -76,7 +76,7 @@ async function mostInOneTurn(count: () => number): Promise<number> {
   return most;
 }
 
-function openBackend(engine: Engine): Promise<Backend> {
+function openBackend(engine: Kv): Promise<Backend> {
   const clock = new SlowClock();
   const tokens = new StoredAuthTokens(engine, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
@@ -84,9 +84,9 @@ function openBackend(engine: Engine): Promise<Backend> {
 }
 
 test('a progress request is spread over several event-loop turns and gets one response', async () => {
-  await using engine = await openMemoryEngine({ clock: new ManualClock() });
+  await using engine = await openMemoryKv({ clock: new ManualClock() });
   let asked = 0;
-  const watch: Engine['watch'] = (request, options) => {
+  const watch: Kv['watch'] = (request, options) => {
     const inner = engine.watch(request, options);
     const close = (): Promise<void> => inner.close();
     return {
@@ -117,7 +117,7 @@ test('a progress request is spread over several event-loop turns and gets one re
 });
 
 test('revoking a permission cancels the watches over several event-loop turns, and they send no events meanwhile', async () => {
-  await using engine = await openMemoryEngine({ clock: new ManualClock() });
+  await using engine = await openMemoryKv({ clock: new ManualClock() });
   const backend = await openBackend(engine);
   const { access } = backend;
   for (const name of ['root', 'ann']) {
@@ -146,7 +146,7 @@ test('revoking a permission cancels the watches over several event-loop turns, a
 });
 
 test('a progress response never has a lower revision than an event already sent', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const backend = await openBackend(engine);
   const { status } = backend.engineCalls;
   // A write comes between the request and its response.
@@ -172,10 +172,10 @@ test('a progress response never has a lower revision than an event already sent'
 });
 
 test('when a call ends, closing its watches is spread over several event-loop turns', async () => {
-  await using engine = await openMemoryEngine({ clock: new ManualClock() });
+  await using engine = await openMemoryKv({ clock: new ManualClock() });
   const count = 2_500;
   let ended = 0;
-  const watch: Engine['watch'] = (request, options) =>
+  const watch: Kv['watch'] = (request, options) =>
     relayWatch(engine.watch(request, options), {
       onEnd: () => ended++,
     });
@@ -193,7 +193,7 @@ test('when a call ends, closing its watches is spread over several event-loop tu
 });
 
 test('a watch id of 2^53 - 1 or more is refused', async () => {
-  await using engine = await openMemoryEngine({ clock: new ManualClock() });
+  await using engine = await openMemoryKv({ clock: new ManualClock() });
   const backend = await openBackend(engine);
   const answerTo = async (watchId: number): Promise<WatchResponseInit | undefined> => {
     const finalRequest = { createRequest: { key: utf8('k'), watchId } };

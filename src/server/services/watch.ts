@@ -11,15 +11,15 @@ import { abortable, endOf } from '../../base/abort.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { KeyRange } from '../../model/range.ts';
-import type { Header, Revision } from '../../model/transaction.ts';
-import { supportListener } from '../../model/watch/relay.ts';
+import type { KeyRange } from '../../kv/model/range.ts';
+import type { Header, Revision } from '../../kv/model/transaction.ts';
+import { supportListener } from '../../kv/model/watch/relay.ts';
 import type {
   ListenableWatch,
   WatchBatch,
   WatchListener,
   WatchRequest as WatchRange,
-} from '../../model/watch/watch.ts';
+} from '../../kv/model/watch/watch.ts';
 import { watchToModel } from '../../wire/messages/convert.ts';
 import type {
   WatchCreateRequest,
@@ -30,7 +30,7 @@ import { WatchService } from '../../wire/messages/methods.ts';
 import { rpcError, statusOf } from '../../wire/messages/status.ts';
 import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
-import type { Backend, ServiceEngine } from '../backend.ts';
+import type { Backend, ServiceKv } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { BatchEncoder, FramedOutlet, ObjectOutlet, type WatchOutlet } from '../watch/outlet.ts';
 import { type Handler, stream } from './service.ts';
@@ -94,7 +94,7 @@ interface RunningWatch {
   readonly id: number;
   readonly watch: ListenableWatch;
   /** The engine of the watch. */
-  readonly view: ServiceEngine;
+  readonly view: ServiceKv;
   readonly range: KeyRange;
   readonly fragment: boolean;
   readonly notify: boolean;
@@ -251,7 +251,7 @@ class WatchStream {
   }
 
   #open(
-    view: ServiceEngine,
+    view: ServiceKv,
     range: WatchRange,
   ): Promise<{ watch: ListenableWatch; header: Header }> {
     const { signal, queueKey } = this.#call;
@@ -453,7 +453,7 @@ class WatchStream {
     yield;
   }
 
-  #authorize(view: ServiceEngine, range: KeyRange): void {
+  #authorize(view: ServiceKv, range: KeyRange): void {
     this.#backend.authorizeAgain(this.#call, view, [{ right: 'read', range }]);
   }
 

@@ -7,7 +7,7 @@
  */
 
 import { SharedReads } from '../../base/shared-reads.ts';
-import type { Engine, TxnOptions } from '../../engine/contract.ts';
+import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type {
@@ -18,10 +18,10 @@ import type {
   PutOperation,
   TxnRequest,
   TxnResult,
-} from '../../model/transaction.ts';
-import { flattenTxn } from '../../model/txn-contents.ts';
+} from '../../kv/model/transaction.ts';
+import { flattenTxn } from '../../kv/model/txn-contents.ts';
 import { tenantFullError } from '../../wire/messages/status.ts';
-import { overrideEngine } from '../override-engine.ts';
+import { overrideKv } from '../override-kv.ts';
 
 /** Estimated size of a revision of a key in etcd's file, without the key and its value. */
 const RECORD_BYTES = 64;
@@ -32,7 +32,7 @@ const REWRITES_MAX = 8;
 /** The history is remembered in about this many parts. */
 const PARTS = 64;
 
-export function limitHistory(engine: Engine, bytesMax: number): Engine {
+export function limitHistory(engine: Kv, bytesMax: number): Kv {
   const history = new History(engine, bytesMax);
   const rewrites = new ConcurrencyLimit(REWRITES_MAX);
   const txn = async (request: TxnRequest, call?: TxnOptions): Promise<TxnResult> => {
@@ -51,7 +51,7 @@ export function limitHistory(engine: Engine, bytesMax: number): Engine {
     const result = await write(withKeptValues(request)).finally(() => rewrites.leave(count));
     return withoutKeptValues(request, result);
   };
-  return overrideEngine(engine, {
+  return overrideKv(engine, {
     txn,
     grantLease: (request, call) =>
       history.add(
@@ -64,7 +64,7 @@ export function limitHistory(engine: Engine, bytesMax: number): Engine {
 
 /** The bytes that a tenant has written and that are not compacted yet. */
 class History {
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #bytesMax: number;
   readonly #statusReads = new SharedReads<void>();
   /** Each part was written up to the revision `end`. */
@@ -73,7 +73,7 @@ class History {
   #newBytes = 0;
   #reservedBytes = 0;
 
-  constructor(engine: Engine, bytesMax: number) {
+  constructor(engine: Kv, bytesMax: number) {
     this.#engine = engine;
     this.#bytesMax = bytesMax;
   }

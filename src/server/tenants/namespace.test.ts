@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
 import { EMPTY, text, utf8 } from '../../base/bytes.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
-import type { Watch, WatchBatch } from '../../model/watch/watch.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import type { Watch, WatchBatch } from '../../kv/model/watch/watch.ts';
 import { namespaced, TenantNamespace } from './namespace.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 
 test('the watches of a tenant share the events of a commit, so that they take memory once', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
   const watches = [1, 2].map(() => view.watch({ key: utf8('a') }));
   for (const { created } of watches) await created;
@@ -24,7 +24,7 @@ test('the watches of a tenant share the events of a commit, so that they take me
 });
 
 test('previous values have the keys of the tenant, in results and in events', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
   const key = utf8('a');
   const put = (value: string) => ({ type: 'put', key, value: utf8(value), prevKv: true }) as const;
@@ -40,14 +40,14 @@ test('previous values have the keys of the tenant, in results and in events', as
 });
 
 test('a tenant cannot write the empty key, which would be its prefix', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
   const written = view.txn({ success: [{ type: 'put', key: EMPTY, value: utf8('1') }] });
   await expect(written).rejects.toMatchObject({ code: 'key-empty' });
 });
 
 test('a watch from the empty key without an end sees all keys of the tenant, and no others', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
   await using watch = view.watch({ key: EMPTY, end: Uint8Array.of(0) });
   await watch.created;

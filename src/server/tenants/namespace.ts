@@ -5,10 +5,10 @@
  * end, are clipped to the namespace. Revisions are those of the history that all namespaces share.
  */
 import { type Bytes, concatBytes, escapedLength, startsWith } from '../../base/bytes.ts';
-import type { CallOptions, Engine, LeaseKeys } from '../../engine/contract.ts';
+import type { CallOptions, Kv, LeaseKeys } from '../../kv/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { LeaseInfo, LeaseKeysRequest } from '../../model/lease.ts';
-import { type KeyRange, prefixEnd } from '../../model/range.ts';
+import type { LeaseInfo, LeaseKeysRequest } from '../../kv/model/lease.ts';
+import { type KeyRange, prefixEnd } from '../../kv/model/range.ts';
 import type {
   Compare,
   KeyValue,
@@ -18,10 +18,10 @@ import type {
   RangeResult,
   TxnRequest,
   TxnResult,
-} from '../../model/transaction.ts';
-import { someCompare, someOperation } from '../../model/txn-contents.ts';
-import { relayWatch } from '../../model/watch/relay.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
+} from '../../kv/model/transaction.ts';
+import { someCompare, someOperation } from '../../kv/model/txn-contents.ts';
+import { relayWatch } from '../../kv/model/watch/relay.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
 import { joinDeletes, keepPermanentKeys } from './permanent-keys.ts';
 import type { WritesInProgress } from './writes-in-progress.ts';
 
@@ -228,11 +228,11 @@ export interface LeaseCheck {
 
 /** Returns a view of the engine for one namespace. */
 export function namespaced(
-  engine: Engine,
+  engine: Kv,
   namespace: Namespace,
   writes: WritesInProgress,
   leases?: LeaseCheck,
-): Engine {
+): Kv {
   const { synchronous, operator } = engine;
   const optionsOf = (write: TxnRequest | LeaseId, call: CallOptions | undefined) => {
     const own = namespace.options(call);
@@ -280,7 +280,7 @@ export function namespaced(
 }
 
 async function leaseInfo(
-  engine: Engine,
+  engine: Kv,
   namespace: Namespace,
   id: LeaseId,
   call: (CallOptions & LeaseKeysRequest) | undefined,

@@ -7,8 +7,8 @@
 import { equalBytes } from '../../base/bytes.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
-import { AUTHORITY_KEY, ERA_KEY } from '../../model/own-keys.ts';
-import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../model/range.ts';
+import { AUTHORITY_KEY, ERA_KEY } from '../../kv/model/own-keys.ts';
+import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';
 import type {
   DeleteOperation,
   DeleteResult,
@@ -17,8 +17,8 @@ import type {
   OperationResult,
   PlainOperation,
   TxnRequest,
-} from '../../model/transaction.ts';
-import { someOperation } from '../../model/txn-contents.ts';
+} from '../../kv/model/transaction.ts';
+import { someOperation } from '../../kv/model/txn-contents.ts';
 
 /** In byte order. */
 const PERMANENT_KEYS = [AUTHORITY_KEY, ERA_KEY] as const;

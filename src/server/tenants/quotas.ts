@@ -3,11 +3,11 @@
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { TokenBucket } from '../../base/token-bucket.ts';
-import { type Engine, TOO_COSTLY } from '../../engine/contract.ts';
+import { type Kv, TOO_COSTLY } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { Header, RangeResult, TxnRequest, TxnResult } from '../../model/transaction.ts';
-import { relayWatch } from '../../model/watch/relay.ts';
-import type { Watch } from '../../model/watch/watch.ts';
+import type { Header, RangeResult, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
+import { relayWatch } from '../../kv/model/watch/relay.ts';
+import type { Watch } from '../../kv/model/watch/watch.ts';
 import { tenantFullError } from '../../wire/messages/status.ts';
 import { growthOf, Usage } from './usage.ts';
 
@@ -23,7 +23,7 @@ export interface TenantLimits {
 }
 
 export interface QuotasOptions {
-  readonly engine: Engine;
+  readonly engine: Kv;
   /** Prefix of the tenant's keys. */
   readonly keys: Bytes;
   /** Prefix of the entries for its leases, one key for each. */
@@ -59,7 +59,7 @@ export class Quotas {
     }
   }
 
-  /** Like `request`, for `SynchronousEngine.range`. */
+  /** Like `request`, for `SynchronousKv.range`. */
   rangeSync(read: () => RangeResult | undefined): RangeResult | undefined {
     this.#checkRate();
     const result = read();

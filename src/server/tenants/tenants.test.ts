@@ -3,36 +3,36 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { Engine, TxnOptions } from '../../engine/contract.ts';
-import type { EmbeddedEngine } from '../../engine/embedded.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import type { Kv, TxnOptions } from '../../kv/contract.ts';
+import type { EmbeddedKv } from '../../kv/embedded.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { PutOperation, TxnRequest } from '../../model/transaction.ts';
-import type { Watch } from '../../model/watch/watch.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { faultyEngine } from '../../testing/faults.ts';
-import { failWith, onMethod } from '../../testing/verdicts.ts';
+import type { PutOperation, TxnRequest } from '../../kv/model/transaction.ts';
+import type { Watch } from '../../kv/model/watch/watch.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
 import type { TenantLimits } from './quotas.ts';
 import { Tenants } from './tenants.ts';
 
-let engine: EmbeddedEngine;
+let engine: EmbeddedKv;
 let clock: ManualClock;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryEngine({ clock });
+  engine = await openMemoryKv({ clock });
 });
 
 afterEach(() => engine.close());
 
 const tenants = (limits: TenantLimits = {}): Tenants => new Tenants(engine, clock, limits);
-const put = (on: Engine, key: string, value = '', lease?: bigint): ReturnType<Engine['txn']> =>
+const put = (on: Kv, key: string, value = '', lease?: bigint): ReturnType<Kv['txn']> =>
   on.txn({
     success: [{ type: 'put', key: utf8(key), value: utf8(value), ...(lease ? { lease } : {}) }],
   });
 const everything = { key: utf8('\0'), end: utf8('\0') };
 const IS_FALSE = { key: utf8('x'), target: 'version', result: '=', value: 99 } as const;
-const keys = async (on: Engine): Promise<string[]> =>
+const keys = async (on: Kv): Promise<string[]> =>
   (await on.range(everything)).kvs.map(({ key }) => text(key));
 
 describe('keys', () => {
@@ -194,7 +194,7 @@ describe('leases', () => {
   });
 
   test('a lease that could not be recorded for its tenant ends', async () => {
-    const connection = faultyEngine(engine);
+    const connection = faultyKv(engine);
     const a = new Tenants(connection, clock).view('a');
     connection.inject(onMethod('txn', failWith('no-space'), 1));
     await expect(a.grantLease({ ttlMs: 60_000 })).rejects.toMatchObject({ code: 'no-space' });
@@ -288,7 +288,7 @@ describe('limits', () => {
     const all = tenants({ bytes: 20 });
     const a = all.view('a');
     await put(a, 'k', '0123456789012345678');
-    const move = (key: string): ReturnType<Engine['txn']> =>
+    const move = (key: string): ReturnType<Kv['txn']> =>
       a.txn({
         success: [
           { type: 'put', key: utf8('k') },
@@ -302,8 +302,8 @@ describe('limits', () => {
 
   test('keep the room of a value that is deleted while a write replaces it', async () => {
     const gate = deferred<void>();
-    class Slow extends EngineWrapper {
-      override async txn(request: TxnRequest, options: TxnOptions = {}): ReturnType<Engine['txn']> {
+    class Slow extends KvWrapper {
+      override async txn(request: TxnRequest, options: TxnOptions = {}): ReturnType<Kv['txn']> {
         const [first] = request.success ?? [];
         if (first?.type === 'put' && text(first.value ?? utf8('')) === 'late') await gate.promise;
         return super.txn(request, options);
@@ -336,7 +336,7 @@ describe('limits', () => {
         code: 'compacted',
       });
     }
-    const refusing: Engine = {
+    const refusing: Kv = {
       ...engine,
       watch: () => {
         throw new HoldfastError('invalid-argument', 'no');
@@ -349,7 +349,7 @@ describe('limits', () => {
 
   test('count again after a failed count', async () => {
     let failures = 1;
-    const failing: Engine = {
+    const failing: Kv = {
       ...engine,
       range: (request, call) =>
         failures-- > 0
@@ -365,7 +365,7 @@ describe('limits', () => {
   });
 
   test('count again after the watch of a count has failed', async () => {
-    const connection = faultyEngine(engine);
+    const connection = faultyKv(engine);
     const all = new Tenants(connection, clock, { keys: 1 });
     const a = all.view('a');
     await put(a, '1');
@@ -401,13 +401,13 @@ describe('limits', () => {
   });
 });
 
-test.each<[string, (view: Engine, id: bigint) => Promise<unknown>]>([
+test.each<[string, (view: Kv, id: bigint) => Promise<unknown>]>([
   ['revocation', (view, id) => view.revokeLease(id)],
   ['put', (view, id) => put(view, 'k', '', id)],
 ])(
   'a waiting %s is refused if another tenant has chosen the id of its lease meanwhile',
   async (_, write) => {
-    const slow = new EngineWrapper(engine);
+    const slow = new KvWrapper(engine);
     const all = new Tenants(slow, clock);
     const lease = { id: 4_242n, ttlMs: 60_000 };
     await all.view('a').grantLease(lease);

@@ -10,12 +10,12 @@
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
-import type { CallOptions, Engine } from '../../engine/contract.ts';
+import type { CallOptions, Kv } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { leaseHex } from '../../model/lease.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { Header, LeaseId, TxnRequest } from '../../model/transaction.ts';
-import { flattenTxn } from '../../model/txn-contents.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Header, LeaseId, TxnRequest } from '../../kv/model/transaction.ts';
+import { flattenTxn } from '../../kv/model/txn-contents.ts';
 import { limitHistory } from './history-limit.ts';
 import { type LeaseCheck, namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
 import { Quotas, type TenantLimits } from './quotas.ts';
@@ -24,13 +24,13 @@ import { WritesInProgress } from './writes-in-progress.ts';
 export class Tenants {
   /** The writes of all users. */
   readonly writes: WritesInProgress = new WritesInProgress();
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #clock: Clock;
   readonly #limits: TenantLimits;
-  readonly #public: Engine;
+  readonly #public: Kv;
   readonly #views = new Map<string, TenantParts>();
 
-  constructor(engine: Engine, clock: Clock, limits: TenantLimits = {}) {
+  constructor(engine: Kv, clock: Clock, limits: TenantLimits = {}) {
     this.#engine = engine;
     this.#clock = clock;
     this.#limits =
@@ -49,12 +49,12 @@ export class Tenants {
     return (await this.#engine.range({ ...prefixRange(utf8('\0t/')), countOnly: true })).count > 0;
   }
 
-  view(tenant: string | undefined): Engine {
+  view(tenant: string | undefined): Kv {
     return tenant === undefined ? this.#public : this.#partsOf(tenant).view;
   }
 
   /** A view of a tenant's keys without its limits. */
-  withoutQuotas(tenant: string): Engine {
+  withoutQuotas(tenant: string): Kv {
     return this.#partsOf(tenant).own;
   }
 
@@ -77,8 +77,8 @@ export class Tenants {
 
 interface TenantParts {
   /** A view of the tenant's keys without its limits. */
-  readonly own: Engine;
-  readonly view: Engine;
+  readonly own: Kv;
+  readonly view: Kv;
   readonly quotas: Quotas;
 }
 
@@ -93,12 +93,12 @@ function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {
 }
 
 interface ViewOptions {
-  readonly own: Engine;
+  readonly own: Kv;
   readonly leases: TenantLeases;
   readonly quotas: Quotas;
 }
 
-function tenantView({ own, leases, quotas }: ViewOptions): Engine {
+function tenantView({ own, leases, quotas }: ViewOptions): Kv {
   const { operator: _operator, synchronous, ...view } = own;
   return {
     ...view,
@@ -167,10 +167,10 @@ function leasesOf(request: TxnRequest): Iterable<LeaseId> {
  * that it is deleted with the lease. For other tenants the lease does not exist.
  */
 class TenantLeases implements LeaseCheck {
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #prefix: Bytes;
 
-  constructor(engine: Engine, prefix: Bytes) {
+  constructor(engine: Kv, prefix: Bytes) {
     this.#engine = engine;
     this.#prefix = prefix;
   }

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
-import { openMemoryEngine } from '../../engine/memory/engine.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { Usage } from './usage.ts';
 
 test('the keys that a tenant had before the start count exactly, also beyond the first page', async () => {
-  await using engine = await openMemoryEngine();
+  await using engine = await openMemoryKv();
   const put = (key: string) => ({ type: 'put', key: utf8(key), value: utf8('vv') }) as const;
   for (let first = 1_000; first < 2_100; first += 100) {
     await engine.txn({ success: Array.from({ length: 100 }, (_, at) => put(`t/${first + at}`)) });

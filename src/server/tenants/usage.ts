@@ -6,11 +6,11 @@
 import { type Bytes, binaryString, concatBytes, fromBinaryString } from '../../base/bytes.ts';
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import type { Engine } from '../../engine/contract.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
-import { prefixRange } from '../../model/range.ts';
-import type { Header, Revision, TxnRequest } from '../../model/transaction.ts';
-import type { Event, Watch } from '../../model/watch/watch.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Header, Revision, TxnRequest } from '../../kv/model/transaction.ts';
+import type { Event, Watch } from '../../kv/model/watch/watch.ts';
 
 /** What a write adds. Negative if it frees space. */
 export interface Growth {
@@ -66,14 +66,14 @@ export class Usage {
   #bytes = 0;
   readonly #reserved = new Set<Reservation>();
   readonly #alone = new SerialQueue();
-  readonly #engine: Engine;
+  readonly #engine: Kv;
   readonly #prefix: Bytes;
   #following: Promise<void> | undefined;
   #watch: Watch | undefined;
   /** All changes up to this revision are counted. */
   #countedRevision: Revision = 0;
 
-  constructor(engine: Engine, prefix: Bytes) {
+  constructor(engine: Kv, prefix: Bytes) {
     this.#engine = engine;
     this.#prefix = prefix;
   }

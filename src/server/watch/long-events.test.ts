@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
-import type { Event } from '../../model/watch/watch.ts';
+import type { Event } from '../../kv/model/watch/watch.ts';
 import { decode } from '../../wire/messages/codec.ts';
 import { WatchResponse } from '../../wire/messages/gen/rpc.ts';
 import { LongEvents } from './long-events.ts';

@@ -3,7 +3,7 @@
  * memory is charged to one watch at a time: when that watch has sent them or has ended, the charge moves to the next.
  */
 import { type Bytes, concatBytes } from '../../base/bytes.ts';
-import { type Event, weighEvents } from '../../model/watch/watch.ts';
+import { type Event, weighEvents } from '../../kv/model/watch/watch.ts';
 import { framePrefix } from '../../wire/grpc/message-reader.ts';
 import { encode, encodedLength } from '../../wire/messages/codec.ts';
 import { eventToWire } from '../../wire/messages/convert.ts';

@@ -7,7 +7,7 @@
  */
 import type { Bytes } from '../../base/bytes.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { type WatchBatch, weighEvents } from '../../model/watch/watch.ts';
+import { type WatchBatch, weighEvents } from '../../kv/model/watch/watch.ts';
 import { encode, encodeFramed } from '../../wire/messages/codec.ts';
 import { eventToWire } from '../../wire/messages/convert.ts';
 import { WatchResponse, type WatchResponseInit } from '../../wire/messages/gen/rpc.ts';

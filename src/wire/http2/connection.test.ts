@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { CASES, findDifference } from '../../../test/http2/cases.ts';
+import { CASES, findDifference } from '../../../test/integration/http2/cases.ts';
 
 describe('a connection', () => {
   it.each(CASES.map((test) => [test.section, test.role, test.rule, test] as const))(

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { REQUEST, RESPONSE, Script } from '../../../test/http2/script.ts';
+import { REQUEST, RESPONSE, Script } from '../../../test/integration/http2/script.ts';
 
 /**
  * Sends up to `count` requests, and stops when an early flush is due. Returns how many it sent, or `undefined` if

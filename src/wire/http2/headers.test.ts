@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { REQUEST, RESPONSE, Script } from '../../../test/http2/script.ts';
+import { REQUEST, RESPONSE, Script } from '../../../test/integration/http2/script.ts';
 import { checkRequest, checkResponse, type Header, outgoingProblem } from './headers.ts';
 
 describe('an outgoing header', () => {

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { conversation, outcome } from '../../../test/http2/conversation.ts';
+import { conversation, outcome } from '../../../test/integration/http2/conversation.ts';
 import { seededRandom } from '../../base/random.ts';
 
 describe('the result does not depend on how the input is split into chunks', () => {

@@ -8,7 +8,7 @@
  */
 import { EMPTY } from '../../base/bytes.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { LEASE_ID_MAX } from '../../model/lease.ts';
+import { LEASE_ID_MAX } from '../../kv/model/lease.ts';
 import { REVISION_MAX } from '../../model/new-history.ts';
 import type {
   Compare,
@@ -28,8 +28,8 @@ import type {
   SortTarget,
   TxnRequest,
   TxnResult,
-} from '../../model/transaction.ts';
-import type { Event, WatchRequest } from '../../model/watch/watch.ts';
+} from '../../kv/model/transaction.ts';
+import type { Event, WatchRequest } from '../../kv/model/watch/watch.ts';
 import type { Event as WireEvent, EventInit as WireEventInit } from './gen/kv.ts';
 import type {
   RequestOp,

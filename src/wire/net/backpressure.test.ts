@@ -9,7 +9,7 @@ import {
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { eventually } from '../../testing/waiting.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { encodeFramed } from '../messages/codec.ts';
 import { PutRequest, RangeRequest } from '../messages/gen/rpc.ts';
 import { KVService } from '../messages/methods.ts';

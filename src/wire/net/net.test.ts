@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
-import { encodeFrame, rawFrame } from '../../../test/http2/frame-codec.ts';
+import { encodeFrame, rawFrame } from '../../../test/integration/http2/frame-codec.ts';
 import {
   ANSWER,
   type Certificate,
@@ -17,14 +17,14 @@ import {
   echoes,
   echoServer,
   pattern,
-} from '../../../test/http2/harness.ts';
-import { REQUEST } from '../../../test/http2/script.ts';
+} from '../../../test/integration/http2/harness.ts';
+import { REQUEST } from '../../../test/integration/http2/script.ts';
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { listenIn } from '../../base/node/local-socket.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { turn } from '../../testing/waiting.ts';
+import { turn } from '../../../test/support/waiting.ts';
 import { PREFACE } from '../http2/frame.ts';
 import type { Header } from '../http2/headers.ts';
 import { ConnectionLimit } from './limits/connection-limit.ts';

@@ -8,9 +8,9 @@ import { text } from 'node:stream/consumers';
 import { connect as connectTls, type TlsOptions } from 'node:tls';
 import { afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
-import { type Certificate, certificate } from '../../../test/http2/harness.ts';
+import { type Certificate, certificate } from '../../../test/integration/http2/harness.ts';
 import { deferred } from '../../base/deferred.ts';
-import { eventually } from '../../testing/waiting.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { type Http2Server, listen } from './server/server.ts';
 import { HANDSHAKE_BYTES_MAX } from './server/tls-transport.ts';
 

@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type Bytes, concatBytes } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
 import { AsyncQueue } from '../../../base/collections/queue.ts';
-import { eventually } from '../../../testing/waiting.ts';
+import { eventually } from '../../../../test/support/waiting.ts';
 import { frameMessage, PREFIX_BYTES } from '../../grpc/message-reader.ts';
 import { RESPONSE_HEADERS } from '../../grpc/request.ts';
 import { OK_TRAILERS } from '../../grpc/status.ts';

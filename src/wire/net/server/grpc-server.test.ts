@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { ManualClock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
-import { eventually, within } from '../../../testing/waiting.ts';
+import { eventually, within } from '../../../../test/support/waiting.ts';
 import { encodedLength } from '../../messages/codec.ts';
 import { KVService } from '../../messages/methods.ts';
 import { GrpcClient } from '../client/grpc-client.ts';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { turn, within } from '../../../testing/waiting.ts';
+import { turn, within } from '../../../../test/support/waiting.ts';
 import { Scheduler } from '../limits/scheduler.ts';
 import { scheduleHttp1Input } from './http1-input.ts';
 

@@ -1,0 +1,34 @@
+/** Counts the work of a client, so that `close` can wait for it. */
+import { type Deferred, deferred } from '../base/deferred.ts';
+import { HoldfastError } from '../model/errors.ts';
+
+export class Drain {
+  /** The client resolves this after `close` has resolved. */
+  readonly closed: Deferred<void> = deferred();
+  readonly #begun = new AbortController();
+  readonly #idle = deferred<void>();
+  #working = 0;
+
+  /** Aborts when the drain begins. Work that never ends by itself, such as that of a leader, stops then. */
+  get signal(): AbortSignal {
+    return this.#begun.signal;
+  }
+
+  /** Returns the function to call once, when the work has ended. */
+  beginWork(): () => void {
+    this.#working++;
+    return this.#endWork;
+  }
+
+  /** Resolves as soon as there is no work, and `stopping` has settled. */
+  begin(stopping: Promise<unknown>): Promise<void> {
+    const end = this.beginWork();
+    this.#begun.abort(new HoldfastError('closed', 'the client is closing'));
+    stopping.then(end, end);
+    return this.#idle.promise;
+  }
+
+  readonly #endWork = (): void => {
+    if (--this.#working === 0 && this.signal.aborted) this.#idle.resolve();
+  };
+}

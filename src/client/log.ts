@@ -1,0 +1,67 @@
+/** The log of a client. It shows why a process waits, and why sessions ended. */
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+
+export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
+export type LogFields = Readonly<Record<string, unknown>>;
+
+/** A log function: `(level, message, fields) => …`. */
+export type Log = (level: LogLevel, message: string, fields: LogFields) => void;
+
+/** A logger with a method for each level and the fields first, such as pino. */
+export type LevelLogger = Readonly<
+  Record<LogLevel, (fields: Record<string, unknown>, message: string) => unknown>
+>;
+
+/** Shorter waits are not logged. A wait this long is reported even if the client has no log; see `warnOnce`. */
+export const LONG_WAIT_MS = 2_000;
+
+/** Shared by all clients, because a program may open one for each task. */
+let hasWarned = false;
+
+/**
+ * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
+ * authority would otherwise look like a program that hangs. It also warns about each error of a schedule or a leader,
+ * since no call returns these errors, and when another store has replaced the authority.
+ */
+function warnOnce(): Log {
+  let replacedMessage: string | undefined;
+  return (level, message, { waitedMs, isStandby, schedule, election, error }) => {
+    if (HoldfastError.is(error, 'era-regressed')) {
+      // Every waiting call logs this error, so repeats are suppressed.
+      if (error.message !== replacedMessage) process.emitWarning(message, 'HoldfastWarning');
+      replacedMessage = error.message;
+      return;
+    }
+    if (level === 'error' && (schedule ?? election) !== undefined) {
+      process.emitWarning(message, 'HoldfastWarning');
+      return;
+    }
+    if (hasWarned || isStandby || !(Number(waitedMs) >= LONG_WAIT_MS)) return;
+    hasWarned = true;
+    const text = `${message} (the option \`log\` of \`connect\` shows all such waits)`;
+    process.emitWarning(text, 'HoldfastWarning');
+  };
+}
+
+/** Returns a log function that never throws. Errors: `invalid-argument`. */
+export function toLogFunction(target: Log | LevelLogger | undefined): Log {
+  if (!target) return warnOnce();
+  if (typeof target !== 'function' && typeof target.warn !== 'function') {
+    const text = 'log: expected a function (level, message, fields) => …, or a logger such as pino';
+    throw invalidArgument(text);
+  }
+  // A winston logger has the same method names, but takes the message first.
+  if ('transports' in target) {
+    const text =
+      'log: for winston, pass (level, message, fields) => logger.log(level, message, fields)';
+    throw invalidArgument(text);
+  }
+  return (level, message, fields) => {
+    try {
+      if (typeof target === 'function') target(level, message, fields);
+      else target[level]({ ...fields }, message);
+    } catch {
+      // A broken log must not end a session or a wait.
+    }
+  };
+}

@@ -1,0 +1,136 @@
+/**
+ * A share of a stock: the right to take a number of units without asking the authority, without a time limit and even
+ * offline. `hf.stock(name).share(size)` hands it out.
+ *
+ * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the authority reclaims the share of
+ * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
+ */
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { formatGrant, parseGrant, validateGrant } from '../../model/grant.ts';
+import type { Token } from '../../model/token.ts';
+
+export interface ShareInit {
+  /** The name of the stock with the namespace, a slash, and the id of the share. */
+  readonly lock: string;
+  readonly token: Token;
+  readonly authorityName?: string | undefined;
+  readonly holder?: string | undefined;
+  /** The number of units that the authority has handed out with this share. */
+  readonly size: number;
+}
+
+export class Share {
+  /** The name of the lock, for guards. */
+  readonly lock: string;
+  readonly token: Token;
+  readonly authorityName: string | undefined;
+  readonly holder: string | undefined;
+  #size: number;
+  /** Less than 0 if more was returned than taken. */
+  #used: number;
+  #held = true;
+
+  constructor({ lock, token, authorityName, holder, size }: ShareInit, used = 0) {
+    this.lock = lock;
+    this.token = token;
+    this.authorityName = authorityName;
+    this.holder = holder;
+    this.#size = size;
+    this.#used = used;
+  }
+
+  /**
+   * Continues with a share after a restart, also offline. `text` is what `String(share)` returned, and `used` the number of
+   * units that this machine has recorded under it. Errors: `token-invalid`, `grant-lost` if the share was released before
+   * the text was made.
+   */
+  static resume(text: string, { used }: { readonly used: number }): Share {
+    const data = parseGrant(text);
+    const { locks, token, authorityName, holder, ensureHeld } = validateGrant(data);
+    ensureHeld?.();
+    const { size } = data as { readonly size?: unknown };
+    const [lock] = locks ?? [];
+    if (!lock || !token || !isAmount(size)) {
+      throw new HoldfastError('token-invalid', 'this is not the text of a share');
+    }
+    if (!Number.isSafeInteger(used)) {
+      throw invalidArgument(`used: expected a whole number, got ${used}`);
+    }
+    return new Share({ lock, token, authorityName, holder, size }, used);
+  }
+
+  /** Identifies the share within its stock. Record it with each unit, so that the units of a lost process can be counted. */
+  get id(): string {
+    return this.lock.slice(this.lock.lastIndexOf('/') + 1);
+  }
+
+  get size(): number {
+    return this.#size;
+  }
+
+  get used(): number {
+    return this.#used;
+  }
+
+  /** The number of units that can still be taken. */
+  get left(): number {
+    // The size may be too low, if the text of `resume` is older than the last refill.
+    return Math.max(0, this.#size - this.#used);
+  }
+
+  get held(): boolean {
+    return this.#held;
+  }
+
+  /** Throws `grant-lost` if the share was released, or taken back by the authority as far as this process knows. */
+  readonly ensureHeld = (): void => {
+    if (this.#held) return;
+    const text = `"${this.lock}": this share has been released or taken back`;
+    throw new HoldfastError('grant-lost', text, { token: this.token });
+  };
+
+  /** Takes units, or returns false if fewer are left. Errors: `grant-lost`. */
+  take(amount = 1): boolean {
+    this.ensureHeld();
+    if (checkAmount(amount) > this.left) return false;
+    this.#used += amount;
+    return true;
+  }
+
+  /** Adds units that were taken and then not used, or that a customer has brought back. Errors: `grant-lost`. */
+  add(amount = 1): void {
+    this.ensureHeld();
+    this.#used -= checkAmount(amount);
+  }
+
+  /** For `Stock`: the authority has handed out this many units in total. */
+  confirmSize(size: number): void {
+    // The answers to concurrent requests may arrive in any order.
+    this.#size = Math.max(this.#size, size);
+  }
+
+  /** For `Stock`: from now on nothing can be taken. */
+  end(): void {
+    this.#held = false;
+  }
+
+  toJSON(): object {
+    const { lock, token, authorityName, holder, size, held } = this;
+    return { lock, token, authorityName, holder, size, held };
+  }
+
+  /** The text for guards in other processes, and for `Share.resume`. */
+  toString(): string {
+    return formatGrant(this);
+  }
+}
+
+function isAmount(value: unknown): value is number {
+  return Number.isSafeInteger(value) && (value as number) >= 0;
+}
+
+/** Errors: `invalid-argument`. */
+export function checkAmount(amount: number): number {
+  if (isAmount(amount)) return amount;
+  throw invalidArgument(`expected a whole number from 0, got ${amount}`);
+}

@@ -1,0 +1,173 @@
+/** Invalid arguments from JavaScript, most often `undefined`. */
+import { inspect } from 'node:util';
+import { afterEach, beforeEach, expect, it } from 'vitest';
+import { text, utf8 } from '../../base/bytes.ts';
+import { Client, type ClientOptions, connect } from '../client.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { parsePresented } from '../../guard/grants/presented-grant.ts';
+import { reservedKey } from '../../engine/etcd/keys.ts';
+
+let hf: Client;
+beforeEach(async () => {
+  hf = new Client(await openMemoryKv(), {}, { ownsEngine: true });
+});
+afterEach(() => hf.close());
+
+const missing = undefined as never;
+
+async function acquireWith(options: ClientOptions): Promise<void> {
+  await using client = await connect('memory:', options);
+  await client.lock('x').acquire();
+}
+
+const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
+  'a lock without a name': async () => hf.lock(missing).acquire(),
+  'a claim without a claimant': () => hf.unique('user/ada').claim(missing),
+  'a cell without a value': () => hf.cell('config').compareAndSet(0, missing),
+  'a transaction without a value': () => hf.transact((one) => one.put('config', missing)),
+  'a transaction that requires nothing': () => hf.transact((one) => one.require(missing)),
+  'a candidate with a number as value': () => hf.election('leader').campaign({ value: 5 as never }),
+  'a call with a mistyped option': () => hf.lock('x').acquire({ timeout: 100 } as never),
+  'a call with a number as options': () => hf.lock('x').acquire(100 as never),
+  'a leadership without work': () => hf.election('x').lead(missing),
+  'a lock that would contain other recipes': async () => hf.lock('x.holdfast').tryAcquire(),
+  'a try that should wait': () => hf.lock('x').tryAcquire({ wait: '5s' } as never),
+  'a candidate with a mistyped option': () => hf.election('x').campaign({ valeu: 'a' } as never),
+  'a read with a mistyped option': () => hf.cell('x').get({ timeout: 100 } as never),
+  'a lock with a mistyped option': async () => hf.lock('x', { lockDealy: '1s' } as never),
+  'a signal that is none': () => hf.lock('x').acquire({ signal: new AbortController() as never }),
+  'a client with an empty URL': () => connect(''),
+  'a client with a mistyped option': () => connect('memory:', { tll: '5s' } as never),
+  'a client with a wrong watchdog': () =>
+    connect('memory:', { watchdog: { onDeadline: 'kill' } as never }),
+  'a memory engine with a mistyped option': () =>
+    connect('memory:', { engine: { quota: 5 } as never }),
+  'a file engine with a mistyped option': () =>
+    connect('/nowhere/at/all', { engine: { exclusiv: true } as never }),
+  'an etcd engine with a mistyped option': () =>
+    connect('etcd://127.0.0.1:1', { engine: { compactAfter: 5 } as never }),
+  'a PostgreSQL engine with a mistyped option': () =>
+    connect('postgres://127.0.0.1:1/a', { engine: { poll: 5 } as never }),
+  'a client with a wrong time': () => connect('memory:', { ttl: '5 seconds' }),
+  'a forced release without a reason': () => hf.lock('x').forceRelease(missing),
+  'a revision as bigint': () => hf.cell('x').compareAndSet(7n as never, 'a'),
+  'a revision that is missing': () => hf.cell('x').compareAndSet(missing, 'a'),
+  'a transaction without work': () => hf.transact(missing),
+  'an update without a function': () => hf.cell('x').update('a' as never),
+  'a cell without a name': async () => hf.cell(missing).get(),
+  'a release without a claimant': () => hf.unique('user/ada').release(missing),
+  'a member with a number as value': () => hf.group('x').join({ value: 5 as never }),
+  'a reader of events with a mistyped option': () =>
+    hf
+      .group('x')
+      .events({ singal: 5 } as never)
+      .next(),
+  'a reader of changes whose signal is none': () =>
+    hf
+      .election('x')
+      .observe({ signal: new AbortController() as never })
+      .next(),
+  'a lock within a token': () => hf.lock('x').acquire({ within: 5n as never }),
+  'a listener that is no function': () => hf.lock('x').acquire({ onWait: 5 as never }),
+  'a client with a wrong log': () => connect('memory:', { log: {} as never }),
+  'a client with a logger like that of winston': () =>
+    connect('memory:', { log: { warn() {}, transports: [] } as never }),
+  'a memory engine with a quota as bigint': () =>
+    connect('memory:', { engine: { quotaBytes: 100_000_000n as never } }),
+  'a file engine with a quota as text': () =>
+    connect('/nowhere/at/all', { engine: { quotaBytes: '100MB' as never } }),
+  'an etcd engine with a negative time': () =>
+    connect('etcd://127.0.0.1:1', { engine: { callTimeout: -1 } }),
+  'a counter that adds a fraction': () => hf.counter('x').add(0.5),
+  'a counter that is set to text': () => hf.counter('x').set('1' as never),
+  'a semaphore without permits': async () => hf.semaphore('x', 0).acquire(),
+  'several locks without a list': async () => hf.locks('x' as never).acquire(),
+  'a claim with an empty claimant': () => hf.unique('user/ada').claim(''),
+  'a client with a negative drift': () => acquireWith({ drift: -0.01 }),
+  'a client with a drift of one half': () => acquireWith({ drift: 0.5 }),
+  'a client whose leases would end at once': () => acquireWith({ ttl: 0 }),
+  'a wait that is not a duration': () => hf.lock('x').acquire({ wait: 'soon' as never }),
+};
+
+it.each(Object.entries(CALLS))('%s is refused and changes nothing', async (_, call) => {
+  await expect(call()).rejects.toMatchObject({ code: 'invalid-argument', outcome: 'rejected' });
+  const { kvs } = await hf.engine.range({ key: Uint8Array.of(1), end: Uint8Array.of(255) });
+  // The name of the authority stays, and an attempt that was given up may leave its attempt key.
+  const ours = /^\.holdfast\/(authority$|attempt\/)/;
+  expect(kvs.filter(({ key }) => !ours.test(text(key)))).toEqual([]);
+});
+
+it('takes at most 32 locks at once', async () => {
+  const names = Array.from({ length: 32 }, (_, i) => `name-${i}`);
+  await (await hf.locks(names).acquire()).release();
+  expect(() => hf.locks([...names, 'one more'])).toThrow('expected 1 to 32 names');
+});
+
+it('a member keeps its value if the new one is no text', async () => {
+  const member = await hf.group('x').join({ value: 'a' });
+  await expect(member.update(5 as never)).rejects.toMatchObject({ code: 'invalid-argument' });
+  expect((await hf.group('x').members()).map(({ value }) => value)).toEqual(['a']);
+});
+
+it('says which type an option has', async () => {
+  const opening = connect('memory:', { engine: { quotaBytes: 100_000_000n as never } });
+  await expect(opening).rejects.toThrow('quotaBytes: expected a number, got the bigint 100000000');
+});
+
+it('names the options that exist', async () => {
+  const call = hf.lock('x').acquire({ timeout: 100 } as never);
+  await expect(call).rejects.toThrow('there is no option "timeout"; the options are: wait, signal');
+});
+
+it.each([
+  ['localhost:2379', 'etcd://localhost:2379'],
+  ['localhost', 'etcd://localhost'],
+  ['10.0.0.2', 'etcd://10.0.0.2'],
+  ['http://127.0.0.1:2379/', 'etcd://127.0.0.1:2379'],
+  ['https://locks.example', 'etcds://locks.example'],
+])(
+  'the URL of a server without its scheme, %s, is refused with the right one',
+  async (url, right) => {
+    await expect(connect(url)).rejects.toThrow(`write ${right}`);
+  },
+);
+
+it('refuses the name that SQLite has for memory, instead of creating a directory', async () => {
+  await expect(connect(':memory:')).rejects.toThrow('write memory:');
+});
+
+it('shows a claimant that is a number without quotation marks', async () => {
+  await expect(hf.unique('x').claim(17 as never)).rejects.toThrow('as text, got 17');
+});
+
+it('refuses a mark that is no token', async () => {
+  await expect(hf.reportStale('high' as never)).rejects.toMatchObject({ code: 'token-invalid' });
+});
+
+it('shows a grant in one line', async () => {
+  const grant = await hf.lock('x').acquire();
+  expect(inspect(grant, { breakLength: Infinity })).toBe(
+    inspect(grant.toJSON(), { breakLength: Infinity }),
+  );
+});
+
+it('a guard without a grant says what it expects', () => {
+  expect(() => parsePresented(missing)).toThrow(/not a grant: show what `acquire` answered/);
+});
+
+it.each([0, 0.49])('accepts a drift of %d', (drift) => acquireWith({ drift }));
+
+it('says how to connect with a pool of pg', async () => {
+  await expect(connect({ query() {} } as never)).rejects.toThrow('openPostgresEngine({ pool })');
+});
+
+it.each([
+  ['counter', '1.5', () => hf.counter('x').add()],
+  ['stock', '-1', () => hf.stock('x').add(1)],
+  ['stock', 'many', () => hf.stock('x').inspect()],
+] as const)('a %s whose key holds %s reports that and leaves it', async (kind, stored, call) => {
+  const key = reservedKey('', kind, 'x');
+  await hf.engine.txn({ success: [{ type: 'put', key, value: utf8(stored) }] });
+  await expect(call()).rejects.toMatchObject({ code: 'corrupt' });
+  expect(text((await hf.engine.range({ key })).kvs[0]!.value)).toBe(stored);
+});

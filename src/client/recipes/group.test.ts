@@ -1,0 +1,32 @@
+/** The events of a group for a reader that has to read the members again. */
+import { expect, it } from 'vitest';
+import { connect } from '../client.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+
+it('after a compaction, a reader gets only the differences to what it has seen', async () => {
+  await using engine = await openMemoryKv();
+  await using members = await connect(engine);
+  await using reader = await connect(engine);
+  const join = (value: string) => members.group('g').join({ value });
+  const [, leaving, changing] = [await join('stays'), await join('leaves'), await join('old')];
+  const events = reader.group('g').events();
+  const next = async (count: number): Promise<string[]> => {
+    const seen: string[] = [];
+    while (seen.length < count) {
+      const { type, member } = (await events.next()).value!;
+      seen.push(`${type} ${member.value}`);
+    }
+    return seen.sort();
+  };
+  expect(await next(3)).toEqual(['joined leaves', 'joined old', 'joined stays']);
+
+  await leaving.leave();
+  await changing.update('new');
+  await join('comes');
+  await engine.compact((await engine.status()).header.revision);
+  // The flag that tells a leaving member from a failed one is gone with the history.
+  expect(await next(3)).toEqual(['changed new', 'failed leaves', 'joined comes']);
+  await join('last');
+  expect(await next(1)).toEqual(['joined last']);
+  await events.return();
+});

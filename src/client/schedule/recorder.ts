@@ -1,0 +1,105 @@
+/** Stores how the attempts of a schedule have ended. Repeats each write after a failure, for as long as that is useful. */
+import { abortable } from '../../base/abort.ts';
+import { sleep } from '../../base/clock.ts';
+import type { ClientContext } from '../context.ts';
+import type { Grant } from '../grant.ts';
+import type { Transaction } from '../recipes/transact.ts';
+import type { ScheduleReporter } from './reporter.ts';
+import {
+  type Attempt,
+  finish,
+  handOver,
+  type Outcome,
+  type Rules,
+  type ScheduleState,
+} from './state.ts';
+import { type Change, changeState, deleteRunning, isReported, noteRefusal } from './store.ts';
+
+/** The pause after a failure, or while the lock is taken. */
+export const RETRY_MS = 1_000;
+
+export interface AttemptRecorderOptions {
+  readonly context: ClientContext;
+  readonly name: string;
+  readonly rules: Rules;
+  readonly reporter: ScheduleReporter;
+  readonly isStopped: () => boolean;
+  /** Called when the outcome of an attempt is stored. */
+  readonly onChange: (change: Change) => void;
+}
+
+export class AttemptRecorder {
+  readonly #options: AttemptRecorderOptions;
+
+  constructor(options: AttemptRecorderOptions) {
+    this.#options = options;
+  }
+
+  /** Records the outcome under the lock. Rejects when the lock is no longer held. */
+  async record(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<void> {
+    const { context, name, rules, onChange } = this.#options;
+    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+      const isRecorded = !(await deleteRunning(at, name, attempt.tick.atMs, grant));
+      if (!present || isRecorded) return { state: present };
+      return finish(present, rules, attempt, outcome);
+    };
+    const record = async (): Promise<void> => {
+      grant.ensureHeld();
+      onChange(await changeState(context, name, step, { grant, historyMax: rules.historyMax }));
+    };
+    await this.#persist(record, () => grant.held);
+  }
+
+  /**
+   * Records a job that has finished although its lock was lost, as in an outage. Returns false if another attempt has
+   * started.
+   */
+  async recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
+    const { context, name, rules, isStopped, onChange } = this.#options;
+    const { atMs, attempts } = attempt.tick;
+    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+      if (await isReported(at, name, attempt)) return { state: present };
+      if (present?.open.find((tick) => tick.atMs === atMs)?.attempts !== attempts) return {};
+      await deleteRunning(at, name, atMs, grant);
+      return finish(present, rules, attempt, outcome);
+    };
+    let change: Change | undefined;
+    const record = async (): Promise<void> => {
+      change = await changeState(context, name, step, { wait: 0, historyMax: rules.historyMax });
+    };
+    await this.#persist(record, () => !isStopped()).catch(() => {});
+    if (!change?.state) return false;
+    onChange(change);
+    return true;
+  }
+
+  /** Records that an attempt has ended, so that the tick runs again. Otherwise it counts as running until the session ends. */
+  async handOver(grant: Grant, atMs: number, isRefused = false): Promise<void> {
+    const { context, name } = this.#options;
+    const remove = (): Promise<unknown> =>
+      changeState(context, name, async (present, at) => {
+        const isOpen = await deleteRunning(at, name, atMs, grant);
+        if (isRefused) return await noteRefusal(at, name, { atMs, present });
+        return present && isOpen ? { state: handOver(present, atMs) } : {};
+      });
+    const removing = this.#persist(remove, () => grant.session.alive);
+    // The end of the session deletes the running key. Then only the refusal is left to record, and `stop` does not wait
+    // for that during an outage.
+    await abortable(removing, grant.session.signal).catch(() => {});
+  }
+
+  /** Repeats a write while `isUseful`, for instance until a full store has space again. */
+  async #persist(write: () => Promise<unknown>, isUseful: () => boolean): Promise<void> {
+    const { context, reporter } = this.#options;
+    for (;;) {
+      try {
+        await write();
+        return;
+      } catch (error) {
+        if (!isUseful()) throw error;
+        reporter.onError(error, 'cannot store a change, trying again');
+        await sleep(context.authority.clock, RETRY_MS);
+      }
+    }
+  }
+}

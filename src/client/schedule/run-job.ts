@@ -1,0 +1,95 @@
+/** Runs the job of a schedule for one tick, and limits its time. */
+import { onAbort } from '../../base/abort.ts';
+import type { Clock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { Grant } from '../grant.ts';
+import { atomicJobs, type Job, type Tick } from './tick.ts';
+
+/**
+ * After its signal aborts, a job has this long to end. Then its attempt is over, and guards refuse what it still does.
+ */
+export const STOP_MS = 10_000;
+/** The maximum length of a stored result or error. */
+const RESULT_LENGTH_MAX = 1_000;
+
+/**
+ * Returns the result as JSON. Settles when the job ends, or `STOP_MS` after its signal aborts. `stop` aborts the signal
+ * of the tick.
+ */
+export async function runJob(
+  job: Job,
+  tick: Tick,
+  {
+    clock,
+    stop,
+    timeLimitMs,
+  }: {
+    readonly clock: Clock;
+    readonly stop: AbortController;
+    readonly timeLimitMs: number | undefined;
+  },
+): Promise<string | undefined> {
+  const { id, signal } = tick;
+  const limit = (): void =>
+    stop.abort(new HoldfastError('deadline-exceeded', `${id} took longer than ${timeLimitMs} ms`));
+  const cancels: (() => void)[] = [];
+  if (timeLimitMs !== undefined) cancels.push(clock.wakeAt(clock.now() + timeLimitMs, limit, true));
+  const abandoned = deferred<never>();
+  const abandon = (): void => abandoned.reject(signal.reason);
+  const onStop = (): void => {
+    cancels.push(clock.wakeAt(clock.now() + STOP_MS, abandon, true));
+  };
+  cancels.push(onAbort(signal, onStop));
+  try {
+    const value = await Promise.race([job(tick), abandoned.promise]);
+    if (typeof value === 'function') {
+      const text = 'the job returned a function instead of running it: call it with the tick';
+      throw invalidArgument(text);
+    }
+    // The job may have ended early because of its signal.
+    if (!atomicJobs.has(job)) stop.signal.throwIfAborted();
+    return asText(value);
+  } finally {
+    for (const cancel of cancels) cancel();
+  }
+}
+
+/** A job may throw any value, even one that cannot be converted to a string. */
+export function describeError(error: unknown): string {
+  try {
+    // The message of `fetch` says only that it has failed.
+    const cause = error instanceof Error && !HoldfastError.is(error) ? error.cause : undefined;
+    const isPlain = String(error) === '[object Object]';
+    const text = (isPlain ? asText(error) : undefined) ?? String(error);
+    return `${text}${cause instanceof Error ? ` (${cause})` : ''}`.slice(0, RESULT_LENGTH_MAX);
+  } catch {
+    return asText(error) ?? 'an error without text';
+  }
+}
+
+/** A `bigint`, such as the value of a counter, becomes decimal text. */
+function resultAsJson(value: unknown): string | undefined {
+  return JSON.stringify(value, (_, part) => (typeof part === 'bigint' ? String(part) : part));
+}
+
+function asText(value: unknown): string | undefined {
+  try {
+    const json = resultAsJson(value);
+    if (json === undefined || json.length <= RESULT_LENGTH_MAX) return json;
+    // Escapes can double the length.
+    return JSON.stringify(`${json.slice(0, RESULT_LENGTH_MAX / 2 - 2)}…`);
+  } catch {
+    return undefined;
+  }
+}
+
+/** A job may release its grant, to leave its tick to another process. */
+export function wasReleased(grant: Grant): boolean {
+  try {
+    grant.ensureHeld();
+    return false;
+  } catch (error) {
+    return HoldfastError.is(error) && error.details.reason === 'released';
+  }
+}

@@ -1,0 +1,493 @@
+/**
+ * One schedule in this process: waits until its next tick is due, takes the lock with the name of the schedule, and
+ * runs the job under it.
+ *
+ * Every process that has the schedule follows its state. The process that made the last step is the leader, and
+ * triggers the next tick as soon as it is due. The others trigger it only after `STANDBY_MS`. The lock and the stored
+ * state ensure that two attempts of a tick never run at the same time, whichever process triggers it.
+ */
+import { sleep } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type ClientContext, withWaitOptions } from '../context.ts';
+import type { WaitOptions } from '../limits.ts';
+import type { Grant } from '../grant.ts';
+import { runWithGrant } from '../run-with-grant.ts';
+import { Lock } from '../recipes/lock.ts';
+import type { Transaction } from '../recipes/transact.ts';
+import { type Definition, storeExpression, wasClockSet } from './definition.ts';
+import type { Expression } from './expression.ts';
+import { AttemptRecorder, RETRY_MS } from './recorder.ts';
+import type { StoredSchedule } from './records.ts';
+import { ScheduleReporter } from './reporter.ts';
+import { Requests } from './requests.ts';
+import { describeError, runJob, wasReleased } from './run-job.ts';
+import { type RunHooks, runNow } from './run-now.ts';
+import { type Schedule, waitForStop } from './schedule.ts';
+import {
+  mayStart,
+  type OpenTick,
+  type Outcome,
+  type Rules,
+  type ScheduleState,
+  start,
+  type TickReport,
+} from './state.ts';
+import { addBackfillTicks, type Change, changeState, isRunning, storeRunning } from './store.ts';
+import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
+
+/** The settings of a schedule, checked and with defaults. */
+export interface Settings extends Rules, Expression {
+  readonly timeLimitMs: number | undefined;
+}
+
+interface RunningAttempt {
+  readonly grant: Grant;
+  readonly isBackfill: boolean;
+  readonly stop: AbortController;
+  readonly ended: Promise<void>;
+}
+
+/** How often `stop` looks whether the requested ticks have started. */
+const REQUESTS_CHECK_MS = 100;
+/** The other processes trigger a tick after this time if the leader does not. */
+const STANDBY_MS = 1_000;
+/**
+ * The interval at which timers are set again. A tick more than two rounds away gets no timer yet, because the wall
+ * clock may change before it is due.
+ */
+export const ROUND_MS = 30_000;
+
+export class ScheduleRunner implements Schedule {
+  readonly name: string;
+  readonly #context: ClientContext;
+  readonly #settings: Settings;
+  readonly #job: Job;
+  readonly #reporter: ScheduleReporter;
+  readonly #recorder: AttemptRecorder;
+  readonly #starts: ConcurrencyLimit;
+  /** The attempts of this process, by tick. */
+  readonly #attempts = new Map<number, RunningAttempt>();
+  /** The ticks that any process runs. */
+  readonly #running = new Set<number>();
+  #state: ScheduleState | undefined;
+  /** How often the schedule was removed. The state does not show it once the schedule is defined again. */
+  #removals = 0;
+  readonly #requests = new Requests();
+  #isStopping = false;
+  #isStarting = false;
+  /** Set once this process has stored its expression. Another process may have replaced the expression since then. */
+  #definition: Definition | undefined;
+  /** The last call of `#onDue`. It never rejects. */
+  #starting: Promise<void> | undefined;
+  readonly #stopped = new AbortController();
+  /** The last call of `define`. It never rejects. */
+  #defining: Promise<boolean> | undefined;
+  /** No further start before this time, on the monotonic clock. */
+  #pausedUntilMs = 0;
+  #dueSinceMs = Number.POSITIVE_INFINITY;
+  #due = deferred<void>();
+  #cancelTimer = (): void => {};
+
+  /** `starts` limits how many schedules of the client start a tick at a time. */
+  constructor(
+    name: string,
+    settings: Settings,
+    job: Job,
+    context: ClientContext,
+    starts: ConcurrencyLimit,
+  ) {
+    this.#starts = starts;
+    this.name = name;
+    this.#settings = settings;
+    this.#job = job;
+    this.#context = context;
+    this.#reporter = new ScheduleReporter(name, settings.delayMs, context);
+    this.#recorder = new AttemptRecorder({
+      context,
+      name,
+      rules: settings,
+      reporter: this.#reporter,
+      isStopped: () => this.isStopped,
+      onChange: (change) => {
+        this.#reporter.onChange(change);
+        this.#applyOwn(change.state);
+      },
+    });
+  }
+
+  get isStopped(): boolean {
+    return this.#stopped.signal.aborted || this.#context.closing() !== undefined;
+  }
+
+  /** It was stopped, and none of its jobs runs any more. */
+  get hasEnded(): boolean {
+    return this.isStopped && !this.#isStarting && this.#attempts.size === 0;
+  }
+
+  readonly stop = (options?: WaitOptions): Promise<void> =>
+    waitForStop(this.#context, this.name, this.#stop(), options);
+
+  async #stop(): Promise<void> {
+    this.#isStopping = true;
+    this.setTimer();
+    if (!this.#requests.areStarted(this.#state)) await this.#waitForRequestedTicks();
+    // Aborts a pending `define`, which could overwrite the expression of a schedule that replaces this one.
+    this.#stopped.abort();
+    this.setTimer();
+    await this.#defining;
+    await this.#starting;
+    await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
+  }
+
+  /** Waits until the requested ticks have started. During an outage, they are left to the next process. */
+  async #waitForRequestedTicks(): Promise<void> {
+    try {
+      const { signal } = await this.#context.session();
+      while (!this.#requests.areStarted(this.#state))
+        await sleep(this.#context.authority.clock, REQUESTS_CHECK_MS, signal);
+    } catch (error) {
+      this.#reporter.onError(error, 'does not wait for its ticks');
+    }
+  }
+
+  async run(options?: WaitOptions): Promise<TickReport> {
+    if (this.isStopped) throw new HoldfastError('closed', `the schedule ${this.name} was stopped`);
+    const request = this.#requests.begin();
+    const hooks: RunHooks = {
+      prepare: (limits) => this.#store(limits),
+      onAdded: (atMs, state) => {
+        request.onAdded(atMs);
+        this.#applyOwn(state);
+      },
+    };
+    try {
+      return await runNow(this.#context, this.name, options, hooks);
+    } finally {
+      request.end();
+    }
+  }
+
+  #mayStart(tick: OpenTick): boolean {
+    if (this.#state && !mayStart(this.#state, tick)) return false;
+    if (tick.isBackfill && this.#isOtherBackfillRunning(tick)) return false;
+    return !this.#isStopping || this.#requests.includes(tick);
+  }
+
+  /** Back-filled ticks run one by one, even if ticks may overlap. */
+  #isOtherBackfillRunning({ atMs }: OpenTick): boolean {
+    const { open = [] } = this.#state ?? {};
+    return open.some((other) => other.isBackfill && other.atMs !== atMs && this.#isRunning(other));
+  }
+
+  async backfill(from: Date, until: Date, options: WaitOptions = {}): Promise<Date[]> {
+    return await withWaitOptions(this.#context, options, async (interruption) => {
+      const limits = { signal: interruption.toSignal() };
+      await this.#store(limits);
+      return await addBackfillTicks(this.#context, this.name, { from, until }, limits);
+    });
+  }
+
+  /**
+   * Stores the expression of this process. A later call does not replace the expression of another process, except that
+   * of `ended`, a process that has ended. Returns false if the expression could not be stored.
+   */
+  define(ended?: string): Promise<boolean> {
+    const onFailure = (error: unknown): boolean => {
+      if (!this.isStopped) this.#reporter.onError(error, 'cannot store the schedule, trying again');
+      return false;
+    };
+    const { signal } = this.#stopped;
+    this.#defining = this.#store({ signal }, ended).then(() => true, onFailure);
+    return this.#defining;
+  }
+
+  get mustBeStored(): boolean {
+    return !this.#definition && !this.isStopped;
+  }
+
+  async ensureStored(options: WaitOptions): Promise<void> {
+    if (this.mustBeStored) await this.#store(options);
+  }
+
+  async #store(options: WaitOptions = {}, ended?: string): Promise<void> {
+    const earlier = this.#definition;
+    const about = {
+      ...options,
+      ...(earlier && { earlier }),
+      ...(ended !== undefined && { ended }),
+    };
+    const stored = await storeExpression(this.#context, this.name, this.#settings, about);
+    this.#definition = stored.definition;
+    // The watch reports only changes, so it would not deliver a state that was stored already.
+    this.update(stored.state);
+  }
+
+  /** The schedule has to be defined again, because the clock was set. */
+  get wasClockSet(): boolean {
+    return wasClockSet(this.#definition, this.#state, this.#context.authority.clock);
+  }
+
+  /** The process that stored the current expression, if it differs from the expression of this process. */
+  get otherDefiner(): string | undefined {
+    const { cron, timeZone } = this.#settings;
+    const isSame = this.#state?.cron === cron && this.#state.timeZone === timeZone;
+    return isSame ? undefined : this.#state?.definedBy;
+  }
+
+  /** This schedule as the authority stores it. */
+  get stored(): StoredSchedule | undefined {
+    const state = this.#state;
+    if (!state) return undefined;
+    return { name: this.name, state, runningMs: [...this.#running] };
+  }
+
+  /**
+   * Applies a new state. Ignores an older version, because this process applies its own changes before the watch
+   * reports them.
+   */
+  update(state: ScheduleState | undefined): void {
+    if (state && this.#state && state.version < this.#state.version) return;
+    if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
+    this.#state = state;
+    if (!state) this.#onRemoved();
+    this.setTimer();
+  }
+
+  #onRemoved(): void {
+    this.#removals++;
+    this.#cancel([...this.#attempts.values()], 'the schedule was removed');
+  }
+
+  /** The answer to a change of this process may arrive after the watch has reported the removal of the schedule. */
+  #applyOwn(state: ScheduleState | undefined): void {
+    this.update(this.#state && state);
+  }
+
+  setRunning(atMs: number, isRunning: boolean): void {
+    if (isRunning) this.#running.add(atMs);
+    else this.#running.delete(atMs);
+    this.setTimer();
+  }
+
+  /** Forgets what is known, before the authority reports everything again. */
+  reset(): void {
+    this.#running.clear();
+    this.#state = undefined;
+  }
+
+  /** Sets the timer for the next thing to do. */
+  setTimer(): void {
+    this.#cancelTimer();
+    if (this.#isStarting) return;
+    const { clock } = this.#context.authority;
+    const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
+    // Keeps the earliest due time, so that changes of the state do not restart the standby delay again and again.
+    this.#dueSinceMs = inMs > 0 ? clock.now() + inMs : Math.min(this.#dueSinceMs, clock.now());
+    if (inMs > 2 * ROUND_MS) return;
+    const isLeader = this.#state?.by === this.#context.identity.holder;
+    const atMs = Math.max(this.#dueSinceMs + (isLeader ? 0 : STANDBY_MS), this.#pausedUntilMs);
+    this.#cancelTimer = clock.wakeAt(atMs, () => this.#due.resolve(), true);
+  }
+
+  /**
+   * Starts ticks from this loop, and not from the timer. A timer has the async context of the call that has set it, so
+   * jobs would see the user or the trace of a request that called `run`.
+   */
+  async startWhenDue(): Promise<never> {
+    for (;;) {
+      await this.#due.promise;
+      this.#due = deferred<void>();
+      this.#cancelTimer();
+      this.#starting = this.#onDue();
+    }
+  }
+
+  /** The wall time at which there is something to do, or infinity if there is nothing until the next change. */
+  #dueMs(): number {
+    if (!this.#state) return Number.POSITIVE_INFINITY;
+    const { nextMs = Number.POSITIVE_INFINITY, open } = this.#state;
+    const { overlap, delayMs } = this.#settings;
+    if (overlap !== 'allow' && (this.#running.size > 0 || this.#attempts.size > 0)) {
+      // This applies even after `stop`, because no other process can cancel the attempt.
+      const canCancel = overlap === 'cancel' && !this.#state.paused && this.#cancellable.length > 0;
+      return canCancel ? nextMs + delayMs : Number.POSITIVE_INFINITY;
+    }
+    if (this.isStopped) return Number.POSITIVE_INFINITY;
+    const nextDueMs = this.#isStopping ? Number.POSITIVE_INFINITY : nextMs + delayMs;
+    const waiting = open.filter((tick) => !this.#isRunning(tick) && this.#mayStart(tick));
+    return Math.min(nextDueMs, ...waiting.map(({ notBeforeMs = 0 }) => notBeforeMs));
+  }
+
+  get #cancellable(): RunningAttempt[] {
+    const attempts = [...this.#attempts.values()];
+    return attempts.filter(({ stop, isBackfill }) => !isBackfill && !stop.signal.aborted);
+  }
+
+  #cancel(attempts: readonly RunningAttempt[], why: string): void {
+    for (const { stop } of attempts) stop.abort(new HoldfastError('cancelled', why));
+  }
+
+  async #onDue(): Promise<void> {
+    // The wall clock may differ a little from the clock of the timers, or may have been set.
+    if (this.#dueMs() > this.#context.authority.clock.wall()) {
+      this.setTimer();
+      return;
+    }
+    const { overlap } = this.#settings;
+    if (overlap === 'cancel' && this.#attempts.size > 0) {
+      this.#cancel(this.#cancellable, 'the next tick is due');
+      return;
+    }
+    this.#isStarting = true;
+    try {
+      await this.#starts.run(() => this.#startIfDue(), this.#stopped.signal);
+    } catch (error) {
+      if (this.#stopped.signal.aborted) return;
+      this.#pause();
+      this.#reporter.onError(error, 'cannot start a tick, trying again');
+    } finally {
+      this.#isStarting = false;
+      this.setTimer();
+    }
+  }
+
+  /** Another process may have started the tick while this one waited for its turn. */
+  async #startIfDue(): Promise<void> {
+    if (this.isStopped || this.#dueMs() > this.#context.authority.clock.wall()) return;
+    if (!(await this.#start())) this.#pause();
+  }
+
+  #pause(ms = RETRY_MS): void {
+    this.#pausedUntilMs = this.#context.authority.clock.now() + ms;
+  }
+
+  /** Returns false if another process runs the tick. */
+  async #start(): Promise<boolean> {
+    const context = this.#context;
+    const { clock } = context.authority;
+    if (this.wasClockSet) await this.#store({ wait: 0 });
+    const lock = this.#lockOf(this.#nextTickMs(clock.wall()));
+    const grant = await new Lock(lock, context).tryAcquire();
+    this.#reporter.onLockTry(lock, this.#state?.version ?? 0, grant !== undefined);
+    if (!grant) return false;
+    let chosen: OpenTick | undefined;
+    let started: OpenTick | undefined;
+    let isElsewhere = false;
+    let removals = 0;
+    try {
+      const isMine = (tick: OpenTick): boolean =>
+        this.#lockOf(tick.atMs) === lock && this.#mayStart(tick);
+      const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+        removals = this.#removals;
+        if (!present) return {};
+        const next = start(present, this.#settings, clock.wall(), isMine);
+        isElsewhere = next.started !== undefined && (await isRunning(at, this.name, next.started));
+        if (isElsewhere) return { state: present };
+        chosen = next.started;
+        if (chosen) storeRunning(at, this.name, chosen.atMs, grant);
+        if (next.state === present) return next;
+        const by = context.identity.holder;
+        return { ...next, state: { ...next.state, by, seenMs: clock.wall() } };
+      };
+      const options = { grant, historyMax: this.#settings.historyMax };
+      const change = await changeState(context, this.name, step, options).catch((error) => {
+        // The start may have been stored despite the error. Then every process would wait for the end of this attempt.
+        if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
+        throw error;
+      });
+      this.#reporter.onChange(change);
+      const lost = change.reports?.find(({ state }) => state === 'failed');
+      if (lost) this.#reporter.log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
+      started = change.started;
+      if (started) this.#run(grant, started);
+      if (removals !== this.#removals) this.#onRemoved();
+      this.#applyOwn(change.state);
+    } finally {
+      if (!started) await grant.release();
+    }
+    return !isElsewhere;
+  }
+
+  /** The tick that is probably started next. */
+  #nextTickMs(wallMs: number): number {
+    const { open = [], nextMs = 0 } = this.#state ?? {};
+    const isReady = (tick: OpenTick): boolean =>
+      (tick.notBeforeMs ?? 0) <= wallMs && !this.#isRunning(tick) && this.#mayStart(tick);
+    return open.find(isReady)?.atMs ?? nextMs;
+  }
+
+  #isRunning({ atMs }: OpenTick): boolean {
+    return this.#running.has(atMs) || this.#attempts.has(atMs);
+  }
+
+  /** Ticks that may overlap have different locks. */
+  #lockOf(atMs: number): string {
+    return this.#settings.overlap === 'allow' ? tickId(this.name, atMs) : this.name;
+  }
+
+  #run(grant: Grant, tick: OpenTick): void {
+    const stop = new AbortController();
+    const { promise: ended, resolve } = deferred<void>();
+    this.#attempts.set(tick.atMs, { grant, stop, ended, isBackfill: tick.isBackfill === true });
+    let hasBegun = false;
+    const work = (): Promise<void> => {
+      hasBegun = true;
+      return this.#attempt(grant, tick, stop);
+    };
+    // A failure after the work has begun means that the grant was lost, which `#attempt` has already reported.
+    const onFailure = (): unknown => hasBegun || this.#recorder.handOver(grant, tick.atMs);
+    const end = (): void => {
+      this.#attempts.delete(tick.atMs);
+      resolve();
+      this.setTimer();
+    };
+    const running = runWithGrant(this.#context, () => Promise.resolve(grant), work, {});
+    running.catch(onFailure).then(end, end);
+  }
+
+  async #attempt(grant: Grant, tick: OpenTick, stop: AbortController): Promise<void> {
+    const { atMs } = tick;
+    const { clock } = this.#context.authority;
+    const startedMs = clock.wall();
+    const outcome = await this.#work(grant, tick, stop);
+    // A job that saw its signal may have returned early.
+    const isComplete = outcome.state === 'done' && !grant.signal.aborted;
+    const endedMs = Math.max(clock.wall(), startedMs);
+    const by = grant.holder;
+    const about = { tick, startedMs, endedMs, by, token: grant.token };
+    try {
+      await this.#recorder.record(grant, about, outcome);
+    } catch (error) {
+      const isRefused = !wasReleased(grant);
+      const id = tickId(this.name, atMs);
+      if (isRefused && isComplete && (await this.#recorder.recordLate(grant, about, outcome)))
+        return;
+      if (isRefused) this.#reporter.onRefused(id, grant, error);
+      else this.#reporter.log('info', `its job has left ${id} to the next process`);
+      await this.#recorder.handOver(grant, atMs, isRefused);
+      // Pauses, so that another process starts the tick.
+      if (!isRefused) this.#pause(2 * STANDBY_MS);
+    }
+  }
+
+  async #work(grant: Grant, open: OpenTick, stop: AbortController): Promise<Outcome> {
+    const { clock } = this.#context.authority;
+    const { timeLimitMs } = this.#settings;
+    const unlink = grant.abortWith(stop.signal);
+    const tick = new Tick(this.name, open, grant);
+    try {
+      return { state: 'done', result: await runJob(this.#job, tick, { clock, stop, timeLimitMs }) };
+    } catch (error) {
+      if (this.#isStopping && error instanceof JobTerminatedError) await grant.release();
+      const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
+      const level = state === 'failed' ? 'error' : 'warn';
+      // The log level ignores the error code, because the job's error may concern another lock or server.
+      if (grant.held) this.#reporter.onError(error, `${tick.id} ${state}`, level);
+      return { state, why: describeError(error) };
+    } finally {
+      unlink();
+    }
+  }
+}

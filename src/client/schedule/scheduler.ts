@@ -1,0 +1,349 @@
+/**
+ * All schedules of one client. One watch follows the schedules of the namespace. Membership in the group `SCHEDULERS`
+ * shows that this process is alive, even while nothing is due.
+ */
+import { binaryString, utf8 } from '../../base/bytes.ts';
+import { crc32c } from '../../base/checksum.ts';
+import { sleep } from '../../base/clock.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkOptions, type OptionNames } from '../../model/options.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { KeyValue } from '../../kv/model/transaction.ts';
+import { checkName } from '../../engine/etcd/keys.ts';
+import { type ClientContext, followWhileOpen, withWaitOptions } from '../context.ts';
+import type { WaitOptions } from '../limits.ts';
+import { Group, type Membership } from '../recipes/group.ts';
+import type { SchedulerStatus } from '../instrumentation.ts';
+import { findDayWithoutRun } from './clock-changes.ts';
+import { processName } from './definition.ts';
+import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';
+import { RETRY_MS } from './recorder.ts';
+import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
+import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
+import type { Schedule } from './schedule.ts';
+import { OPEN_MAX, type Rules } from './state.ts';
+import { type Job, tickId } from './tick.ts';
+
+export interface ScheduleOptions {
+  /** The time zone of the expression, such as `Europe/Berlin`. Default `UTC`. */
+  readonly timeZone?: string | undefined;
+  /**
+   * What happens to ticks that were due while no process could run them: `skip` them, run the newest one `once`
+   * (default), or run `all`, at most `missedMax` of them.
+   */
+  readonly missed?: Rules['missed'] | undefined;
+  /** Default 100, which is also the maximum. */
+  readonly missedMax?: number | undefined;
+  /**
+   * What happens to a tick that becomes due while the previous one runs: `skip` it (default), run `one-more` after
+   * it, `cancel` the previous one, or `allow` both to run.
+   */
+  readonly overlap?: Rules['overlap'] | undefined;
+  /** How often a tick is repeated after its job has thrown an error. Default 0. */
+  readonly retries?: number | undefined;
+  /** The pause before the first retry. It doubles with each further one. Default 10 s. */
+  readonly backOff?: Duration | undefined;
+  /** The signal of an attempt aborts after this time. Default: none. */
+  readonly timeLimit?: Duration | undefined;
+  /**
+   * Delays all ticks by a fixed fraction of this time, derived from the name, so that not all schedules start at
+   * midnight. Default 0.
+   */
+  readonly jitter?: Duration | undefined;
+  /** The history keeps this many reports, those of the newest ticks. Default 100, at most 1,000. */
+  readonly historyMax?: number | undefined;
+}
+
+const OPTIONS: OptionNames<ScheduleOptions> = {
+  timeZone: 'string',
+  missed: true,
+  missedMax: 'number',
+  overlap: true,
+  retries: 'number',
+  backOff: true,
+  timeLimit: true,
+  jitter: true,
+  historyMax: 'number',
+};
+const MISSED: readonly string[] = ['skip', 'once', 'all'] satisfies Rules['missed'][];
+const OVERLAP: readonly string[] = [
+  'skip',
+  'one-more',
+  'cancel',
+  'allow',
+] satisfies Rules['overlap'][];
+
+const DEFINED_AT_ONCE = 50;
+/** Thousands of ticks may be due at midnight. If all started at once, each try would time out in the queue. */
+const STARTED_AT_ONCE = 50;
+/** Each tick reads the keys of the history, and one transaction must be able to delete all of it. */
+const HISTORY_MAX = 1_000;
+
+export class Scheduler {
+  readonly #context: ClientContext;
+  readonly #schedules = new Map<string, ScheduleRunner>();
+  /** Stopped schedules that a new schedule of the same name has replaced. Their jobs may still have to be cancelled. */
+  readonly #replaced = new Set<ScheduleRunner>();
+  /** The keys of all running ticks, without the prefix. Includes schedules that this process may add later. */
+  readonly #runningKeys = new Set<string>();
+  /** The watch has delivered the initial state of the schedules. */
+  #isFollowing = false;
+  #member: Membership | undefined;
+  /** Schedules that are not stored yet, or whose expression may have changed. */
+  readonly #unstored = new Set<ScheduleRunner>();
+  #isDefining = false;
+  readonly #starts = new ConcurrencyLimit(STARTED_AT_ONCE);
+  #running: Promise<void> | undefined;
+
+  constructor(context: ClientContext) {
+    this.#context = context;
+  }
+
+  /** Errors: `invalid-argument`. */
+  add(name: string, when: Recurrence, job: Job, options: ScheduleOptions): Schedule {
+    const { authority, closing, drain } = this.#context;
+    if (closing() || drain.signal.aborted)
+      throw new HoldfastError('closed', 'the client has been closed');
+    checkName(name, authority.namespace);
+    if (typeof job !== 'function')
+      throw invalidSchedule(
+        'expected schedule(name, when, job, options), with a function as the job',
+      );
+    const former = this.#schedules.get(name);
+    if (former?.isStopped === false) {
+      throw invalidSchedule(`this client already has a schedule "${name}": stop it first`);
+    }
+    const settings = parseSettings(name, cronOf(when), options);
+    if (typeof when === 'object' && settings.timeZone !== 'UTC') {
+      throw invalidSchedule(
+        'an interval has no time zone: for a local time, use a cron expression',
+      );
+    }
+    // Each of these ticks has its own lock, whose name is longer.
+    if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
+    this.#checkMoments(name, settings);
+    const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
+    void schedule.startWhenDue();
+    if (former && !former.hasEnded) this.#replaced.add(former);
+    this.#schedules.set(name, schedule);
+    for (const key of this.#runningKeys) {
+      const { name: running, atMs = 0 } = parseScheduleKey(key);
+      if (running === name) schedule.setRunning(atMs, true);
+    }
+    this.#running ??= this.#run();
+    this.#define([schedule]);
+    return schedule;
+  }
+
+  /**
+   * Stores the schedule of this name, or all of them, unless that has happened in the background. Returns the options
+   * with the time that is left for the rest of the call.
+   */
+  async ensureStored(name: string | undefined, options: WaitOptions = {}): Promise<WaitOptions> {
+    const { clock } = this.#context.authority;
+    const own = name === undefined ? [...this.#schedules.values()] : [this.#schedules.get(name)];
+    const unstored = own.filter((schedule) => schedule?.mustBeStored);
+    if (unstored.length === 0) return options;
+    const startMs = clock.now();
+    await withWaitOptions(this.#context, options, async (interruption) => {
+      const signal = interruption.toSignal();
+      for (const schedule of unstored) await schedule!.ensureStored({ signal });
+    });
+    const waitMs = parseDuration(options.wait ?? 0, 'wait');
+    const leftMs = Math.max(Math.round(startMs + waitMs - clock.now()), 1);
+    return waitMs === 0 ? options : { ...options, wait: leftMs };
+  }
+
+  /** Starts no further ticks. Resolves when the running ones have ended. */
+  stopAll(): Promise<unknown> {
+    return Promise.all([...this.#schedules.values()].map((schedule) => schedule.stop()));
+  }
+
+  #checkMoments(name: string, settings: Settings): void {
+    const { authority, log } = this.#context;
+    const nowMs = authority.clock.wall();
+    firstTickAfter(settings, nowMs);
+    const day = findDayWithoutRun(settings, nowMs);
+    if (!day) return;
+    const text = `schedule "${name}" does not run on ${day}, because the clocks skip its hour: write the minutes as numbers, such as "0 2 * * *", to run at the change`;
+    log('warn', text, { schedule: name });
+  }
+
+  async #run(): Promise<void> {
+    const end = new AbortController();
+    const { signal } = end;
+    const endCall = this.#context.beginCall(() => end.abort());
+    const read = (): SchedulerStatus => this.#status();
+    this.#context.instrumentation?.notify((observer) => observer.onScheduler?.({ read, signal }));
+    void this.#repeat(() => this.#joinGroup(signal), signal);
+    void this.#repeat(() => this.#setTimers(signal), signal);
+    void this.#repeat(() => this.#maintain(signal), signal);
+    await this.#repeat(() => this.#follow(), signal);
+    endCall();
+  }
+
+  /** Repeats the work until the client closes. */
+  async #repeat(work: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    const { authority, log, closing } = this.#context;
+    while (!signal.aborted && !closing()) {
+      try {
+        await work();
+      } catch (error) {
+        if (signal.aborted || closing()) return;
+        log('error', `schedules: trying again: ${error}`, { schedule: '', error });
+        await sleep(authority.clock, ROUND_MS, signal).catch(() => {});
+      }
+    }
+  }
+
+  #status(): SchedulerStatus {
+    const wallMs = this.#context.authority.clock.wall();
+    const stored = [...this.#schedules.values()].flatMap((schedule) => schedule.stored ?? []);
+    return {
+      isUp: this.#isFollowing && this.#member?.held === true,
+      schedules: stored.map((schedule) => statusOf(schedule, wallMs)),
+    };
+  }
+
+  /** Resolves when the session was lost. */
+  async #joinGroup(signal: AbortSignal): Promise<void> {
+    const value = processName(this.#context);
+    const member = await new Group(SCHEDULERS, this.#context).join({ value, signal });
+    this.#member = member;
+    this.#define([]);
+    await new Promise<void>((resolve) => member.onEnd(resolve));
+  }
+
+  /** Awaits nothing but the sleep, because a delayed round could miss a tick. */
+  async #setTimers(signal: AbortSignal): Promise<void> {
+    await sleep(this.#context.authority.clock, ROUND_MS, signal);
+    for (const schedule of this.#replaced) {
+      if (schedule.hasEnded) this.#replaced.delete(schedule);
+      schedule.setTimer();
+    }
+    for (const [name, schedule] of this.#schedules) {
+      if (schedule.hasEnded) this.#schedules.delete(name);
+      schedule.setTimer();
+      if (schedule.isStopped) continue;
+      // It was deleted, or the authority was restored from a backup without it.
+      if (!schedule.stored || schedule.wasClockSet) this.#define([schedule]);
+    }
+  }
+
+  async #maintain(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#context.authority;
+    await sleep(clock, ROUND_MS, signal);
+    await this.#replaceExpressions();
+  }
+
+  /**
+   * The process that started last decides about the expression. It may have had older code than the others, for
+   * instance because it was restarted during a deployment. So when it has ended, the other processes store their
+   * expression again.
+   */
+  async #replaceExpressions(): Promise<void> {
+    const others = [...this.#schedules.values()].filter(({ otherDefiner }) => otherDefiner);
+    if (others.length === 0) return;
+    const members = await new Group(SCHEDULERS, this.#context).members();
+    const alive = new Set(members.map(({ value }) => value));
+    for (const schedule of others) {
+      const { otherDefiner } = schedule;
+      if (otherDefiner && !alive.has(otherDefiner)) await schedule.define(otherDefiner);
+    }
+  }
+
+  async #follow(): Promise<void> {
+    const prefix = schedulesPrefix(this.#context.authority.namespace);
+    for await (const update of followWhileOpen(this.#context, prefixRange(prefix), {})) {
+      if (update.type === 'events') {
+        for (const { type, kv } of update.events) this.#apply(kv, type === 'delete', prefix.length);
+        continue;
+      }
+      this.#runningKeys.clear();
+      for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
+      for (const kv of update.kvs) this.#apply(kv, false, prefix.length);
+      if (this.#isFollowing) continue;
+      this.#isFollowing = true;
+      this.#define([]);
+    }
+  }
+
+  /** Stores the schedules with limited concurrency, because thousands of simultaneous requests would time out. */
+  #define(schedules: Iterable<ScheduleRunner>): void {
+    for (const schedule of schedules) this.#unstored.add(schedule);
+    // Waits for the membership, because other processes replace the expression of a process that is not in the group.
+    if (this.#isDefining || !this.#isFollowing || !this.#member) return;
+    this.#isDefining = true;
+    const failed: ScheduleRunner[] = [];
+    const defineNext = async (): Promise<void> => {
+      for (const schedule of this.#unstored) {
+        this.#unstored.delete(schedule);
+        if (!(await schedule.define())) failed.push(schedule);
+      }
+    };
+    const { authority, closing } = this.#context;
+    const retry = (): void => {
+      if (!closing()) this.#define(failed.filter(({ isStopped }) => !isStopped));
+    };
+    void Promise.all(Array.from({ length: DEFINED_AT_ONCE }, defineNext)).then(() => {
+      this.#isDefining = false;
+      if (this.#unstored.size > 0) this.#define([]);
+      if (failed.length === 0) return;
+      authority.clock.wakeAt(authority.clock.now() + RETRY_MS, retry, true);
+    });
+  }
+
+  #apply(kv: KeyValue, isDeleted: boolean, prefixLength: number): void {
+    const key = binaryString(kv.key.subarray(prefixLength));
+    const { name, atMs } = parseScheduleKey(key);
+    if (isDeleted) this.#runningKeys.delete(key);
+    else if (atMs !== undefined) this.#runningKeys.add(key);
+    for (const schedule of [this.#schedules.get(name), ...this.#replaced]) {
+      if (schedule?.name !== name) continue;
+      if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
+      else schedule.update(isDeleted ? undefined : parseState(kv));
+    }
+  }
+}
+
+/** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */
+export function parseSettings(name: string, cron: string, options: ScheduleOptions): Settings {
+  checkOptions(options, OPTIONS);
+  const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
+  const { retries = 0, backOff = '10s', timeLimit, jitter = 0, historyMax = 100 } = options;
+  if (!MISSED.includes(missed))
+    throw invalidSchedule(`missed: expected one of ${MISSED.join(', ')}`);
+  if (!OVERLAP.includes(overlap))
+    throw invalidSchedule(`overlap: expected one of ${OVERLAP.join(', ')}`);
+  if (!Number.isInteger(missedMax) || missedMax < 1 || missedMax > OPEN_MAX) {
+    throw invalidSchedule(`missedMax: expected a whole number from 1 to ${OPEN_MAX}`);
+  }
+  if (!Number.isInteger(historyMax) || historyMax < 1 || historyMax > HISTORY_MAX) {
+    throw invalidSchedule(`historyMax: expected a whole number from 1 to ${HISTORY_MAX}`);
+  }
+  const part = crc32c(utf8(name)) / 2 ** 32;
+  return {
+    cron,
+    timeZone,
+    missed,
+    missedMax,
+    overlap,
+    retries,
+    historyMax,
+    backOffMs: parseDurationStrict(backOff, 'backOff'),
+    timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),
+    delayMs: Math.round(parseDurationStrict(jitter, 'jitter') * part),
+  };
+}
+
+function parseTimeLimit(timeLimit: Duration): number {
+  const ms = parseDurationStrict(timeLimit, 'timeLimit');
+  if (ms > 0) return ms;
+  throw invalidSchedule('`timeLimit` of 0 would end each job at once: leave it out for no limit');
+}
+
+function invalidSchedule(message: string): HoldfastError {
+  return invalidArgument(`schedule: ${message}`);
+}

@@ -1,0 +1,294 @@
+/** Reads and changes the records of schedules on the authority. */
+import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { KeyValue } from '../../kv/model/transaction.ts';
+import { parseRecord } from '../recipes/authority/authority.ts';
+import { reservedKey } from '../../engine/etcd/keys.ts';
+import { applyOnce } from '../apply-once.ts';
+import { type ClientContext, readWithRetry } from '../context.ts';
+import type { WaitOptions } from '../limits.ts';
+import type { Grant } from '../grant.ts';
+import { type Transaction, transact } from '../recipes/transact.ts';
+import {
+  paddedMs,
+  parseSchedules,
+  parseState,
+  reportsOfPeriod,
+  reportsRange,
+  type StoredSchedule,
+  schedulesPrefix,
+  stateKey,
+} from './records.ts';
+import {
+  type Attempt,
+  backfill,
+  type OpenTick,
+  openTickNow,
+  periodOf,
+  type ScheduleState,
+  type TickReport,
+} from './state.ts';
+
+/** Engines limit the operations of a transaction. After `historyMax` was lowered, each write deletes this many reports. */
+const TRIMMED_MAX = 20;
+
+/** The keys of a transaction are relative to the namespace. */
+const runningKey = (name: string, atMs: number): Bytes =>
+  reservedKey('', 'schedule', name, String(atMs));
+/** Periods and ticks have different keys, so a back-filled tick does not overwrite the report of its period. */
+function reportKey(name: string, { atMs, untilMs }: Pick<TickReport, 'atMs' | 'untilMs'>): Bytes {
+  const first = paddedMs(atMs);
+  return reservedKey(
+    '',
+    'tick',
+    name,
+    untilMs === undefined ? first : `${paddedMs(untilMs)}-${first}`,
+  );
+}
+
+async function readState(at: Transaction, name: string): Promise<ScheduleState | undefined> {
+  const stored = await at.get(stateKey('', name));
+  return stored && parseState(stored);
+}
+
+/** The result of a step. A state that is absent or the same is not written. */
+export interface Change {
+  readonly state?: ScheduleState | undefined;
+  readonly reports?: readonly TickReport[] | undefined;
+  readonly started?: OpenTick | undefined;
+}
+
+interface ChangeOptions extends WaitOptions {
+  readonly grant?: Grant;
+  /** Required for a step that adds reports. */
+  readonly historyMax?: number;
+}
+
+/**
+ * Changes the state and adds the reports in one transaction. `step` may run again after a conflict. Returns its
+ * result with the stored state. With a grant, the error is `grant-lost` if it is no longer held. The loss of its session
+ * ends the call, also while the authority does not answer.
+ */
+export function changeState(
+  context: ClientContext,
+  name: string,
+  step: (present: ScheduleState | undefined, at: Transaction) => Change | Promise<Change>,
+  { grant, historyMax, ...options }: ChangeOptions = {},
+): Promise<Change> {
+  const limits = grant ? { ...options, signal: grant.session.signal } : options;
+  const work = async (at: Transaction): Promise<Change> => {
+    if (grant) at.require(grant);
+    const present = await readState(at, name);
+    const change = await step(present, at);
+    const { reports = [] } = change;
+    for (const report of reports) at.put(reportKey(name, report), JSON.stringify(report));
+    if (!change.state || (change.state === present && reports.length === 0)) return change;
+    let { forgottenMs } = change.state;
+    if (historyMax && reports.length > 0) {
+      const surplus = await findSurplus(context, name, { ...limits, reports, historyMax });
+      forgottenMs = Math.max(forgottenMs ?? 0, await deleteReports(at, surplus)) || undefined;
+    }
+    // Versions begin at the clock, so that they go on rising when a removed schedule is defined again.
+    const version = (present?.version ?? Math.floor(context.authority.clock.wall())) + 1;
+    const state = { ...change.state, forgottenMs, version };
+    at.put(stateKey('', name), JSON.stringify(state));
+    return { ...change, state };
+  };
+  return transact(context, work, limits);
+}
+
+/**
+ * The keys of the reports that were written first, which must make room. Each new report changes the state, so a
+ * transaction that has read the state commits only if this read was complete.
+ */
+async function findSurplus(
+  context: ClientContext,
+  name: string,
+  {
+    reports,
+    historyMax,
+    ...options
+  }: WaitOptions & { readonly reports: readonly TickReport[]; readonly historyMax: number },
+): Promise<Bytes[]> {
+  const { engine, namespace } = context.authority;
+  const range = { ...reportsRange(namespace, name), keysOnly: true };
+  const { kvs } = await readWithRetry(context, () => engine.range(range), options);
+  const added = reports.map((report) => reportKey(name, report));
+  const { length } = utf8(namespace);
+  const older = kvs
+    .toSorted((a, b) => a.modRevision - b.modRevision)
+    .map(({ key }) => key.subarray(length))
+    .filter((key) => !added.some((one) => equalBytes(one, key)));
+  const count = Math.max(older.length + added.length - historyMax, 0);
+  return older.slice(0, Math.min(count, TRIMMED_MAX));
+}
+
+/** Returns the newest of these ticks that has started, or 0. Skipped ticks can still be back-filled. */
+async function deleteReports(at: Transaction, keys: readonly Bytes[]): Promise<number> {
+  const stored = await Promise.all(keys.map((key) => at.get(key)));
+  for (const key of keys) at.delete(key);
+  const reports = stored.flatMap((kv) => (kv ? [parseReport(kv)] : []));
+  return Math.max(0, ...reports.filter(({ state }) => state !== 'skipped').map(({ atMs }) => atMs));
+}
+
+/** Errors: `invalid-argument`. */
+export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
+  if (state) return state;
+  throw noScheduleError(name);
+}
+
+function noScheduleError(name: string): Error {
+  const text = `there is no schedule "${name}" in this namespace: use the namespace of its program (on the command line, --namespace)`;
+  return invalidArgument(text);
+}
+
+/** Adds a tick that is due now, and returns its moment in ms since 1970. */
+export async function addTick(
+  context: ClientContext,
+  name: string,
+  options?: WaitOptions,
+): Promise<{ readonly atMs: number; readonly state: ScheduleState | undefined }> {
+  let atMs = 0;
+  const add = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+    const state = ensureExists(present, name);
+    let added = openTickNow(state, context.authority.clock.wall());
+    // A tick that has ended may have this moment, if the clock is behind that of another process.
+    while (await at.get(reportKey(name, added))) added = openTickNow(state, added.atMs + 1);
+    atMs = added.atMs;
+    return { state: added.state };
+  };
+  const { state } = await changeState(context, name, add, options);
+  return { atMs, state };
+}
+
+/**
+ * Adds the ticks of a period that never started, and returns their moments. The state is read before the reports, and
+ * it changes whenever an attempt ends or a report is removed. So if it is unchanged at the commit, the reports were
+ * complete.
+ */
+export async function addBackfillTicks(
+  context: ClientContext,
+  name: string,
+  dates: { readonly from: Date; readonly until: Date },
+  options?: WaitOptions,
+): Promise<Date[]> {
+  const { clock, engine, namespace } = context.authority;
+  const period = periodOf(dates);
+  const range = reportsOfPeriod(namespace, name, period);
+  let added: readonly number[] = [];
+  const add = async (present: ScheduleState | undefined): Promise<Change> => {
+    const state = ensureExists(present, name);
+    const { kvs } = await readWithRetry(context, () => engine.range(range), options);
+    const change = backfill(state, period, { nowMs: clock.wall(), reports: kvs.map(parseReport) });
+    added = change.added;
+    return change;
+  };
+  await changeState(context, name, add, options);
+  return added.map((atMs) => new Date(atMs));
+}
+
+/** Adds to the history that an attempt came back after the loss of its lock, and was refused. */
+export async function noteRefusal(
+  at: Transaction,
+  name: string,
+  { atMs, present }: { readonly atMs: number; readonly present: ScheduleState | undefined },
+): Promise<Change> {
+  const more = <T extends { readonly refused?: number | undefined }>(about: T): T => ({
+    ...about,
+    refused: (about.refused ?? 0) + 1,
+  });
+  if (present?.open.some((tick) => tick.atMs === atMs)) {
+    const open = present.open.map((tick) => (tick.atMs === atMs ? more(tick) : tick));
+    return { state: { ...present, open } };
+  }
+  const report = await at.get(reportKey(name, { atMs }));
+  return report ? { reports: [more(parseReport(report))] } : {};
+}
+
+/** Whether the history has the outcome of this attempt. */
+export async function isReported(
+  at: Transaction,
+  name: string,
+  { tick, token }: Attempt,
+): Promise<boolean> {
+  const report = await at.get(reportKey(name, tick));
+  return report !== undefined && parseReport(report).token === token;
+}
+
+/** Records that a tick runs, until the session of the grant ends or `deleteRunning` is called. */
+export function storeRunning(at: Transaction, name: string, atMs: number, grant: Grant): void {
+  at.put(runningKey(name, atMs), String(grant.token), grant.session.id);
+}
+
+/**
+ * Whether an earlier attempt still runs. The lock does not rule that out: a process with a different overlap rule may
+ * use a different lock.
+ */
+export async function isRunning(
+  at: Transaction,
+  name: string,
+  { atMs, attempts }: OpenTick,
+): Promise<boolean> {
+  return attempts > 1 && (await at.get(runningKey(name, atMs))) !== undefined;
+}
+
+/** Returns false if the attempt is no longer recorded as running. Keeps the record of a newer attempt. */
+export async function deleteRunning(
+  at: Transaction,
+  name: string,
+  atMs: number,
+  grant: Grant,
+): Promise<boolean> {
+  const key = runningKey(name, atMs);
+  const present = await at.get(key);
+  const isOwn = present !== undefined && text(present.value) === String(grant.token);
+  if (isOwn) at.delete(key);
+  return isOwn;
+}
+
+/** Deletes the state and the history. Errors: `invalid-argument`. */
+export async function deleteSchedule(
+  context: ClientContext,
+  name: string,
+  options?: WaitOptions,
+): Promise<void> {
+  const { namespace } = context.authority;
+  const key = stateKey(namespace, name);
+  const request = {
+    compare: [{ key, target: 'create', result: '>', value: 0 }],
+    success: [
+      { type: 'delete', key },
+      { type: 'delete', ...reportsRange(namespace, name) },
+    ],
+  } as const;
+  const { applied } = await applyOnce(context, request, options);
+  if (!applied) throw noScheduleError(name);
+}
+
+/** Returns the newest reports first. */
+export async function readReports(
+  context: ClientContext,
+  name: string,
+  { limit, ...options }: WaitOptions & { readonly limit: number },
+): Promise<TickReport[]> {
+  const { engine, namespace } = context.authority;
+  const range = reportsRange(namespace, name);
+  const order = { sortTarget: 'key', sortOrder: 'descend', limit } as const;
+  const { kvs } = await readWithRetry(context, () => engine.range({ ...range, ...order }), options);
+  return kvs.map(parseReport);
+}
+
+export function parseReport({ value }: Pick<KeyValue, 'value'>): TickReport {
+  return parseRecord(value) as unknown as TickReport;
+}
+
+export async function readSchedules(
+  context: ClientContext,
+  options?: WaitOptions,
+): Promise<StoredSchedule[]> {
+  const { engine, namespace } = context.authority;
+  const prefix = schedulesPrefix(namespace);
+  const { kvs } = await readWithRetry(context, () => engine.range(prefixRange(prefix)), options);
+  return parseSchedules(kvs, namespace);
+}

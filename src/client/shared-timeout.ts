@@ -1,0 +1,59 @@
+/**
+ * A time limit for many calls. Calls that begin in the same turn of the event loop share one timer, because a timer for
+ * each of them would cost as much as the rest of a short call.
+ */
+import type { Clock } from '../base/clock.ts';
+
+/** The calls of one turn. */
+interface Turn {
+  /** The number of calls without an answer. */
+  waiting: number;
+  readonly giveUp: (() => void)[];
+  readonly cancel: () => void;
+}
+
+export class SharedTimeout {
+  readonly #clock: Clock;
+  readonly #ms: number;
+  #turn: Turn | undefined;
+
+  constructor(clock: Clock, ms: number) {
+    this.#clock = clock;
+    this.#ms = ms;
+  }
+
+  /** Settles like `work`, or resolves to `undefined` after the time limit. The work continues. */
+  limit<T>(work: Promise<T>): Promise<T | undefined> {
+    this.#turn ??= this.#begin();
+    const turn = this.#turn;
+    turn.waiting++;
+    return new Promise((resolve, reject) => {
+      turn.giveUp.push(() => resolve(undefined));
+      const settle = (): void => {
+        if (--turn.waiting === 0) turn.cancel();
+      };
+      work.then(
+        (value) => {
+          settle();
+          resolve(value);
+        },
+        (error: unknown) => {
+          settle();
+          reject(error);
+        },
+      );
+    });
+  }
+
+  #begin(): Turn {
+    // This runs before any call of the turn can settle, so no call joins a turn whose timer was cancelled.
+    void Promise.resolve().then(() => {
+      this.#turn = undefined;
+    });
+    const giveUp: (() => void)[] = [];
+    const end = (): void => {
+      for (const resolve of giveUp) resolve();
+    };
+    return { waiting: 0, giveUp, cancel: this.#clock.wakeAt(this.#clock.now() + this.#ms, end) };
+  }
+}

@@ -1,0 +1,47 @@
+/** Opens the engine that a URL names. Only the module of that engine is loaded. */
+import { withoutCredentials } from '../base/url.ts';
+import type { Kv, OnRetry } from '../kv/contract.ts';
+import { invalidArgument } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+
+interface EngineModule {
+  open(url: string, options: Readonly<Record<string, unknown>>, onRetry?: OnRetry): Promise<Kv>;
+  readonly URL_OPTIONS: Readonly<Record<string, true>>;
+}
+
+const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
+  memory: () => import('../kv/memory/open.ts'),
+  file: () => import('./directory/open.ts'),
+  etcd: () => import('./etcd/open.ts'),
+  etcds: () => import('./etcd/open.ts'),
+  'etcd+unix': () => import('./etcd/open.ts'),
+  postgres: () => import('./postgres/open.ts'),
+  postgresql: () => import('./postgres/open.ts'),
+};
+
+/**
+ * Opens the engine of a URL: `file:./path` or `./path`, `memory:`, `etcd://a:2379,b:2379`,
+ * `postgres://…`.
+ */
+export async function openEngine(
+  target: string | URL,
+  options: Readonly<Record<string, unknown>> = {},
+  onRetry?: OnRetry,
+): Promise<Kv> {
+  const url = typeof target === 'string' ? target : target.href;
+  // A single letter is a Windows drive.
+  const scheme = /^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'file';
+  const engine = ENGINES[scheme];
+  if (!engine) {
+    const [, tls = '', server] = /^(?:http(s?):\/\/)?([^/:]+(?::\d+)?)\/?$/i.exec(url) ?? [];
+    const serverUrl = scheme === 'unix' ? `etcd+${url}` : server && `etcd${tls}://${server}`;
+    const advice = serverUrl ? `; for a server write ${serverUrl}` : '';
+    throw invalidArgument(
+      `no engine for ${JSON.stringify(withoutCredentials(url))}; supported URL schemes: ${Object.keys(ENGINES).join(', ')}${advice}`,
+    );
+  }
+  const { open, URL_OPTIONS } = (await engine()) as EngineModule;
+  // `connect` gives its tracer and a signal to every engine.
+  checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
+  return await open(url, options, onRetry);
+}

@@ -1,0 +1,45 @@
+/**
+ * Metrics of clients and guards in a registry of prom-client.
+ *
+ *   const metrics = holdfastMetrics(register);
+ *   const hf = await connect('file:./locks', { observer: metrics.observer });
+ *   const orders = await guardFiles('./orders', { lock: 'orders/{name}', ...metrics.guard });
+ *
+ * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.
+ */
+import type { Registry, RegistryContentType } from 'prom-client';
+import { type GuardHooks, guardMetrics } from '../guard/metrics.ts';
+import { invalidArgument } from '../model/errors.ts';
+import type { Observer } from '../client/instrumentation.ts';
+import { metricsObserver } from './lock-metrics.ts';
+
+export type { GuardHooks } from '../guard/metrics.ts';
+export type {
+  AcquireResult,
+  HoldEnd,
+  Observer,
+  RecipeEvent,
+  RecipeKind,
+  SchedulerEvent,
+  SchedulerStatus,
+  TickEnd,
+  TickStart,
+} from '../client/instrumentation.ts';
+export type { Renewal } from '../client/session/session.ts';
+
+export interface HoldfastMetrics {
+  /** The `observer` option of `connect`. */
+  readonly observer: Required<Observer>;
+  /** Options for any guard. */
+  readonly guard: GuardHooks;
+}
+
+/** Call it once for a registry. Any number of clients and guards can share the result. */
+export function holdfastMetrics(registry: Registry<RegistryContentType>): HoldfastMetrics {
+  if (typeof registry?.registerMetric !== 'function') {
+    throw invalidArgument('holdfastMetrics takes a registry of prom-client, such as `register`');
+  }
+  // The metrics are the same for both formats of the page.
+  const plain = registry as Registry;
+  return { observer: metricsObserver(plain), guard: guardMetrics(plain) };
+}

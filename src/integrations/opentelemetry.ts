@@ -1,0 +1,112 @@
+/**
+ * A tracer for OpenTelemetry. It needs the package `@opentelemetry/api` of the program.
+ *
+ *   const hf = await connect('etcd://a:2379', { tracer: openTelemetry() });
+ *
+ * The program registers the SDK, the propagator and the exporter with that API.
+ */
+import {
+  type Span as ApiSpan,
+  type AttributeValue,
+  context,
+  INVALID_SPAN_CONTEXT,
+  propagation,
+  SpanKind,
+  SpanStatusCode,
+  type TextMapGetter,
+  type TextMapSetter,
+  trace,
+} from '@opentelemetry/api';
+import type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/tracer.ts';
+
+export type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/tracer.ts';
+
+const VERSION = '0.1.0';
+
+/** The name of the instrumentation scope. */
+const SCOPE = 'holdfast';
+
+const GETTER: TextMapGetter<ReadField> = {
+  get: (read, name) => read(name.toLowerCase()),
+  keys: () => [],
+};
+
+const SETTER: TextMapSetter<[string, string][]> = {
+  set: (fields, name, value) => {
+    fields.push([name.toLowerCase(), value]);
+  },
+};
+
+/**
+ * Returns a tracer for the provider that is registered with the API, now or later. Errors of the provider, such as
+ * those of a span processor of the program, are ignored.
+ */
+export function openTelemetry(): Tracer {
+  const tracer = trace.getTracer(SCOPE, VERSION);
+  return {
+    start(name, options = {}) {
+      let span = trace.wrapSpanContext(INVALID_SPAN_CONTEXT);
+      ignoreErrors(() => {
+        span = tracer.startSpan(name, apiOptions(options), parentOf(options));
+      });
+      return new ApiSpanAdapter(span);
+    },
+    within(span, work) {
+      if (!(span instanceof ApiSpanAdapter)) return work();
+      return context.with(trace.setSpan(context.active(), span.api), work);
+    },
+    fields() {
+      const fields: [string, string][] = [];
+      ignoreErrors(() => propagation.inject(context.active(), fields, SETTER));
+      return fields;
+    },
+  };
+}
+
+function ignoreErrors(call: () => void): void {
+  try {
+    call();
+  } catch {
+    // Otherwise the traced work would fail, and a lock that was just taken would stay taken.
+  }
+}
+
+function parentOf({ from }: SpanOptions): ReturnType<typeof context.active> {
+  const active = context.active();
+  return from ? propagation.extract(active, from, GETTER) : active;
+}
+
+function apiOptions({ kind, attributes = {} }: SpanOptions): {
+  readonly kind: SpanKind;
+  readonly attributes: Record<string, AttributeValue>;
+} {
+  return { kind: kind === 'server' ? SpanKind.SERVER : SpanKind.INTERNAL, attributes };
+}
+
+class ApiSpanAdapter implements Span {
+  readonly api: ApiSpan;
+
+  constructor(api: ApiSpan) {
+    this.api = api;
+  }
+
+  set(attributes: Attributes): void {
+    ignoreErrors(() => this.api.setAttributes(attributes));
+  }
+
+  event(name: string, attributes: Attributes = {}): void {
+    ignoreErrors(() => this.api.addEvent(name, attributes));
+  }
+
+  fail(error: unknown): void {
+    const exception = error instanceof Error ? error : new Error(String(error));
+    ignoreErrors(() => {
+      this.api.recordException(exception);
+      this.api.setStatus({ code: SpanStatusCode.ERROR, message: exception.message });
+    });
+  }
+
+  end(): void {
+    ignoreErrors(() => this.api.end());
+  }
+}

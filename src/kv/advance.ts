@@ -1,0 +1,13 @@
+/** Lets tokens go on from the clock, after a loss of history that the engine could not notice. */
+import type { Kv } from './contract.ts';
+import { eraByClock, revisionByClock } from '../model/new-history.ts';
+import { type Token, tokenAt } from '../model/token.ts';
+
+/** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
+export async function advanceTokens(engine: Kv, wallMs: number, above: Token): Promise<Token> {
+  const { header } = await engine.status();
+  // Running clients accept only a higher era than they know, and a restored store has forgotten its later eras.
+  const era = Math.max(header.era + 1, eraByClock(wallMs));
+  const raised = await engine.raiseEra(era, { above: Math.max(above, revisionByClock(wallMs)) });
+  return tokenAt(raised, raised.revision);
+}

@@ -1,0 +1,87 @@
+/**
+ * The name that identifies an authority to guards.
+ *
+ * Tokens of different authorities cannot be compared. A store that was created by mistake, as in the wrong
+ * folder, has higher tokens than the real one and would fence it out. So each store has a random name, every
+ * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
+ */
+import { text, toHex, utf8 } from '../base/bytes.ts';
+import type { Kv } from './contract.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { AUTHORITY_KEY } from './model/own-keys.ts';
+import type { Token } from '../model/token.ts';
+import type { Operation, RangeOperation } from './model/transaction.ts';
+import { withTimeout } from '../client/limits.ts';
+import type { Log } from '../client/log.ts';
+import { advanceTokens } from './advance.ts';
+import { ANSWER_MS_MAX, type Authority, noAnswerError } from '../client/recipes/authority/authority.ts';
+
+const NAME = /^[\w.:-]{1,64}$/;
+const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
+
+/** Creates the name if the store has none. */
+export async function readOrCreateAuthorityName({
+  engine,
+  random,
+}: Pick<Authority, 'engine' | 'random'>): Promise<string> {
+  const known = await engine.authorityName?.();
+  if (known) return known;
+  const { kvs } = await engine.range(READ);
+  if (kvs[0]) return text(kvs[0].value);
+  const name = toHex(random.bytes(8));
+  const { succeeded, results } = await engine.txn({
+    compare: [{ key: AUTHORITY_KEY, target: 'create', result: '=', value: 0 }],
+    success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }],
+    failure: [READ],
+  });
+  const [first] = results;
+  const stored = !succeeded && first?.type === 'range' ? first.kvs[0] : undefined;
+  return stored ? text(stored.value) : name;
+}
+
+/** Returns `undefined` if the user of this client may not read the name. Guards then skip the comparison. */
+export async function readNameIfAllowed(
+  authority: Authority,
+  log: Log,
+): Promise<string | undefined> {
+  try {
+    const name = await withTimeout(
+      authority.clock,
+      readOrCreateAuthorityName(authority),
+      ANSWER_MS_MAX,
+    );
+    if (!name) throw noAnswerError();
+    return name;
+  } catch (error) {
+    if (!HoldfastError.is(error, 'permission-denied')) throw error;
+    log(
+      'warn',
+      'grants of this client carry no authority name, so guards cannot detect another authority: allow the user to read the key',
+      {
+        key: text(AUTHORITY_KEY),
+      },
+    );
+    return undefined;
+  }
+}
+
+/**
+ * Lets a new store replace a lost one: it takes over the name, and its tokens continue above all earlier
+ * ones. The old store must be gone, because two stores with one name would each grant the same lock.
+ */
+export async function adoptAuthority(
+  engine: Kv,
+  name: string,
+  wallMs: number,
+  above: Token,
+): Promise<Token> {
+  if (!NAME.test(name)) {
+    throw invalidArgument(
+      `${JSON.stringify(name)} is not the name of an authority: take it from the guard's error message`,
+    );
+  }
+  const reached = await advanceTokens(engine, wallMs, above);
+  const put: Operation = { type: 'put', key: AUTHORITY_KEY, value: utf8(name) };
+  await engine.txn({ success: [put] });
+  return reached;
+}

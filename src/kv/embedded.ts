@@ -1,0 +1,61 @@
+/** Makes an `Kv` from a `LocalKv`. Each embedded engine adds only its store. */
+import { concatBytes, utf8 } from '../base/bytes.ts';
+import { leaseHex } from './model/lease.ts';
+import { DETACHED_LEASES } from './model/own-keys.ts';
+import type { LeaseId } from './model/transaction.ts';
+import { LocalKv, type LocalKvOptions } from './mvcc/local-kv.ts';
+import type { Kv, Operator, SynchronousKv } from './contract.ts';
+
+export interface EmbeddedKv extends Kv {
+  readonly operator: Operator;
+  readonly synchronous: SynchronousKv;
+}
+
+export async function embeddedKv(
+  options: LocalKvOptions,
+  name: string,
+): Promise<EmbeddedKv> {
+  const local = await LocalKv.open(options);
+  const close = (): Promise<void> => local.close();
+  return {
+    capabilities: {
+      name,
+      ...options.limits,
+      leaseTtlMsMin: options.leaseTtlMsMin,
+      leaseTtlMsStep: 1,
+    },
+    range: (request, call) => local.range(request, call),
+    txn: (request, call) => local.txn(request, call),
+    watch: (request, call) => local.watch(request, call),
+    grantLease: (request, call) => local.grantLease(request, call),
+    keepAlive: (id, call) => local.keepAlive(id, call),
+    revokeLease: (id, call) => local.revokeLease(id, call),
+    leaseInfo: (id, call) => local.leaseInfo(id, call),
+    compact: (revision, call) => local.compact(revision, call),
+    raiseEra: (era, call) => local.raiseEra(era, call),
+    status: (call) => local.status(call),
+    synchronous: {
+      range: (request) => local.rangeSync(request),
+      keepAlive: (id) => local.keepAliveSync(id),
+    },
+    metrics: {
+      read: () => local.metrics(),
+      onCommit: (listener) => local.onCommit(listener),
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+    operator: {
+      leases: () => local.leases(),
+      arm: (alarm) => local.setAlarm(alarm, true),
+      disarm: (alarm) => local.setAlarm(alarm, false),
+      hash: (revision, call) => local.hash(revision, call),
+      backup: () => local.backup(),
+    },
+  };
+}
+
+/** Marks a lease, so that it also counts down while the store is closed. */
+export async function detachLease(engine: Pick<Kv, 'txn'>, lease: LeaseId): Promise<void> {
+  const key = concatBytes(DETACHED_LEASES, utf8(leaseHex(lease)));
+  await engine.txn({ success: [{ type: 'put', key, lease }] });
+}

@@ -1,0 +1,109 @@
+/**
+ * The conformance suite on real etcd. All cases run on one member. Cases that replication could break also
+ * run on three members.
+ */
+import { afterAll, beforeAll, describe, it } from 'vitest';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import {
+  type Etcd,
+  type EtcdCluster,
+  startEtcd,
+  startEtcdCluster,
+} from '../../../test/support/servers/etcd.ts';
+import { utf8 } from '../../base/bytes.ts';
+import type { TxnRequest, TxnResult } from '../model/transaction.ts';
+import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
+import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
+import type { ConformanceCase, OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
+import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import type { Kv, TxnOptions } from '../contract.ts';
+import { open } from '../../engine/etcd/open.ts';
+import { CONFORMANCE_SKIPS } from './skips.ts';
+
+let cases = 0;
+
+/** All cases share one cluster, with the data of earlier cases, as clients do in production. */
+function openOn(url: () => string): OpenKvFixture {
+  return async (): Promise<Fixture> => {
+    let engine: Kv = await open(url());
+    return {
+      engine,
+      prefix: utf8(`case-${++cases}/`),
+      patienceMs: 10_000,
+      reopen: async () => {
+        await engine.close();
+        engine = await open(url());
+        return engine;
+      },
+      dispose: () => engine.close(),
+    };
+  };
+}
+
+/** Sets `shareRevision` for every transaction. */
+class Sharing extends KvWrapper {
+  override txn(request: TxnRequest, options: TxnOptions = {}): Promise<TxnResult> {
+    return this.inner.txn(request, { ...options, shareRevision: true });
+  }
+}
+
+function sharing(openFixture: OpenKvFixture): OpenKvFixture {
+  return async (options): Promise<Fixture> => {
+    const fixture = await openFixture(options);
+    return { ...fixture, engine: new Sharing(fixture.engine) };
+  };
+}
+
+const GROUPS_SHARING: ReadonlySet<string> = new Set([
+  ...['put', 'delete', 'compare', 'transaction', 'transaction: nested', 'limits'],
+  ...['lease: keys', 'watch: events', 'abort', 'close'],
+]);
+/** Cases that do not hold with shared revisions. They are the reason why sharing is an option. */
+const GIVEN_UP = 'concurrent puts take different revisions';
+
+function urlOf(servers: readonly { readonly url: string }[]): string {
+  return `etcd://${servers.map(({ url }) => new URL(url).host).join(',')}`;
+}
+
+const GROUPS_ON_THREE: ReadonlySet<string> = new Set([
+  ...['transaction', 'transaction: nested', 'lease: keys', 'lease: life'],
+  ...['watch: start', 'watch: events', 'watch: end', 'abort', 'era and status', 'close'],
+]);
+
+/** Excludes cases that compact: they affect the history of all others, and take long on three members. */
+function onThree({ group, needs = [] }: ConformanceCase): boolean {
+  return GROUPS_ON_THREE.has(group) && !needs.includes('compaction');
+}
+
+describe.skipIf(!installed('etcd'))('with a real etcd', () => {
+  let single: Etcd;
+  let cluster: EtcdCluster;
+
+  beforeAll(async () => {
+    [single, cluster] = await Promise.all([startEtcd(), startEtcdCluster()]);
+  });
+
+  afterAll(async () => {
+    await Promise.all([single?.stop(), cluster?.stop()]);
+  });
+
+  const onCluster = openOn(() => urlOf(cluster.members));
+  runConformance(
+    { describe, it },
+    { name: 'etcd', open: openOn(() => urlOf([single])), skip: CONFORMANCE_SKIPS },
+  );
+  describe('etcd, transactions that may share a revision, keep the engine contract', () => {
+    for (const one of conformanceCases()) {
+      const left = skipReason(one, CONFORMANCE_SKIPS) !== undefined || one.name === GIVEN_UP;
+      if (left || !GROUPS_SHARING.has(one.group)) continue;
+      it(`${one.group}: ${one.name}`, () => runCase(one, sharing(openOn(() => urlOf([single])))));
+    }
+  });
+  describe('etcd, three members, keeps the engine contract', () => {
+    for (const one of conformanceCases()) {
+      const left = skipReason(one, CONFORMANCE_SKIPS) !== undefined || !onThree(one);
+      if (!left) it(`${one.group}: ${one.name}`, () => runCase(one, onCluster));
+    }
+  });
+});

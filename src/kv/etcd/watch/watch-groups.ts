@@ -1,0 +1,45 @@
+/**
+ * Gives each group of a server's clients a watch stream of its own. etcd sends an event once for each watch, and in order
+ * within a stream. On a shared stream, thousands of watches of one client would delay the lock handovers of all others.
+ */
+import type { WatchRequest } from '../../model/watch/watch.ts';
+import type { EtcdWatch } from './watch.ts';
+import { Watches, type WatchesOptions } from './watches.ts';
+
+/** Further groups share one stream, because a server may allow only a limited number on a connection. */
+const GROUPS_MAX = 128;
+const OWN = Symbol('the watches of this process');
+const OTHERS = Symbol('further groups');
+
+export class WatchGroups {
+  readonly #options: WatchesOptions;
+  readonly #groups = new Map<string | symbol, Watches>();
+
+  constructor(options: WatchesOptions) {
+    this.#options = options;
+    options.channel.onReplaced((connection) => {
+      for (const watches of this.all) watches.connectionReplaced(connection);
+    });
+  }
+
+  get all(): Watches[] {
+    return [...this.#groups.values()];
+  }
+
+  open(request: WatchRequest, group: string | undefined): EtcdWatch {
+    const key = group === undefined ? OWN : this.#hasRoomFor(group) ? group : OTHERS;
+    const watches = this.#groups.get(key) ?? new Watches(this.#options);
+    this.#groups.set(key, watches);
+    return watches.open(request);
+  }
+
+  #hasRoomFor(group: string): boolean {
+    if (this.#groups.has(group)) return true;
+    for (const [key, watches] of this.#groups) {
+      if (!watches.isEmpty) continue;
+      watches.close();
+      this.#groups.delete(key);
+    }
+    return this.#groups.size < GROUPS_MAX;
+  }
+}

@@ -1,0 +1,105 @@
+/** The embedded engine on files: `mvcc` on a durable store that this process owns. */
+import { totalmem } from 'node:os';
+import { systemClock } from '../../base/node/system.ts';
+import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { checkRaise, revisionByClock } from '../../model/new-history.ts';
+import type { Limits } from '../mvcc/check.ts';
+import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
+import { detachLease, type EmbeddedKv, embeddedKv } from '../embedded.ts';
+import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
+import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
+import type { DirectoryOptions } from '../../storage/file/directory.ts';
+import { NO_RECORD, readEraFile } from '../../storage/file/era-file.ts';
+import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
+import { type OpenedStore, openStore, type StoreTestOptions } from '../../storage/file/open-store.ts';
+import type { OwnershipOptions } from '../../storage/file/take-directory.ts';
+
+export interface FileOptions
+  extends EmbeddedOptions,
+    Pick<DirectoryOptions, 'create' | 'allowFuse'> {}
+
+/** Not part of the public API: options for the multi-process engine and for tests. */
+export interface InternalFileOptions
+  extends FileOptions,
+    Pick<OwnershipOptions, 'role' | 'unresponsiveSocket'>,
+    StoreTestOptions {}
+
+export interface FileKv extends EmbeddedKv {
+  readonly path: string;
+  /** The socket by which other processes of this machine find this owner. */
+  readonly socket: OpenedStore['socket'];
+}
+
+const DEFAULT_QUOTA_BYTES_MAX = 2 ** 31;
+const USER_KEY_BYTES_MAX = KEY_BYTES_MAX - ATTACHMENT_HEAD;
+
+/** Half of the memory of this machine or container, and at most 2 GiB. */
+export function defaultQuotaBytes(): number {
+  const allowed = process.constrainedMemory();
+  const bytes = allowed > 0 ? Math.min(allowed, totalmem()) : totalmem();
+  return Math.min(Math.floor(bytes / 2), DEFAULT_QUOTA_BYTES_MAX);
+}
+
+/** The limits of requests to a store with these options. */
+export function fileLimits(options: FileOptions): Limits {
+  return embeddedOptions(options, USER_KEY_BYTES_MAX).limits;
+}
+
+export async function openFileKv(
+  path: string,
+  options: InternalFileOptions = {},
+): Promise<FileKv> {
+  const { quotaBytes = defaultQuotaBytes() } = options;
+  const rules = embeddedOptions({ ...options, quotaBytes }, USER_KEY_BYTES_MAX);
+  const limits = { quotaBytes: rules.quotaBytes, requestBytesMax: rules.limits.requestBytesMax };
+  const { store, term, socket } = await openStore(path, { ...options, ...limits });
+  let engine: EmbeddedKv | undefined;
+  try {
+    // A new store may replace a lost one, so it begins at the clock, too.
+    const revision = revisionByClock((options.clock ?? systemClock).wall());
+    engine = await embeddedKv(
+      { ...rules, store, term: BigInt(term), firstRevision: revision },
+      'file',
+    );
+    const known = readEraFile(path) ?? NO_RECORD;
+    // A restore may have been interrupted after it recorded its era and before it replaced the data. Use
+    // the recorded era, or the next era if the clock is behind the recorded revision.
+    const nextEra = known.era + (revision <= known.revision ? 1 : 0);
+    const { header } = await engine.status();
+    const { era } =
+      header.era < known.era ? await engine.raiseEra(nextEra, { above: known.revision }) : header;
+    // Recorded in advance: the first write raises the revision to the clock, and the process may end right after it.
+    store.record({ era, revision });
+  } catch (error) {
+    await (engine ?? store).close().catch(() => {});
+    // Only a takeover makes a new store unavailable. The caller may try again.
+    throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
+  }
+  const { raiseEra, txn } = engine;
+  return {
+    ...engine,
+    path,
+    socket,
+    prepareClose: () => store.prepareClose(),
+    detachLease: (lease) => detachLease({ txn }, lease),
+    raiseEra: async (era, call) => {
+      checkRaise(era, call?.above);
+      if (call?.signal?.aborted) return await raiseEra(era, call);
+      recordEra(store, era, call?.above);
+      // After a failure, the next start raises the era.
+      return await raiseEra(era, call).catch((error) =>
+        Promise.reject(withOutcome(error, 'unknown')),
+      );
+    },
+  };
+}
+
+/** Call this before an era is used, because a restore must know how far eras and tokens have risen. */
+function recordEra(store: OpenedStore['store'], era: number, revision = 0): void {
+  try {
+    store.ensureReadable();
+    store.record({ era, revision });
+  } catch (error) {
+    throw storageFailed(error, 'rejected');
+  }
+}

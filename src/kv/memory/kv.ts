@@ -1,0 +1,17 @@
+/** The engine in memory, for tests and simulations. Its data ends with the process. */
+import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
+import { type EmbeddedKv, embeddedKv } from '../embedded.ts';
+import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
+import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
+import { MemoryStore } from './store.ts';
+
+export function openMemoryKv(options: EmbeddedOptions = {}): Promise<EmbeddedKv> {
+  return embeddedKv(
+    {
+      ...embeddedOptions(options, KEY_BYTES_MAX - ATTACHMENT_HEAD),
+      store: new MemoryStore(),
+      term: 1n,
+    },
+    'memory',
+  );
+}

@@ -1,0 +1,37 @@
+/** Keys that Holdfast stores among the keys of its users, because every engine supports that. */
+import { type Bytes, utf8 } from '../../base/bytes.ts';
+
+/**
+ * The era and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
+ * history of that cluster and are never copied to another store.
+ */
+export const ERA_KEY: Bytes = utf8('.holdfast/era');
+
+/** The name of the authority (`recipes/authority/authority-name.ts`). A copy of the store keeps it. */
+export const AUTHORITY_KEY: Bytes = utf8('.holdfast/authority');
+
+/** `\0token`: the keys that sign login tokens. */
+export const TOKEN_KEYS_KEY: Bytes = utf8('\0token');
+
+/** `\0seal`: the keys that sign sealed tokens. */
+export const SEAL_KEYS_KEY: Bytes = utf8('\0seal');
+
+/** `\0signer`: the key of a witness or a certified log (`witness/signer-store.ts`). */
+export const SIGNER_KEY: Bytes = utf8('\0signer');
+
+/** `\0limit/<lease in hex>`: attached to a lease whose time also passes while no process has the store open. */
+export const DETACHED_LEASES: Bytes = utf8('\0limit/');
+
+/**
+ * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and sealed
+ * tokens later. A restored store makes new keys; a restored witness or log no longer signs.
+ */
+export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY, SIGNER_KEY];
+
+/**
+ * Whether a server keeps its own records under this key: users and roles, private keys, the owners of leases.
+ * No client can access keys that start with a zero byte. The data of tenants is below `\0t/`.
+ */
+export function isServerKey(key: Bytes): boolean {
+  return key[0] === 0 && !(key[1] === 0x74 && key[2] === 0x2f);
+}

@@ -1,0 +1,105 @@
+/**
+ * A batch of commits that become durable with one write. Changes are applied to the table at once, and encoded
+ * for the journal.
+ */
+import type { Bytes } from '../../../base/bytes.ts';
+import type { ScanOptions, Snapshot, Table } from '../../table.ts';
+import type { OrderedTable } from '../../table/ordered-table.ts';
+import type { Savepoint } from '../../table/savepoint.ts';
+import { encodedBytes, writePut, writeRemove, writeRemoveRange } from './changes.ts';
+import { BATCH_HEAD } from './format.ts';
+
+const BUFFER_BYTES = 2 ** 16;
+/** Larger buffers are not used again. */
+const BUFFER_BYTES_KEPT = 2 ** 22;
+
+export interface PendingCommit {
+  run(table: Table): void;
+  resolve(): void;
+  reject(error: unknown): void;
+}
+
+export class Batch implements Table {
+  readonly commits: PendingCommit[] = [];
+  /** The table before the batch. Readers see this until the batch is durable. */
+  readonly before: Savepoint;
+  readonly #table: OrderedTable;
+  #buffer: Bytes;
+  #length = BATCH_HEAD;
+
+  constructor(table: OrderedTable, buffer: Bytes = new Uint8Array(BUFFER_BYTES)) {
+    this.#table = table;
+    this.#buffer = buffer;
+    this.before = table.savepoint();
+  }
+
+  /** Space for the head of the batch, and then the changes. */
+  get bytes(): Bytes {
+    return this.#buffer;
+  }
+
+  get length(): number {
+    return this.#length;
+  }
+
+  get isEmpty(): boolean {
+    return this.#length === BATCH_HEAD;
+  }
+
+  /** The buffer for another batch, once this one is durable. */
+  get reusable(): Bytes | undefined {
+    return this.#buffer.length <= BUFFER_BYTES_KEPT ? this.#buffer : undefined;
+  }
+
+  get(key: Bytes, borrow?: boolean): Bytes | undefined {
+    return this.#table.get(key, borrow);
+  }
+
+  scan(
+    start: Bytes,
+    end: Bytes | undefined,
+    visit: (key: Bytes, value: Bytes) => boolean,
+    options?: ScanOptions,
+  ): void {
+    this.#table.scan(start, end, visit, options);
+  }
+
+  count(start: Bytes, end: Bytes | undefined): number {
+    return this.#table.count(start, end);
+  }
+
+  bytesOf(firstByte: number): number {
+    return this.#table.bytesOf(firstByte);
+  }
+
+  snapshot(): Snapshot {
+    return this.#table.snapshot();
+  }
+
+  put(key: Bytes, value: Bytes): void {
+    this.#makeRoom(encodedBytes(key, value));
+    this.#length = writePut(this.#buffer, this.#length, key, value);
+    this.#table.put(key, value);
+  }
+
+  remove(key: Bytes): boolean {
+    this.#makeRoom(encodedBytes(key, undefined));
+    if (!this.#table.remove(key)) return false;
+    this.#length = writeRemove(this.#buffer, this.#length, key);
+    return true;
+  }
+
+  removeRange(start: Bytes, end: Bytes): void {
+    this.#makeRoom(encodedBytes(start, end));
+    this.#length = writeRemoveRange(this.#buffer, this.#length, start, end);
+    this.#table.removeRange(start, end);
+  }
+
+  #makeRoom(bytes: number): void {
+    const needed = this.#length + bytes;
+    if (needed <= this.#buffer.length) return;
+    const larger = new Uint8Array(2 * needed);
+    larger.set(this.#buffer.subarray(0, this.#length));
+    this.#buffer = larger;
+  }
+}

@@ -1,0 +1,178 @@
+/** Opens a store: takes the directory over, loads the data, and starts a journal. */
+import { randomBytes } from 'node:crypto';
+import type { Clock } from '../../base/clock.ts';
+import type { LocalSocket } from '../../base/node/local-socket.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { STATE_KEY } from '../../kv/mvcc/layout.ts';
+import { OrderedTable } from '../table/ordered-table.ts';
+import { Checkpoints } from './checkpoint/checkpoints.ts';
+import { hasStore } from './directory.ts';
+import { firstSegmentBytes } from './disk-reserve.ts';
+import {
+  eraFileWrittenAtMs,
+  isOriginal,
+  NO_RECORD,
+  raiseEraFile,
+  readEraFile,
+  recordInode,
+} from './era-file.ts';
+import { isNoSpace, openingFailed, ownedElsewhere } from './errors.ts';
+import { removeLeftovers, segmentsIn } from './files.ts';
+import { START } from './journal/format.ts';
+import { Journal } from './journal/journal.ts';
+import { rewriteLastBatch, startWithoutJournal } from './journal/recovery.ts';
+import type { SyncThread } from './journal/sync-policy.ts';
+import { type Loaded, loadStore } from './load.ts';
+import { beginNewHistory } from './new-history.ts';
+import { isOwned } from './owner.ts';
+import { FileStore } from './store.ts';
+import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
+
+/** Lets a test reach every state of the files with little data. The defaults suit every store. */
+export interface StoreTestOptions {
+  /** The journal grows by at least this much between two checkpoints. */
+  readonly checkpointEveryBytes?: number | undefined;
+  /** Size of the first journal segment. */
+  readonly segmentBytes?: number | undefined;
+  /** The thread that waits for syncs. By default it depends on the speed of the disk. */
+  readonly syncThread?: SyncThread | undefined;
+}
+
+export interface OpenStoreOptions extends OwnershipOptions, StoreTestOptions {
+  readonly quotaBytes: number;
+  readonly requestBytesMax: number;
+  /** Dates the new history of a copied directory. Ownership always uses the machine's clock. */
+  readonly clock?: Clock | undefined;
+}
+
+export interface OpenedStore {
+  readonly store: FileStore;
+  readonly term: number;
+  readonly socket: LocalSocket;
+}
+
+/** If this many owners have left segments, the next one writes a checkpoint at its start. */
+const OWNERS_MAX = 8;
+
+export async function openStore(path: string, options: OpenStoreOptions): Promise<OpenedStore> {
+  const owned = await takeDirectory(path, options);
+  const { directory, ownership, socket, areFormerOwnersGone } = owned;
+  const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
+  try {
+    return { store: await openOwned(owned, checkpoints, options), term: ownership.term, socket };
+  } catch (error) {
+    await checkpoints.close();
+    await owned.close();
+    // After a takeover the successor changes the files, which can look like damage.
+    throw isOwned(ownership) ? openingFailed(path, error) : ownedElsewhere();
+  }
+}
+
+interface JournalContext {
+  readonly loaded: Loaded;
+  readonly checkpoints: Checkpoints;
+  readonly isCopy: boolean;
+}
+
+async function openOwned(
+  owned: OwnedDirectory,
+  checkpoints: Checkpoints,
+  options: OpenStoreOptions,
+): Promise<FileStore> {
+  const { directory, ownership, areFormerOwnersGone } = owned;
+  const takeLeftovers = async (): Promise<void> => {
+    await checkpoints.adoptSpare();
+    removeLeftovers(directory, ownership.term);
+  };
+  // Takes the leftovers before the files are read, so that a stopped former owner cannot publish a checkpoint later.
+  // If all former owners have ended, this is postponed, so that a store that fails to load stays unchanged.
+  if (!(await areFormerOwnersGone())) await takeLeftovers();
+  if (!hasStore(directory)) {
+    const start = startWithoutJournal(ownership.term, START);
+    await checkpoints.write(new OrderedTable(), start);
+    await checkpoints.reserve(0);
+  }
+  const loaded = await load(owned, options.quotaBytes);
+  ownership.ensureOwned();
+  rewriteLastBatch(directory, loaded);
+  await takeLeftovers();
+  await checkpoints.prepareSpare();
+  // A store without a state has granted no token.
+  const isCopy = !isOriginal(directory) && loaded.table.get(STATE_KEY) !== undefined;
+  if (isCopy) {
+    const known = { ...NO_RECORD, ...readEraFile(directory), atMs: eraFileWrittenAtMs(directory) };
+    const { era, revision } = beginNewHistory(
+      loaded.table,
+      known,
+      (options.clock ?? systemClock).wall(),
+    );
+    raiseEraFile(directory, ownership.term, { era, revision });
+  }
+  const journal = await openJournal(owned, { loaded, checkpoints, isCopy }, options);
+  try {
+    ownership.ensureOwned();
+    raiseEraFile(directory, ownership.term, { term: ownership.term });
+    recordInode(directory);
+  } catch (error) {
+    await journal.close();
+    throw error;
+  }
+  return new FileStore({
+    ...options,
+    ...owned,
+    clock: systemClock,
+    table: loaded.table,
+    journal,
+    checkpoints,
+    olderJournalBytes: loaded.bytes,
+  });
+}
+
+/**
+ * Loads the store. Retries once if a former owner may still be running: that owner may write one more
+ * batch, which can look like damage, or replace files by a checkpoint that it has just finished.
+ */
+async function load(
+  { path, areFormerOwnersGone }: OwnedDirectory,
+  quotaBytes: number,
+): Promise<Loaded> {
+  if (await areFormerOwnersGone()) return await loadStore(path, quotaBytes);
+  return await loadStore(path, quotaBytes).catch(() => loadStore(path, quotaBytes));
+}
+
+/**
+ * Starts the journal of this owner. In three cases it writes a checkpoint first:
+ * - The data comes from a copy, and was changed in memory while it was opened.
+ * - The disk is full. The checkpoint makes an old segment superfluous, and the journal reuses it.
+ * - Many owners ended before their first checkpoint, as in a restart loop, and each has left a segment.
+ */
+async function openJournal(
+  { path, directory, ownership, areFormerOwnersGone }: OwnedDirectory,
+  { loaded, checkpoints, isCopy }: JournalContext,
+  {
+    requestBytesMax,
+    segmentBytes = firstSegmentBytes(requestBytesMax),
+    role = 'exclusive',
+  }: OpenStoreOptions,
+): Promise<Journal> {
+  const { position, table } = loaded;
+  const salt = randomBytes(4).readUInt32BE();
+  const isShared = role !== 'exclusive';
+  const options = { path, directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
+  const segments = segmentsIn(directory);
+  const newest = segments.at(-1);
+  const old = (await areFormerOwnersGone(newest?.term)) ? newest : undefined;
+  const isMoved = isCopy || loaded.isForeign;
+  const owners = new Set(segments.map(({ term }) => term));
+  try {
+    if (owners.size < OWNERS_MAX && !isMoved) return await Journal.open(options, position);
+  } catch (error) {
+    if (!isNoSpace(error) || !old) throw error;
+  }
+  const start = startWithoutJournal(ownership.term, position);
+  await checkpoints.write(table, start);
+  const journal = await Journal.open(options, position, old);
+  // The next checkpoint tries again.
+  await journal.removeBefore(start.segment).catch(() => {});
+  return journal;
+}

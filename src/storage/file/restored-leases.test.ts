@@ -1,0 +1,120 @@
+/** A second restore on one day keeps the era, so only the leases show that history was lost. */
+import { execSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import { expect, onTestFinished, test } from 'vitest';
+import { utf8 } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { connect } from '../../client/client.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { copy } from '../../kv/copy.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { openFileKv } from '../../kv/file/kv.ts';
+import { raiseEraFile, readEraFile } from './era-file.ts';
+import { restore } from './restore.ts';
+
+async function backUp({ operator }: Kv): Promise<Uint8Array[]> {
+  const chunks: Uint8Array[] = [];
+  for await (const chunk of operator!.backup()) chunks.push(chunk.slice());
+  return chunks;
+}
+
+test('a restored lock stays taken, but cannot be renewed or resumed', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const before = await connect(path, { ttl: '10m' });
+  const { session } = await before.lock('held').acquire();
+  const text = await (await before.lock('detached').acquire()).detach();
+  const backup = await backUp(before.engine);
+  // Control: the text is valid without a restore.
+  await before.resume(text);
+  await before.close();
+
+  await restore(backup, path);
+  await using after = await connect(path, { engine: { exclusive: true } });
+  await expect(after.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
+  const renewal = after.engine.keepAlive(session.id);
+  await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
+  expect(await after.lock('held').tryAcquire()).toBeUndefined();
+  expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+  await using target = await openMemoryKv();
+  await copy(after.engine, target);
+  expect((await target.leaseInfo(session.id)).remainingTtlMs).toBeGreaterThan(60_000);
+});
+
+test('after an interrupted restore, the era does not pass that of the next restore on that day', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  await (await openFileKv(path)).close();
+  raiseEraFile(path, readEraFile(path)!.term, { era: 5 });
+  const engine = await openFileKv(path);
+  expect((await engine.status()).header.era).toBe(5);
+  await engine.close();
+});
+
+test('tokens rise after a second restore, although the clock was ahead in between', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const nextToken = async (): Promise<number> => {
+    await using hf = await connect(path);
+    return await hf.lock('x').run(({ token }) => token);
+  };
+  await nextToken();
+  const first = await openFileKv(path);
+  const backup = await backUp(first);
+  await first.close();
+  await restore(backup, path);
+  const clock = Object.assign(Object.create(systemClock), { wall: () => Date.now() + 3_600_000 });
+  const ahead = await openFileKv(path, { clock });
+  await ahead.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
+  await ahead.close();
+  const before = await nextToken();
+  await restore(backup, path);
+  expect(await nextToken()).toBeGreaterThan(before);
+});
+
+test('a restored lease has its whole TTL, because its holder may have renewed it since the backup', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+  const clock = new ManualClock();
+  const first = await openFileKv(path, { clock });
+  const { id } = await first.grantLease({ ttlMs: 60_000 });
+  await first.close();
+  // This start stores the time from which the lease counts down.
+  const second = await openFileKv(path, { clock });
+  const backup = await backUp(second);
+  await second.close();
+  clock.advance(50_000);
+  await restore(backup, path, { clock });
+  await using restored = await openFileKv(path, { clock });
+  expect((await restored.leaseInfo(id)).remainingTtlMs).toBe(60_000);
+});
+
+test('a store acknowledges nothing after a copy has taken the place of its directory', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
+  onTestFinished(() => rmSync(root, { recursive: true, force: true }));
+  const engine = await openFileKv(join(root, 'a'));
+  const put = () => engine.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
+  await put();
+  execSync('mv a b && cp -a b a', { cwd: root });
+  await expect(put()).rejects.toMatchObject({ code: 'storage-failed' });
+  await engine.close().catch(() => {});
+});
+
+test.each([true, false])(
+  'a cooldown passes while the store is closed (exclusive: %s)',
+  async (exclusive) => {
+    const path = mkdtempSync(join(tmpdir(), 'holdfast-cooldown-'));
+    onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+    const begins = async (): Promise<boolean> => {
+      await using hf = await connect(path, { engine: { exclusive } });
+      return await hf.lock('a').cooldown('2s');
+    };
+    expect(await begins()).toBe(true);
+    await pause(4_000);
+    expect(await begins()).toBe(true);
+  },
+);

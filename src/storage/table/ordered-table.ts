@@ -1,0 +1,211 @@
+/**
+ * The ordered table in memory of all embedded engines. It has one sorted index for each first byte of a key.
+ * The records are outside the JavaScript heap. A snapshot takes microseconds.
+ */
+import { type Bytes, compareBytes } from '../../base/bytes.ts';
+import type { ScanOptions, Snapshot, Table } from '../table.ts';
+import { addToList, CHUNK_BYTES, type Pin, RecordHeap, type RecordList } from './record-heap.ts';
+import { Savepoint } from './savepoint.ts';
+import { SortedIndex } from './sorted-index.ts';
+
+export class OrderedTable implements Table {
+  readonly #records: RecordHeap;
+  readonly #indexes: (SortedIndex | undefined)[];
+  /** Only in snapshots: keeps their records in memory. */
+  readonly #pin: Pin | undefined;
+  /** Only in snapshots: the records that were added to the snapshot. The others belong to the original. */
+  readonly #own: RecordList = { lists: [], bytes: 0 };
+  #savepoint: Savepoint | undefined;
+
+  constructor(
+    records: RecordHeap = new RecordHeap(),
+    indexes: (SortedIndex | undefined)[] = new Array(256).fill(undefined),
+    pin?: Pin,
+  ) {
+    this.#records = records;
+    this.#indexes = indexes;
+    this.#pin = pin;
+  }
+
+  /** Bytes of all records, including those that only snapshots still use. */
+  get usedBytes(): number {
+    return this.#records.usedBytes;
+  }
+
+  /** Bytes of the records in this table, or in this snapshot. */
+  get recordBytes(): number {
+    let bytes = 0;
+    // Every write to a full store calls this, and a loop is several times as fast as `reduce`.
+    for (const index of this.#indexes) if (index) bytes += index.bytes;
+    return bytes;
+  }
+
+  /** Bytes taken from the operating system for records. */
+  get allocatedBytes(): number {
+    return this.#records.allocatedBytes;
+  }
+
+  get(key: Bytes, borrow = false): Bytes | undefined {
+    const index = this.#indexes[key[0]!];
+    return index?.seek(key) ? this.#records.value(index.address, borrow) : undefined;
+  }
+
+  put(key: Bytes, value: Bytes): void {
+    const index = this.#index(key[0]!);
+    if (index.seek(key)) {
+      const former = index.address;
+      index.replace(this.#add(key, value));
+      this.#discard(former);
+    } else index.insert(this.#add(key, value));
+  }
+
+  remove(key: Bytes): boolean {
+    const index = this.#indexes[key[0]!];
+    if (!index?.seek(key)) return false;
+    const former = index.address;
+    index.remove();
+    this.#discard(former);
+    return true;
+  }
+
+  removeRange(start: Bytes, end: Bytes): void {
+    for (const index of this.#between(start, end)) {
+      const { from, to } = index.interval(start, end);
+      index.cut(from, to, (address) => this.#discard(address));
+    }
+  }
+
+  scan(
+    start: Bytes,
+    end: Bytes | undefined,
+    visit: (key: Bytes, value: Bytes) => boolean,
+    { reverse = false, borrow = false }: ScanOptions = {},
+  ): void {
+    const records = this.#records;
+    const show = (address: number): boolean =>
+      visit(records.key(address, borrow), records.value(address, borrow));
+    const indexes = this.#between(start, end);
+    for (const index of reverse ? indexes.reverse() : indexes) {
+      const { from, to } = index.interval(start, end);
+      if (!(reverse ? index.visitBackwards(from, to, show) : index.visit(from, to, show))) return;
+    }
+  }
+
+  count(start: Bytes, end: Bytes | undefined): number {
+    let count = 0;
+    for (const index of this.#between(start, end)) {
+      const { from, to } = index.interval(start, end);
+      count += index.count(from, to);
+    }
+    return count;
+  }
+
+  bytesOf(firstByte: number): number {
+    return this.#indexes[firstByte]?.bytes ?? 0;
+  }
+
+  /** Can also be called on a snapshot. */
+  snapshot(): OrderedTable & Snapshot {
+    const pin = this.#records.pin(this.#pin);
+    const indexes = this.#indexes.map((index) => index?.copy());
+    const copy = new OrderedTable(this.#records, indexes, pin);
+    let isPinned = true;
+    const release = (): void => {
+      if (!isPinned) return;
+      isPinned = false;
+      this.#records.removeAll(copy.#own);
+      this.#records.release(pin);
+    };
+    return Object.assign(copy, { release });
+  }
+
+  /** Not for snapshots. Only the newest savepoint records changes, so the previous one is materialized first. */
+  savepoint(): Savepoint {
+    if (this.#savepoint?.isRecording) this.#savepoint.materialize();
+    this.#savepoint = new Savepoint(this, this.#records);
+    return this.#savepoint;
+  }
+
+  /**
+   * Yields all records in key order, in the format of checkpoints. Each chunk begins with `headBytes` for the caller,
+   * and is valid until the next one. The table must not change meanwhile.
+   */
+  *chunks(headBytes: number): Generator<Bytes> {
+    const usual = new Uint8Array(headBytes + CHUNK_BYTES);
+    let chunk = usual;
+    let end = headBytes;
+    for (const index of this.#indexes) {
+      for (const addresses of index?.addresses() ?? []) {
+        for (let i = 0; i < addresses.length; i++) {
+          const bytes = this.#records.bytesAt(addresses[i]!);
+          if (end + bytes > chunk.length) {
+            if (end > headBytes) yield chunk.subarray(0, end);
+            chunk = bytes > CHUNK_BYTES ? new Uint8Array(headBytes + bytes) : usual;
+            end = headBytes;
+          }
+          chunk.set(this.#records.record(addresses[i]!), end);
+          end += bytes;
+        }
+      }
+    }
+    if (end > headBytes) yield chunk.subarray(0, end);
+  }
+
+  /** Adds the records of one of the `chunks`. Their keys must come after all keys of the table. */
+  appendChunk(memory: Bytes): void {
+    this.#records.appendChunk(memory, (firstByte, addresses, bytes) =>
+      this.#index(firstByte).append(addresses, bytes),
+    );
+  }
+
+  /** Moves a few records if removals have left much memory unused. Returns whether it moved any. */
+  defragment(): boolean {
+    // The records are looked up before any is moved, because their memory is freed with the last one.
+    const records = this.#records
+      .evacuateSparsest()
+      .filter((address) => this.#isCurrentRecord(address));
+    for (const address of records) {
+      const key = this.#records.key(address);
+      const index = this.#index(key[0]!);
+      index.seek(key);
+      index.replace(this.#add(key, this.#records.value(address)));
+      this.#discard(address);
+    }
+    return records.length > 0;
+  }
+
+  #add(key: Bytes, value: Bytes): number {
+    const address = this.#records.add(key, value);
+    if (this.#pin) addToList(this.#own, address, this.#records.bytesAt(address));
+    this.#savepoint?.recordAdded(address);
+    return address;
+  }
+
+  /** Does nothing in a snapshot: it frees its own records when it is released. */
+  #discard(address: number): void {
+    if (this.#pin) return;
+    this.#savepoint?.recordRemoved(address);
+    this.#records.remove(address);
+  }
+
+  #isCurrentRecord(address: number): boolean {
+    const key = this.#records.key(address, true);
+    const index = this.#indexes[key[0]!];
+    return index?.seek(key) === true && index.address === address;
+  }
+
+  #index(firstByte: number): SortedIndex {
+    this.#indexes[firstByte] ??= new SortedIndex(this.#records);
+    return this.#indexes[firstByte];
+  }
+
+  #between(start: Bytes, end: Bytes | undefined): SortedIndex[] {
+    const found: SortedIndex[] = [];
+    if (end && compareBytes(end, start) <= 0) return found;
+    for (let first = start[0] ?? 0; first <= (end ? (end[0] ?? 0) : 255); first++) {
+      const index = this.#indexes[first];
+      if (index) found.push(index);
+    }
+    return found;
+  }
+}

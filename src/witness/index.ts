@@ -1,0 +1,30 @@
+/**
+ * Entry point for witnesses: certificates for tokens, and logs whose checkpoints witnesses sign.
+ *
+ *   const witnesses = witnessGroup(await readFile('witnesses.policy', 'utf8'));
+ *   const certified = await witnesses.certify(await grant.sealedToken());
+ */
+import { checkOptions, type OptionNames } from '../model/options.ts';
+import { openEngine } from '../engine/open.ts';
+import { CertifiedLog, type LogOptions } from './log.ts';
+
+export { type CertifiedFiles, certifyFiles } from './directory-state.ts';
+export { type WitnessGroup, type WitnessGroupOptions, witnessGroup } from './group.ts';
+export type { CertifiedLog, LogOptions } from './log.ts';
+export { type ProvenEntry, verifyProof } from './verify.ts';
+
+const LOG_OPTIONS: OptionNames<LogOptions> = {
+  name: 'string',
+  timeout: true,
+  fetch: 'function',
+  clock: true,
+};
+
+/** Opens a log in a directory of its own. Errors: `unsupported` if the directory was copied or restored. */
+export async function openLog(
+  place: string | URL,
+  options: LogOptions = {},
+): Promise<CertifiedLog> {
+  checkOptions(options, LOG_OPTIONS);
+  return await CertifiedLog.open(await openEngine(place, { retainRevisions: 1_000 }), options);
+}

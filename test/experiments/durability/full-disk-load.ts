@@ -1,0 +1,201 @@
+/**
+ * Uses a store on a full disk, controlled by commands from its parent on stdin. Reports on stdout:
+ *
+ * - `p INDEX`, `d INDEX`: the put or deletion of a key was acknowledged
+ *
+ * - `done JSON`: a command is complete, with its counts
+ *
+ * - `e MESSAGE`: an error that a full disk must not cause
+ */
+import { writeSync } from 'node:fs';
+import { createInterface } from 'node:readline';
+import { setTimeout as pause } from 'node:timers/promises';
+import { utf8 } from '../../../src/base/bytes.ts';
+import { type FileKv, openFileKv } from '../../../src/kv/file/kv.ts';
+import { segmentsIn } from '../../../src/storage/file/files.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
+
+export type Command =
+  /** Puts keys from `from` on until the disk is full. */
+  | { readonly do: 'fill'; readonly from: number }
+  /**
+   * All operations that must keep working while the disk is full; deletes the keys `from` to `to`.
+   */
+  | ({ readonly do: 'work' } & Work)
+  /** Makes eight large puts at a time until some are refused, then frees their space. */
+  | { readonly do: 'put-large' }
+  /** After space is available again: clears the alarm and puts `count` keys from `from` on. */
+  | { readonly do: 'recover'; readonly from: number; readonly count: number }
+  | { readonly do: 'close' };
+
+export interface Work {
+  readonly from: number;
+  readonly to: number;
+  readonly forMs: number;
+  /** Ends the work earlier, after this many deletions and in this segment of the journal. */
+  readonly goal?: { readonly deletes: number; readonly segment: number };
+}
+
+export interface Counts {
+  readonly [name: string]: number;
+}
+
+const [, , directory = '', unresponsiveSocket] = process.argv;
+const VALUE = new Uint8Array(2_000).fill(7);
+const LARGE = new Uint8Array(2 ** 20).fill(7);
+const RECOVERY_MS = 10_000;
+const LEASE_TTL_MS = 3_600_000;
+
+function fullDiskKey(index: number): Uint8Array {
+  return utf8(`key/${String(index).padStart(7, '0')}`);
+}
+
+function report(line: string): void {
+  writeSync(1, `${line}\n`);
+}
+
+/** Returns false if the store refuses the put for lack of space. */
+async function put(engine: FileKv, key: Uint8Array, value: Uint8Array): Promise<boolean> {
+  try {
+    await engine.txn({ success: [{ type: 'put', key, value }] });
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'no-space')) return false;
+    throw error;
+  }
+}
+
+/** Returns false if the store was faster. On a full disk it removes old history by itself. */
+async function compact(engine: FileKv, revision: number): Promise<boolean> {
+  try {
+    await engine.compact(revision);
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'compacted')) return false;
+    throw error;
+  }
+}
+
+async function fill(engine: FileKv, from: number): Promise<Counts> {
+  const lease = await engine.grantLease({ ttlMs: LEASE_TTL_MS });
+  for (let i = 0; i < 100; i++) await engine.grantLease({ ttlMs: LEASE_TTL_MS });
+  await engine.txn({
+    success: [{ type: 'put', key: utf8('held'), value: VALUE, lease: lease.id }],
+  });
+  let next = from;
+  const worker = async (): Promise<void> => {
+    for (let index = next++; await put(engine, fullDiskKey(index), VALUE); index = next++) {
+      report(`p ${index}`);
+    }
+  };
+  await Promise.all(Array.from({ length: 8 }, worker));
+  return { next };
+}
+
+async function work(engine: FileKv, { from, to, forMs, goal }: Work): Promise<Counts> {
+  const counts = { deletes: 0, renewals: 0, revokes: 0, compactions: 0, refusals: 0, alarms: 0 };
+  const endMs = performance.now() + forMs;
+  const leases = await engine.operator.leases();
+  let hasReachedGoal = false;
+  const isOver = (): boolean => hasReachedGoal || performance.now() > endMs;
+  const deletes = async (): Promise<void> => {
+    for (let index = from; index < to && !isOver(); index++) {
+      await engine.txn({ success: [{ type: 'delete', key: fullDiskKey(index) }] });
+      report(`d ${index}`);
+      counts.deletes++;
+    }
+  };
+  const renewals = async (): Promise<void> => {
+    for (let i = 0; !isOver(); i++) {
+      await engine.keepAlive(leases[i % (leases.length - 1)]!);
+      counts.renewals++;
+      // They need no disk, so without a pause they would take all processor time.
+      await pause(1);
+    }
+  };
+  const others = async (): Promise<void> => {
+    if (leases.length > 5) {
+      await engine.revokeLease(leases.at(-1)!);
+      counts.revokes++;
+    }
+    while (!isOver()) {
+      if (!(await put(engine, utf8('refused'), VALUE))) counts.refusals++;
+      // Each change of an alarm is a small batch in the journal. Many of them fill one segment
+      // after another.
+      await engine.operator.arm('corrupt');
+      await engine.operator.disarm('corrupt');
+      counts.alarms += 2;
+      hasReachedGoal =
+        goal !== undefined &&
+        counts.deletes >= goal.deletes &&
+        segmentsIn(directory).at(-1)!.number >= goal.segment;
+      if (counts.alarms % 500 !== 0) continue;
+      const { header, compactRevision } = await engine.status();
+      if (header.revision <= compactRevision + 1) continue;
+      if (await compact(engine, compactRevision + 1)) counts.compactions++;
+    }
+  };
+  await Promise.all([deletes(), renewals(), others()]);
+  return counts;
+}
+
+async function putLarge(engine: FileKv): Promise<Counts> {
+  let accepted = 0;
+  // New keys each time: the space of former versions is used again.
+  for (let isFull = false, round = 0; !isFull; round++) {
+    const keys = Array.from({ length: 8 }, (_, i) => utf8(`large/${round}/${i}`));
+    const answers = await Promise.all(keys.map((key) => put(engine, key, LARGE)));
+    accepted += answers.filter((one) => one).length;
+    isFull = answers.includes(false);
+  }
+  const large = { key: utf8('large/'), end: utf8('large0') };
+  const { header } = await engine.txn({ success: [{ type: 'delete', ...large }] });
+  await engine.compact(header.revision, { physical: true });
+  await engine.operator.disarm('no-space');
+  return { accepted };
+}
+
+async function recover(engine: FileKv, from: number, count: number): Promise<Counts> {
+  // A file system may release the space of removed files with a delay.
+  const endMs = performance.now() + RECOVERY_MS;
+  const { header } = await engine.status();
+  await engine.compact(header.revision, { physical: true });
+  do await engine.operator.disarm('no-space');
+  while (!(await put(engine, utf8('refused'), VALUE)) && performance.now() < endMs);
+  let accepted = 0;
+  for (let index = from; index < from + count; index++) {
+    if (!(await put(engine, fullDiskKey(index), VALUE))) continue;
+    report(`p ${index}`);
+    accepted++;
+  }
+  return { accepted };
+}
+
+async function execute(engine: FileKv, command: Command): Promise<Counts> {
+  if (command.do === 'fill') return fill(engine, command.from);
+  if (command.do === 'work') return work(engine, command);
+  if (command.do === 'put-large') return putLarge(engine);
+  if (command.do === 'recover') return recover(engine, command.from, command.count);
+  await engine.close();
+  return {};
+}
+
+async function run(): Promise<void> {
+  const engine = await openFileKv(directory, {
+    quotaBytes: 0,
+    retainRevisions: 0,
+    retainBytes: 0,
+    role: 'shared',
+    unresponsiveSocket,
+  });
+  report('done {}');
+  for await (const line of createInterface({ input: process.stdin })) {
+    const counts = await execute(engine, JSON.parse(line) as Command);
+    report(`done ${JSON.stringify(counts)}`);
+  }
+}
+
+run().catch((error: unknown) => {
+  report(`e ${String(error).split('\n')[0]}`);
+  process.exit(9);
+});

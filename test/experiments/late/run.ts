@@ -1,0 +1,298 @@
+/**
+ * Runs three clients that use every recipe concurrently on a connection that delivers every request
+ * twice. After all duplicates have arrived, nothing that was released or given up may remain in the
+ * store.
+ */
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import { text, utf8 } from '../../../src/base/bytes.ts';
+import { ManualClock, sleep } from '../../../src/base/clock.ts';
+import { type Random, seededRandom } from '../../../src/base/random.ts';
+import { Client } from '../../../src/client/client.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
+import { fromKey } from '../../../src/kv/model/range.ts';
+import type { KeyValue } from '../../../src/kv/model/transaction.ts';
+import type { ShareRecord } from '../../../src/client/recipes/stock.ts';
+import type { WrapEngine } from '../../suites/simulation/world.ts';
+import { DuplicatingEngine, LATE_MS_MAX } from './duplicating-engine.ts';
+
+export interface LateResult {
+  readonly violations: readonly string[];
+  readonly calls: number;
+  readonly refused: number;
+}
+
+export interface Store {
+  /** Returns an engine without keys. */
+  open(clock: ManualClock, random: Random): Promise<Kv>;
+  /** A server sends its events in real time, so the simulated time must not run away from it. */
+  readonly isServer?: boolean;
+}
+
+const CLIENTS = 3;
+const CALLS = 10;
+const PERMITS = 2;
+const SEATS = 20;
+/** The other sessions outlive the run, so that nothing is cleaned up by an expiry. */
+const TTL_MS = 3_600_000;
+/** The most simulated time that passes in one real millisecond beside a server. */
+const SERVER_STEP_MS = 1_000;
+
+/** Keys that may remain in the store. */
+const KEPT = /^\.holdfast\/((attempt|counter|unique|barrier|stock)\/|authority$)|^cell$/;
+
+interface Held {
+  readonly held: boolean;
+  release(): Promise<void>;
+}
+
+interface Limits {
+  readonly wait?: number;
+  readonly signal?: AbortSignal;
+}
+
+export async function runLate(
+  seed: number,
+  { open, isServer }: Store,
+  wrap?: WrapEngine,
+): Promise<LateResult> {
+  const clock = new ManualClock();
+  const random = seededRandom(seed);
+  const engine = await open(clock, random.fork());
+  const engines: DuplicatingEngine[] = [];
+  const clients = Array.from({ length: CLIENTS }, (_, i) => {
+    const duplicating = new DuplicatingEngine(engine, clock, random.fork());
+    engines.push(duplicating);
+    const planted = wrap ? wrap(duplicating, clock as never) : duplicating;
+    const options = { clock, random: random.fork(), ttl: TTL_MS, holder: `p${i}` };
+    return new Client(planted, { ...options, log: () => {} });
+  });
+  const run = new Run(seed, clock, random.fork());
+  await engine.txn({
+    success: [{ type: 'put', key: utf8('.holdfast/stock/seats'), value: utf8(`${SEATS}`) }],
+  });
+  /**
+   * Advances the clock until `done`. The engine answers pending requests before the next timer
+   * fires.
+   */
+  const advance = async (done: () => boolean, untilMs: number): Promise<void> => {
+    for (;;) {
+      do await nextTurn();
+      while (engines.some((duplicating) => duplicating.pending > 0));
+      await (isServer ? pause(1) : nextTurn());
+      const next = clock.nextAlarmAt();
+      if (done() || next === undefined || next > untilMs) return;
+      clock.advanceTo(isServer ? Math.min(next, clock.now() + SERVER_STEP_MS) : next);
+    }
+  };
+  const over = { tasks: 0 };
+  for (const client of clients) void run.work(client).finally(() => over.tasks++);
+  await advance(() => over.tasks === CLIENTS, clock.now() + 3_000_000);
+  if (over.tasks < CLIENTS) run.violate(`${CLIENTS - over.tasks} clients still wait`);
+  await advance(() => false, clock.now() + 2 * LATE_MS_MAX);
+  await run.checkStore(engine);
+  await engine.close();
+  return { violations: run.violations, calls: run.calls, refused: run.refused };
+}
+
+class Run {
+  readonly violations: string[] = [];
+  readonly #seed: number;
+  readonly #clock: ManualClock;
+  readonly #random: Random;
+  /**
+   * Every fourth run is a quick succession of leaders, because two leaders at once occur only then.
+   */
+  readonly #isElection: boolean;
+  readonly #holders = new Map<string, Set<Held>>();
+  /** The current owner of the name, by its confirmed claim. */
+  #owner: string | undefined;
+  #counted = 0;
+  #possiblyCounted = 0;
+  readonly #refusedValues = new Set<string>();
+  /** Claimants whose call failed with an unknown outcome. */
+  readonly #possibleOwners = new Set<string>();
+  #seatsSold = 0;
+  /** The clients that have closed, possibly before they could return the units of a failed call. */
+  readonly #closed = new Set<string>();
+  calls = 0;
+  refused = 0;
+
+  constructor(seed: number, clock: ManualClock, random: Random) {
+    this.#seed = seed;
+    this.#clock = clock;
+    this.#random = random;
+    this.#isElection = seed % 4 === 0;
+  }
+
+  /** The time between two calls, and for which a grant is held. */
+  #pauseMs(random: Random): number {
+    return random.next() * (this.#isElection ? 60 : 2_500);
+  }
+
+  violate(what: string): void {
+    this.violations.push(`seed ${this.#seed}, ${Math.round(this.#clock.now())} ms: ${what}`);
+  }
+
+  async work(client: Client): Promise<void> {
+    const random = this.#random.fork();
+    for (let i = 0; i < CALLS; i++) {
+      await sleep(this.#clock, this.#pauseMs(random));
+      this.calls++;
+      try {
+        await this.#call(client, random, `${client.identity.holder}-${i}`);
+      } catch (error) {
+        this.refused++;
+        if (!HoldfastError.is(error) || error.code === 'internal') this.violate(String(error));
+      }
+    }
+    // Copies of the requests of this session arrive after its end.
+    if (random.chance(0.5)) {
+      this.#closed.add(client.identity.holder);
+      await client.close();
+    }
+  }
+
+  #call(client: Client, random: Random, id: string): Promise<unknown> {
+    const election = client.election('election');
+    if (this.#isElection) return this.#hold('leader', 1, election.campaign(), random);
+    const limits = this.#limits(random);
+    const hold = (name: string, max: number, asking: Promise<Held | undefined>) =>
+      this.#hold(name, max, asking, random);
+    const calls: (() => Promise<unknown>)[] = [
+      () => hold('lock', 1, client.lock('lock').acquire(limits)),
+      // Claims of one turn share an attempt key, which the first release closes for both.
+      () =>
+        Promise.all([
+          client.lock(id).run(() => {}),
+          hold('lock', 1, client.lock('lock').acquire(limits)),
+        ]),
+      () => hold('lock', 1, client.lock('lock').tryAcquire()),
+      () => hold('lock', 1, client.locks(['lock', 'other']).acquire(limits)),
+      () => hold('write', 1, client.readWriteLock('rw').acquire('write', limits)),
+      () => hold('permit', PERMITS, client.semaphore('s', PERMITS).acquire(limits)),
+      () => hold('permit', PERMITS, client.semaphore('s', PERMITS).tryAcquire()),
+      () => hold('leader', 1, election.campaign(limits)),
+      () => hold('leader', 1, election.campaign()),
+      () => hold('member', CLIENTS, client.group('group').join(limits)),
+      () => this.#once(client, id, limits),
+      () => this.#count(client, limits),
+      () => this.#set(client, id, limits),
+      () => this.#sell(client, random, limits),
+      () => client.barrier('gate').hold(limits),
+      () => client.barrier('gate').release(limits),
+    ];
+    return random.pick(calls)();
+  }
+
+  /**
+   * Limits half of the calls in time, most of them so that they end while a request is under way.
+   */
+  #limits(random: Random): Limits {
+    if (random.chance(0.5)) return {};
+    const ms = random.next() * random.pick([15, 60, 3_000]);
+    if (random.chance(0.5)) return { wait: ms };
+    const controller = new AbortController();
+    this.#clock.wakeAt(this.#clock.now() + ms, () => controller.abort());
+    return { signal: controller.signal };
+  }
+
+  async #hold(
+    name: string,
+    max: number,
+    asking: Promise<Held | undefined>,
+    random: Random,
+  ): Promise<void> {
+    const grant = await asking;
+    if (!grant) return;
+    const holders = this.#holders.get(name) ?? new Set<Held>();
+    this.#holders.set(name, holders);
+    holders.add(grant);
+    if (holders.size > max) this.violate(`${holders.size} holders of "${name}"`);
+    await sleep(this.#clock, this.#pauseMs(random));
+    if (!grant.held) this.violate(`a grant on "${name}" was lost`);
+    holders.delete(grant);
+    await grant.release();
+  }
+
+  async #once(client: Client, id: string, limits: Limits): Promise<void> {
+    const name = client.unique('name');
+    await name.claim(id, limits).catch((error: HoldfastError) => {
+      if (error.outcome === 'unknown') this.#possibleOwners.add(id);
+      throw error;
+    });
+    if (this.#owner) this.violate(`"${id}" claimed what "${this.#owner}" still owns`);
+    this.#owner = id;
+    await sleep(this.#clock, 500);
+    const owner = await name.owner();
+    if (owner?.by !== id) this.violate(`"${owner?.by}" owns what "${id}" claimed`);
+    this.#owner = undefined;
+    if (!(await name.release(id))) this.violate(`"${id}" could not give up what it owns`);
+  }
+
+  async #count(client: Client, limits: Limits): Promise<void> {
+    try {
+      await client.counter('count').add(1, limits);
+      this.#counted++;
+    } catch (error) {
+      if ((error as HoldfastError).outcome === 'unknown') this.#possiblyCounted++;
+      throw error;
+    }
+  }
+
+  async #sell(client: Client, random: Random, limits: Limits): Promise<void> {
+    const seats = client.stock('seats');
+    const share = await seats.share(random.integer(0, 9), limits);
+    try {
+      if (share.take()) this.#seatsSold++;
+      await seats.refill(share, 3, limits);
+      if (share.take()) this.#seatsSold++;
+    } finally {
+      await seats.release(share);
+    }
+  }
+
+  async #set(client: Client, id: string, limits: Limits): Promise<void> {
+    const cell = client.cell('cell');
+    const revision = this.#random.chance(0.5) ? 0 : ((await cell.get())?.revision ?? 0);
+    const set = await cell.compareAndSet(revision, id, limits);
+    if (set === undefined) this.#refusedValues.add(id);
+    else if (this.#random.chance(0.5)) {
+      await client.transact((transaction) => transaction.delete('cell'));
+    }
+  }
+
+  /** Checks that no claim remains in the store, because every one was released or given up. */
+  async checkStore(engine: Kv): Promise<void> {
+    const { kvs } = await engine.range(fromKey(utf8('\0')));
+    this.#checkStock(kvs);
+    for (const { key, value } of kvs) {
+      const name = text(key);
+      if (!KEPT.test(name)) this.violate(`${name} is still there`);
+      if (name.includes('/unique/') && !this.#possibleOwners.has(JSON.parse(text(value)).by)) {
+        this.violate(`the name still belongs to ${text(value)}`);
+      }
+      if (name === 'cell' && this.#refusedValues.has(text(value))) {
+        this.violate(`${text(value)} was set after it was refused`);
+      }
+      if (!name.includes('/counter/')) continue;
+      const count = Number(text(value));
+      if (count < this.#counted || count > this.#counted + this.#possiblyCounted) {
+        this.violate(`${count} after ${this.#counted} additions, ${this.#possiblyCounted} unknown`);
+      }
+    }
+  }
+
+  /** All seats are sold or free, except for those of clients that have closed. */
+  #checkStock(kvs: readonly KeyValue[]): void {
+    let seats = this.#seatsSold;
+    for (const { key, value } of kvs) {
+      if (!text(key).startsWith('.holdfast/stock/')) continue;
+      const stored: number | ShareRecord = JSON.parse(text(value));
+      seats += typeof stored === 'number' ? stored : stored.size;
+      if (typeof stored === 'number' || this.#closed.has(stored.holder)) continue;
+      this.violate(`a share with ${stored.size} units is still there`);
+    }
+    if (seats !== SEATS) this.violate(`there are ${seats} seats instead of ${SEATS}`);
+  }
+}

@@ -1,0 +1,45 @@
+/** Runs the programs of an experiment in child processes and exchanges messages with them. */
+
+import { type ChildProcess, fork } from 'node:child_process';
+import type { Context } from '../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+
+/** Starts a program from its sources. Resolves with the process and its first message. */
+export async function startChild<T>(
+  context: Context,
+  program: URL,
+  args: readonly string[],
+): Promise<[ChildProcess, T]> {
+  const child = fork(program.pathname, args, {
+    execArgv: SOURCE_FLAGS,
+  });
+  child.once('exit', (code, signal) => {
+    if (child.connected || code !== 0) context.log(`${program.pathname}: ${signal ?? code}`);
+  });
+  context.cleanup(() => child.removeAllListeners('exit').kill('SIGKILL'));
+  return [child, await nextMessage<T>(child)];
+}
+
+export function nextMessage<T>(child: ChildProcess): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const onExit = (): void => reject(new Error('a child process exited before it answered'));
+    child.once('exit', onExit);
+    child.once('message', (message) => {
+      child.off('exit', onExit);
+      resolve(message as T);
+    });
+  });
+}
+
+/** Sends a message and resolves with the answer. */
+export async function ask<T>(child: ChildProcess, message: string): Promise<T> {
+  const answer = nextMessage<T>(child);
+  child.send(message);
+  return answer;
+}
+
+/** Returns the value below which the given share of all values lies. */
+export function quantile(values: readonly number[], share: number): number {
+  const sorted = [...values].sort((a, b) => a - b);
+  return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0;
+}

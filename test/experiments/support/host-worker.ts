@@ -1,0 +1,61 @@
+/** The experiment's side of a program that runs on a host, and exchanges messages with it. */
+import type { ChildProcess } from 'node:child_process';
+import { bundled } from '../../../scripts/bundled.ts';
+import type { Context } from '../../../scripts/experiment.ts';
+import { type Deferred, deferred } from '../../../src/base/deferred.ts';
+import { type Hosts, runOn } from './hosts.ts';
+
+interface AnyMessage {
+  readonly type: string;
+}
+
+export class HostWorker<Order, Message extends AnyMessage> {
+  readonly process: ChildProcess;
+  readonly #answers = new Map<string, Deferred<Message>>();
+
+  private constructor(child: ChildProcess, receive: (message: Message) => void) {
+    this.process = child;
+    child.on('message', (message: Message) => {
+      this.#answers.get(message.type)?.resolve(message);
+      receive(message);
+    });
+    child.once('exit', () => {
+      for (const { reject } of this.#answers.values()) reject(new Error('a worker has ended'));
+    });
+  }
+
+  /** Starts a program with its options as JSON. Resolves when it has sent the message `ready`. */
+  static async start<Order, Message extends AnyMessage>(
+    context: Context,
+    { hosts, host, program }: Start,
+    options: object,
+    receive: (message: Message) => void = () => {},
+  ): Promise<HostWorker<Order, Message>> {
+    const command = [process.execPath, bundled(program), JSON.stringify(options)];
+    const stdio = ['ignore', 'inherit', 'inherit', 'ipc'] as const;
+    const child = runOn(context, hosts, host, command, [...stdio]);
+    const worker = new HostWorker<Order, Message>(child, receive);
+    await worker.#next('ready');
+    return worker;
+  }
+
+  /** Sends an order and resolves with the next message of this type. */
+  ask<T extends Message['type']>(order: Order, type: T): Promise<Message & { readonly type: T }> {
+    const answer = this.#next(type);
+    this.process.send(order as object);
+    return answer as Promise<Message & { readonly type: T }>;
+  }
+
+  #next(type: string): Promise<Message> {
+    const answer = deferred<Message>();
+    this.#answers.set(type, answer);
+    return answer.promise;
+  }
+}
+
+interface Start {
+  readonly hosts: Hosts;
+  readonly host: number;
+  /** The path of its source, from the root of the repository. */
+  readonly program: string;
+}

@@ -1,0 +1,84 @@
+/** Several hosts on a network of their own, each with a member of one etcd cluster. Programs run on them as on real machines. */
+import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Context } from '../../../scripts/experiment.ts';
+import { type Etcd, startEtcdCluster } from '../../support/servers/etcd.ts';
+import { NETWORK_NEEDS, Network, NO_NETWORK } from '../../support/servers/network.ts';
+
+export const HOST_NEEDS = { etcd: 'etcd-server', ...NETWORK_NEEDS } as const;
+
+/** Where programs run. */
+export interface Hosts {
+  readonly network: Pick<Network, 'locations'>;
+}
+
+/** For programs that need no network of their own. */
+export const THIS_MACHINE: Hosts = {
+  network: { locations: [{ address: '127.0.0.1', within: [] }] },
+};
+
+export interface HostCluster extends Hosts {
+  readonly network: Network;
+  /** The current process of the member on each host. */
+  readonly members: Etcd[];
+  /** The URL of the whole cluster for `connect`. */
+  readonly url: string;
+}
+
+/** Errors if namespaces are not permitted. */
+export async function startHosts(context: Context, size: number): Promise<HostCluster> {
+  const network = Network.create(size);
+  if (!network) throw new Error(NO_NETWORK);
+  context.cleanup(() => network.remove());
+  const cluster = await startEtcdCluster(size, { locations: network.locations });
+  const members = [...cluster.members];
+  context.cleanup(() => Promise.all(members.map((member) => member.stop())));
+  const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
+  return { network, members, url };
+}
+
+/**
+ * Runs the work with a context and a directory of its own, whose cleanup comes right after it. For several clusters one after another, because a
+ * process has only one network at a time.
+ */
+export async function isolated<T>(
+  context: Context,
+  work: (context: Context) => Promise<T>,
+): Promise<T> {
+  const undo: (() => unknown)[] = [];
+  const cleanUp = async (): Promise<void> => {
+    for (const step of undo.splice(0).reverse()) await step();
+  };
+  // After an interrupt.
+  context.cleanup(cleanUp);
+  try {
+    const scratch = mkdtempSync(join(context.scratch, 'part-'));
+    return await work({ ...context, scratch, cleanup: (step) => undo.push(step) });
+  } finally {
+    await cleanUp();
+  }
+}
+
+/** A program that is ended with the experiment. */
+export function runOn(
+  context: Context,
+  { network }: Hosts,
+  host: number,
+  command: readonly string[],
+  stdio: StdioOptions = 'ignore',
+): ChildProcess {
+  const [program = '', ...args] = [...network.locations[host]!.within, ...command];
+  const child = spawn(program, args, { stdio });
+  context.cleanup(() => endProcess(child));
+  return child;
+}
+
+/** Kills the process and resolves when it has ended. Idempotent. */
+export async function endProcess(child: ChildProcess): Promise<void> {
+  if (child.exitCode !== null || child.signalCode !== null) return;
+  const ended = once(child, 'exit');
+  child.kill('SIGKILL');
+  await ended;
+}

@@ -1,0 +1,145 @@
+/** Tests how guards treat grants of an authority that they do not know. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { utf8 } from '../../src/base/bytes.ts';
+import { type Client, connect } from '../../src/client/client.ts';
+import { copy } from '../../src/kv/copy.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { type FileGuard, guardFiles } from '../../src/guard/file/index.ts';
+import { guardJobs } from '../../src/guard/job.ts';
+import { adoptAuthority } from '../../src/kv/authority-name.ts';
+import type { Grant } from '../../src/client/grant.ts';
+import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
+import { PASSWORDS, refusedCall, ServerFixture } from './security/server-fixture.ts';
+
+let root: string;
+const closing: (() => Promise<unknown>)[] = [];
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'holdfast-authority-'));
+});
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+  rmSync(root, { recursive: true, force: true });
+});
+
+async function client(target: Parameters<typeof connect>[0]): Promise<Client> {
+  const hf = await connect(target);
+  closing.push(() => hf.close());
+  return hf;
+}
+
+const store = (): string => `file:${join(root, 'locks')}`;
+
+describe('locks that were deleted while the guarded data stayed', () => {
+  let directory: FileGuard;
+  let old: Grant;
+  /** Of the time when it was held. */
+  let oldText: string;
+  beforeEach(async () => {
+    directory = await guardFiles(join(root, 'data'), { lock: 'orders' });
+    closing.push(() => directory.close());
+    const previous = await client(store());
+    // The old store has issued higher tokens than the new one will.
+    for (let i = 0; i < 5; i++) await (await previous.lock('orders').acquire()).release();
+    old = await previous.lock('orders').acquire();
+    oldText = String(old);
+    await directory.enter(old, (dir) => dir.write('a.txt', 'old'));
+    await previous.close();
+    rmSync(join(root, 'locks'), { recursive: true });
+  });
+
+  it('grants of a new store are refused with instructions, whatever their token', async () => {
+    const grant = await (await client(store())).lock('orders').acquire();
+    const { lock, authorityName } = grant;
+    for (const shown of [grant, { lock, authorityName, token: old.token + 100 }]) {
+      await expect(
+        directory.enter(shown, (dir) => dir.write('a.txt', 'new')),
+      ).rejects.toMatchObject({
+        code: 'wrong-lock',
+        message: expect.stringMatching(
+          `holdfast copy OLD NEW.*holdfast adopt STORE ${old.authorityName}`,
+        ),
+      });
+    }
+    // Control: without the name of the authority, a higher token is accepted, whoever issued it.
+    await directory.enter({ lock, token: old.token + 100 }, (dir) => dir.write('a.txt', 'new'));
+  });
+
+  it('a new store that took the place of the old one goes on above its tokens', async () => {
+    const operator = await client(store());
+    await adoptAuthority(operator.engine, old.authorityName!, Date.now(), 0);
+    await operator.close();
+    const grant = await (await client(store())).lock('orders').acquire();
+    expect(grant.token).toBeGreaterThan(old.token);
+    await directory.enter(grant, (dir) => dir.write('a.txt', 'new'));
+    const late = directory.enter(oldText, (dir) => dir.write('a.txt', 'late'));
+    await expect(late).rejects.toMatchObject({ code: 'stale' });
+  });
+});
+
+it('a copy of the store is the same authority, with higher tokens', async () => {
+  const [source, target] = [await openMemoryKv(), await openMemoryKv()];
+  closing.push(() => Promise.all([source.close(), target.close()]));
+  await using guard = await guardJobs(root, { lock: 'x' });
+  // The target already has its own authority name.
+  for (const engine of [target, source]) {
+    const hf = await connect(engine);
+    if (engine === source)
+      await guard.enter(await hf.lock('x').acquire(), (jobs) => jobs.start('job'));
+    else await hf.session();
+    await hf.close();
+  }
+  await copy(source, target);
+  const grant = await (await client(target)).lock('x').acquire();
+  expect(await guard.enter(grant, (jobs) => jobs.start('job'))).toEqual({
+    state: 'run',
+    attempt: 2,
+  });
+});
+
+describe('a server with users', () => {
+  let fixture: ServerFixture;
+  beforeEach(async () => {
+    fixture = await ServerFixture.open();
+    closing.push(() => fixture[Symbol.asyncDispose]());
+    await fixture.withAccessControl();
+  });
+
+  it('reports one authority name to all its users, and a different one to each tenant', async () => {
+    const root = await fixture.as('root');
+    await root.unary(AuthService.UserAdd, { name: 'acme/ann', password: PASSWORDS.ann });
+    const nameFor = async (user: string, password: string): Promise<string | undefined> => {
+      const login = `${encodeURIComponent(user)}:${password}`;
+      const hf = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
+      return await hf.engine.authorityName?.();
+    };
+    const own = await nameFor('root', PASSWORDS.root);
+    expect(own).toMatch(/^[0-9a-f]{16}$/);
+    expect(await nameFor('ann', PASSWORDS.ann)).toBe(own);
+    expect(await nameFor('eve', PASSWORDS.eve)).toBe(own);
+    expect(await nameFor('acme/ann', PASSWORDS.ann)).not.toBe(own);
+  });
+
+  it('keeps its name when a user deletes all keys, or may not write all of them', async () => {
+    const [root, ann] = [await fixture.as('root'), await fixture.as('ann')];
+    const permit = (range: { key: Uint8Array; rangeEnd: Uint8Array }) =>
+      root.unary(AuthService.RoleGrantPermission, { name: 'ab', perm: { permType: 2, ...range } });
+    const name = async () => (await ann.unary(AuthorityService.Identify, {})).name;
+    const own = await name();
+    const key = utf8('.holdfast/authority');
+    const put = { key, value: utf8('other') };
+    await permit({ key: utf8('.holdfast/'), rangeEnd: utf8('.holdfast0') });
+    expect(await refusedCall(ann, KVService.Put, put)).toMatchObject({ code: 7 });
+    expect(await refusedCall(ann, KVService.DeleteRange, { key })).toMatchObject({ code: 7 });
+
+    const everything = { key: utf8('\x01'), rangeEnd: utf8('\0') };
+    await permit(everything);
+    await ann.unary(KVService.DeleteRange, everything);
+    expect(await name()).toBe(own);
+    // As `copy` does, and `holdfast adopt`.
+    await ann.unary(KVService.Put, put);
+    expect(await name()).toBe('other');
+  });
+});

@@ -1,0 +1,82 @@
+/**
+ * Programs that are bundled into one file must run, also as CommonJS, where modules have no URL.
+ */
+import { spawnSync } from 'node:child_process';
+import { mkdirSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
+import { buildSync } from 'esbuild';
+import { expect, test } from 'vitest';
+import { locate } from '../../scripts/packages.mjs';
+import { freshDirectory } from '../support/servers/daemon.ts';
+
+const PROGRAM = `
+  import { connect } from ${JSON.stringify(new URL('../../src/index.ts', import.meta.url).pathname)};
+  connect('./locks').then(async (hf) => {
+    await hf.lock('a').run(async ({ token }) => console.log('held', String(token)));
+    await hf.close();
+  });`;
+
+const JOB = `
+  import { command } from ${JSON.stringify(new URL('../../src/integrations/jobs.ts', import.meta.url).pathname)};
+  command('true');`;
+
+const FORMATS = ['esm', 'cjs'] as const;
+
+/** Bundles a program into the directory. Returns a function that runs it. */
+function bundled(directory: string, format: (typeof FORMATS)[number], contents: string) {
+  const outfile = join(directory, format === 'esm' ? 'program.mjs' : 'program.cjs');
+  buildSync({
+    bundle: true,
+    format,
+    minify: true,
+    outfile,
+    platform: 'node',
+    target: 'node20',
+    logLevel: 'error',
+    stdin: { contents, resolveDir: directory, loader: 'ts' },
+  });
+  return (runtime = process.execPath, ...args: string[]) =>
+    spawnSync(runtime, [...args, outfile], { cwd: directory, encoding: 'utf8' });
+}
+
+test.each(FORMATS)('a bundle of format %s takes a lock in a directory', (format) => {
+  const run = bundled(freshDirectory('bundle'), format, PROGRAM)();
+  expect(run.stderr).toBe('');
+  expect(run.stdout).toMatch(/^held \d+\n$/);
+});
+
+test.each(FORMATS)('a command in a bundle of format %s needs the package beside it', (format) => {
+  const directory = freshDirectory('bundle');
+  const run = bundled(directory, format, JOB);
+  expect(run().stderr).toContain('install it beside your bundle');
+  mkdirSync(join(directory, 'node_modules'));
+  symlinkSync(join(import.meta.dirname, '../..'), join(directory, 'node_modules/holdfast'));
+  expect(run()).toMatchObject({ status: 0, stderr: '' });
+});
+
+test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {
+  const directory = freshDirectory('bundle');
+  const open = JSON.stringify(join(import.meta.dirname, '../../src/engine/postgres/open.ts'));
+  const program = `import { loadPg } from ${open};
+    console.log(await loadPg().then(({ Pool }) => typeof Pool, String));`;
+  const run = bundled(directory, 'esm', program);
+  expect(run().stdout).toContain('npm install pg');
+  symlinkSync(join(import.meta.dirname, '../../node_modules'), join(directory, 'node_modules'));
+  expect(run().stdout).toBe('function\n');
+});
+
+test.skipIf(!locate('deno'))(
+  'Deno and Node.js use one directory in turn',
+  () => {
+    const run = bundled(freshDirectory('bundle'), 'esm', PROGRAM);
+    const runDeno = () => run(locate('deno')!, 'run', '--quiet', '--allow-all');
+    let last = 0;
+    for (const { stdout, stderr } of [run(), runDeno(), runDeno(), run()]) {
+      expect(stderr).toBe('');
+      const token = Number(stdout.replace('held', ''));
+      expect(token).toBeGreaterThan(last);
+      last = token;
+    }
+  },
+  120_000,
+);

@@ -1,0 +1,67 @@
+/** Runs the examples of commands in docs, and compares the table of exit codes with the program. */
+import { execFile } from 'node:child_process';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { EXIT } from '../../src/cli/exit-codes.ts';
+import { MAIN } from '../support/servers/holdfast.ts';
+
+// Processes start slowly on a busy machine.
+vi.setConfig({ testTimeout: 300_000 });
+
+const page = readFileSync('docs/command-line.md', 'utf8');
+const others = ['docs/guards/git.md', 'docs/laboratory.md'];
+const pages = [page, ...others.map((path) => readFileSync(path, 'utf8'))];
+const examples = pages.flatMap((text) =>
+  [...text.matchAll(/^```console\n(.*?)^```/gms)].map(([, example = '']) => example),
+);
+let home = '';
+
+beforeAll(() => {
+  home = mkdtempSync(join(tmpdir(), 'holdfast-examples-'));
+  const scripts = {
+    holdfast: `exec '${process.execPath}' '${MAIN}' "$@"`,
+    'job.sh': 'echo working',
+  };
+  writeFileSync(join(home, 'gitconfig'), '[user]\nname = Ada\nemail = ada@example.com\n');
+  for (const [name, script] of Object.entries(scripts)) {
+    writeFileSync(join(home, name), `#!/bin/sh\n${script}\n`);
+    chmodSync(join(home, name), 0o755);
+  }
+});
+afterAll(() => rmSync(home, { recursive: true, force: true }));
+
+/** Times, numbers, names of hosts and the width of columns depend on the machine. */
+function comparable(output: string): string {
+  return output
+    .replace(/"holder":"[^"]*"/g, '"holder":"…"')
+    .replace(/[\w.-]+[@:][\w.-]+( \([^)]*\))?(?= |$)/gm, 'HOLDER')
+    .replace(/\d[\d:.TZ-]*/g, '0')
+    .replace(/ +/g, ' ')
+    .trim();
+}
+
+test.concurrent.each(examples)('example %#', async (text) => {
+  const commands = text.split('\n').filter((line) => line.startsWith('$ '));
+  const expected = text.split('\n').filter((line) => !line.startsWith('$ '));
+  // Each example has locks of its own, as on a fresh machine.
+  const state = mkdtempSync(join(home, 'state-'));
+  const { HOLDFAST_URL: _, ...inherited } = process.env;
+  const env = {
+    ...inherited,
+    XDG_STATE_HOME: state,
+    GIT_CONFIG_GLOBAL: join(home, 'gitconfig'),
+    PATH: `${home}${delimiter}${process.env.PATH}`,
+  };
+  const script = commands.map((line) => line.slice(2)).join('\n');
+  const { stdout } = await promisify(execFile)('sh', ['-ec', script], { cwd: home, env });
+  expect(comparable(stdout)).toBe(comparable(expected.join('\n')));
+});
+
+test('the page has examples, and the exit codes of the program', () => {
+  expect(examples.length).toBeGreaterThan(5);
+  const codes = page.match(/(?<=^\| )\d+(?= \|)/gm)?.map(Number);
+  expect(codes).toEqual(Object.values(EXIT));
+});

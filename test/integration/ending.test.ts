@@ -1,0 +1,138 @@
+/**
+ * A program that does not call `close` must still exit when it has no other work, and release its
+ * locks.
+ */
+
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { bundled } from '../../scripts/bundled.ts';
+import { connect } from '../../src/client/client.ts';
+import { openEngine } from '../../src/engine/open.ts';
+import { serve } from '../../src/server/serve.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { startEtcd } from '../support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
+
+const CLIENT = JSON.stringify(bundled('src/client/client.ts'));
+
+/** Runs a program with a client `hf`. Returns its exit code, or `null` if it had to be killed. */
+async function run(url: string, work: string, engine = {}): Promise<number | null> {
+  const program = `
+    const { once } = await import('node:events');
+    const { connect } = await import(${CLIENT});
+    const options = { ttl: '5m', engine: ${JSON.stringify(engine)} };
+    const hf = await connect(${JSON.stringify(url)}, options);
+    ${work}
+  `;
+  const args = ['--input-type=module', '--eval', program];
+  const child = spawn(process.execPath, args, { stdio: ['ignore', 'inherit', 'inherit'] });
+  const timer = setTimeout(() => child.kill('SIGKILL'), 40_000);
+  const [code] = await once(child, 'exit');
+  clearTimeout(timer);
+  return code;
+}
+
+const HANDOVER = `
+  const grant = await hf.lock('a').acquire();
+  const waiting = hf.lock('a').acquire();
+  await new Promise((resolve) => setTimeout(resolve, 300));
+  await grant.release();
+  await waiting;
+`;
+
+async function inDirectory(work: (url: string) => Promise<void>): Promise<void> {
+  const path = await mkdtemp(join(tmpdir(), 'holdfast-ending-'));
+  try {
+    await work(`file:${path}`);
+  } finally {
+    await rm(path, { recursive: true, force: true });
+  }
+}
+
+it('a program on a memory engine exits without close', async () => {
+  expect(await run('memory:', HANDOVER)).toBe(0);
+});
+
+it('a program on a file engine exits without close, and its locks are free at once', () =>
+  inDirectory(async (url) => {
+    expect(await run(url, HANDOVER)).toBe(0);
+    await using next = await connect(url);
+    await next.lock('a').acquire({ wait: '10s' });
+  }));
+
+it('programs that share a directory exit without close', () =>
+  inDirectory(async (url) => {
+    const work = `await hf.lock('a').run(() => {});`;
+    expect(await Promise.all([run(url, work), run(url, work)])).toEqual([0, 0]);
+  }));
+
+it('a program with two clients on one directory exits without close', () =>
+  inDirectory(async (url) => {
+    const work = `
+      const other = await connect(${JSON.stringify(url)});
+      await other.lock('a').run(() => hf.lock('b').run(() => {}));
+    `;
+    expect(await run(url, work)).toBe(0);
+  }));
+
+const WAITS = [
+  ['call', `await hf.barrier('a').hold(); await hf.barrier('a').wait();`],
+  ['reader', `for await (const leader of hf.election('a').observe());`],
+  ['leader', `await hf.election('b').lead(({ signal }) => once(signal, 'abort'));`],
+] as const;
+/** This timer runs only if something else keeps the program running. */
+const EXIT_LATER = 'setTimeout(() => process.exit(7), 500).unref();';
+
+it.each(WAITS)('a waiting %s keeps a program running', async (_what, wait) => {
+  expect(await run('memory:', EXIT_LATER + wait)).toBe(7);
+});
+
+it.each([`{ wait: 'soon' }`, `{ signal: new AbortController() }`])(
+  'a call with the invalid option %s does not keep a program running',
+  async (options) => {
+    const call = `await hf.lock('a').acquire(${options}).catch(() => {});`;
+    expect(await run('memory:', EXIT_LATER + call)).toBe(0);
+  },
+);
+
+interface Started {
+  readonly url: string;
+  stop(): Promise<void>;
+}
+
+async function startHoldfast(): Promise<Started> {
+  const server = await serve({ engine: await openEngine('memory:'), listen: { port: 0 } });
+  return { url: `etcd://127.0.0.1:${server.port}`, stop: () => server.close() };
+}
+
+async function startEtcdMember(): Promise<Started> {
+  const member = await startEtcd();
+  return { url: member.url.replace('http:', 'etcd:'), stop: () => member.stop() };
+}
+
+/** On these engines, connections and timers exist also while the client is idle. */
+describe.each([
+  { name: 'a Holdfast server', commands: [], start: startHoldfast, engine: {} },
+  { name: 'etcd', commands: ['etcd'], start: startEtcdMember, engine: {} },
+  {
+    name: 'PostgreSQL',
+    commands: postgresCommands,
+    start: startPostgres,
+    engine: { direct: true },
+  },
+])('on $name', ({ commands, start, engine }) => {
+  it.skipIf(!installed(...commands))('only waiting keeps a program running', async () => {
+    const server = await start();
+    try {
+      const ends = run(server.url, `hf.view('settings/'); ${HANDOVER}`, engine);
+      const waits = WAITS.map(([, wait]) => run(server.url, EXIT_LATER + wait, engine));
+      expect(await Promise.all([ends, ...waits])).toEqual([0, 7, 7, 7]);
+    } finally {
+      await server.stop();
+    }
+  });
+});

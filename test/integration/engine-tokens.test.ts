@@ -1,0 +1,119 @@
+/** Tokens rise from one store to the next, and all tools agree on them, on real servers. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { text } from '../../src/base/bytes.ts';
+import { command as ls } from '../../src/cli/locks/ls.ts';
+import { command as token } from '../../src/cli/locks/token.ts';
+import { command as advance } from '../../src/cli/store/advance.ts';
+import { connect } from '../../src/client/client.ts';
+import type { Kv } from '../../src/kv/contract.ts';
+import { copy } from '../../src/kv/copy.ts';
+import { revisionByClock } from '../../src/model/new-history.ts';
+import { ERA_KEY } from '../../src/kv/model/own-keys.ts';
+import type { Token } from '../../src/model/token.ts';
+import { openEngine } from '../../src/engine/open.ts';
+import { serve } from '../../src/server/serve.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { startEtcd } from '../support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
+import { printed, runCommand } from '../support/commands.ts';
+
+const STORES = {
+  memory: () => open('memory:'),
+  directory() {
+    const path = mkdtempSync(join(tmpdir(), 'holdfast-tokens-'));
+    onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+    return open(path);
+  },
+  async postgres() {
+    const server = await startPostgres();
+    onTestFinished(() => server.stop());
+    return await open(server.url);
+  },
+  async etcd() {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    return await open(`etcd://127.0.0.1:${server.port}`);
+  },
+  gateway: async (): Promise<Kv> => open(await serveOn(await STORES.etcd())),
+};
+
+async function open(url: string): Promise<Kv> {
+  const engine = await openEngine(url);
+  onTestFinished(() => engine.close());
+  return engine;
+}
+
+async function serveOn(engine: Kv): Promise<string> {
+  const server = await serve({ engine, listen: { port: 0 } });
+  onTestFinished(() => server.close());
+  return `etcd://127.0.0.1:${server.port}`;
+}
+
+/** One token of each recipe that computes its own. */
+async function tokensOf(engine: Kv): Promise<Token[]> {
+  await using hf = await connect(engine);
+  const grants = [
+    await hf.unique('once').claim('me'),
+    await hf.resume(await (await hf.lock('lock').acquire()).detach({ ttl: '1m' })),
+    await hf.semaphore('semaphore', 1).acquire(),
+    await hf.group('group').join({ value: 'me' }),
+  ];
+  return grants.map((grant) => grant.token);
+}
+
+describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', () => {
+  test.each(['directory', 'postgres'] as const)(
+    'a new store begins at the clock: %s',
+    async (kind) => {
+      const byClock = revisionByClock(Date.now());
+      expect(Math.min(...(await tokensOf(await STORES[kind]())))).toBeGreaterThan(byClock);
+    },
+  );
+
+  test('tokens rise across a copy between any two engines, also ahead of the clock', async () => {
+    const engines: Kv[] = [];
+    for (const create of Object.values(STORES)) engines.push(await create());
+    let highest = 2 ** 47;
+    for (const from of engines) {
+      for (const to of engines.filter((other) => other !== from)) {
+        await from.raiseEra(0, { above: highest + 1_000_000 });
+        const before = await tokensOf(from);
+        await copy(from, to, { intoNonEmpty: true });
+        const after = await tokensOf(to);
+        expect(Math.min(...after)).toBeGreaterThan(Math.max(...before));
+        highest = Math.max(...after);
+      }
+    }
+  }, 120_000);
+
+  test.each(['directory', 'etcd'] as const)(
+    'the lock of an etcd client has one token everywhere: a server on %s',
+    async (kind) => {
+      const store = await STORES[kind]();
+      const url = await serveOn(store);
+      const { above } = JSON.parse((await runCommand(advance, ['--url', url, '--json'])).out);
+      const post = async (path: string, body: object) => {
+        const request = { method: 'POST', body: JSON.stringify(body) };
+        return JSON.parse(
+          await (await fetch(`${url.replace('etcd', 'http')}/v3/${path}`, request)).text(),
+        );
+      };
+      const { ID: lease } = await post('lease/grant', { TTL: 60 });
+      const { key } = await post('lock/lock', { name: btoa('py/1'), lease });
+      const { header, kvs } = await post('kv/range', { key });
+      const offset = Number(header.token_offset ?? 0);
+      const [stored] = (await store.range({ key: ERA_KEY })).kvs;
+      expect(offset).toBe(kind === 'etcd' ? Number(text(stored!.value).split(' ')[1]) : 0);
+      const expected = Number(kvs[0].create_revision) + offset;
+      expect(expected).toBeGreaterThan(above);
+      expect((await post('authority/seal', { key })).token).toBe(String(expected));
+      expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
+      expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
+      await using hf = await connect(url);
+      expect((await hf.lock('py/1').inspect()).holder?.token).toBe(expected);
+    },
+  );
+});

@@ -1,0 +1,107 @@
+/** A store that has reached its quota can be emptied by the ordinary calls and commands. */
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { SOURCE_FLAGS } from '../../scripts/source.mjs';
+import { utf8 } from '../../src/base/bytes.ts';
+import { type Client, connect } from '../../src/client/client.ts';
+import type { TxnRequest } from '../../src/kv/model/transaction.ts';
+import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
+import { freshDirectory, installed } from '../support/servers/daemon.ts';
+import { startEtcd } from '../support/servers/etcd.ts';
+
+const FULL = { code: 'no-space' };
+
+async function open(url: string): Promise<Client> {
+  const engine = url.startsWith('etcd:') ? { onWarning: () => {} } : { quotaBytes: 256 * 1024 };
+  const hf = await connect(url, { engine, ttl: '5m', log: () => {} });
+  onTestFinished(() => hf.close());
+  return hf;
+}
+
+/** Stores one of each thing that a call can delete, and then a large value until the store is full. */
+async function fill(
+  url = freshDirectory('full'),
+): Promise<{ url: string; hf: Client; taken: string }> {
+  const hf = await open(url);
+  const schedule = hf.schedule('s', '0 0 1 1 *', () => {});
+  await schedule.run();
+  await schedule.stop();
+  await hf.unique('name').claim('ada');
+  await hf.barrier('b').hold();
+  await hf.lock('stuck').cooldown('1h');
+  const taken = await (await hf.lock('taken').acquire()).detach({ ttl: '1h' });
+  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(400_000) } as const;
+  const write = () => hf.engine.txn({ success: [put] }).catch((error) => error);
+  await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);
+  await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
+  return { url, hf, taken };
+}
+
+describe('a full store is emptied', () => {
+  test.each(['its client', 'a new guest', 'a new owner'])('by %s', async (who) => {
+    const { url, hf: first, taken } = await fill();
+    if (who === 'a new owner') await first.close();
+    const hf = who === 'its client' ? first : await open(url);
+    await hf.schedules.remove('s');
+    expect([await hf.schedules.list(), await hf.schedules.history('s')]).toEqual([[], []]);
+    expect(await hf.unique('name').release('bob')).toBe(false);
+    expect(await hf.unique('name').release('ada')).toBe(true);
+    await hf.barrier('b').release();
+    await hf.barrier('b').wait();
+    expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
+    await hf.releaseDetached(taken);
+    await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
+    await hf.transact((at) => at.delete('large'));
+    await hf.locks(['stuck', 'taken']).acquire({ wait: '10s' });
+  });
+
+  test.skipIf(!installed('etcd'))('on etcd, by its client and by a new one', async () => {
+    const etcd = await startEtcd({ args: ['--quota-backend-bytes', '2000000'] });
+    onTestFinished(() => etcd.stop());
+    const { url, hf: first, taken } = await fill(etcd.url.replace('http', 'etcd'));
+    expect(await first.unique('name').release('ada')).toBe(true);
+    const hf = await open(url);
+    await hf.schedules.remove('s');
+    expect(await hf.schedules.history('s')).toEqual([]);
+    expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
+    await hf.releaseDetached(taken);
+    expect((await hf.lock('taken').inspect()).holder).toBeUndefined();
+  });
+
+  test('by commands', async () => {
+    const { url, hf, taken } = await fill();
+    for (const args of [
+      ['cron', 'rm', 's'],
+      ['break', 'stuck', '--reason', 'a test'],
+      ['release', taken],
+      ['del', 'large'],
+    ]) {
+      await promisify(execFile)(process.execPath, [
+        ...SOURCE_FLAGS,
+        'src/cli/main.ts',
+        ...args,
+        '--url',
+        url,
+      ]);
+    }
+    expect(await hf.schedules.history('s')).toEqual([]);
+    await hf.locks(['stuck', 'taken']).acquire({ wait: '10s' });
+  }, 120_000);
+});
+
+test('a late copy of a delete on a full store leaves a newer claim', async () => {
+  const { hf } = await fill();
+  const sent: TxnRequest[] = [];
+  const recording = new KvWrapper(hf.engine);
+  recording.txn = async (request) => {
+    sent.push(request);
+    return await hf.engine.txn(request);
+  };
+  await using late = await connect(recording);
+  await late.unique('name').release('ada');
+  await hf.transact((at) => at.delete('large'));
+  await hf.unique('name').claim('ada');
+  for (const request of sent) await hf.engine.txn(request);
+  expect(await hf.unique('name').owner()).toMatchObject({ by: 'ada' });
+});

@@ -1,0 +1,180 @@
+/** Runs the examples in the help of each command. Most run in this process, because many processes would take long. */
+import { execFile } from 'node:child_process';
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { Readable } from 'node:stream';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import type { Command } from '../../src/cli/command.ts';
+import { loadProgram } from '../../src/cli/program.ts';
+import { type Client, connect } from '../../src/client/client.ts';
+import { eventually } from '../support/waiting.ts';
+import { MAIN, type Serving, serving } from '../support/servers/holdfast.ts';
+
+// Processes start slowly on a busy machine.
+vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
+
+/** They run until they are stopped, or need what only their own tests have. */
+const TESTED_ELSEWHERE = ['migrate', 'serve', 'demo', 'guard', 'witness', 'watch'];
+/** They start processes. */
+const IN_A_SHELL = ['run', 'lead'];
+
+/** What the examples of a command rely on. */
+const BEFORE: Readonly<Record<string, readonly string[]>> = {
+  cron: ['holdfast cron run billing'],
+  renew: ['grant=$(holdfast take renewed)'],
+  release: ['grant=$(holdfast take released)'],
+  who: ['holdfast take backup'],
+  break: ['holdfast take nightly'],
+  token: ['holdfast take nightly', 'grant=$(holdfast take printer)'],
+  get: ['holdfast put config/theme dark'],
+  del: ['holdfast put config/theme dark', 'holdfast put config/size 3'],
+  user: [
+    'holdfast role add orders',
+    'holdfast role add root',
+    'holdfast user add root < password-file',
+    'holdfast user grant root root',
+  ],
+  role: ['holdfast role rm orders'],
+  // Without access control, the server does not know the tenant of a caller.
+  copy: ['holdfast user auth-enable'],
+  advance: ['holdfast user auth-disable'],
+  restore: ['holdfast backup locks.backup --from ./locks'],
+};
+
+/** Examples that cannot succeed here: a token or proof that exists only in the help, and an address of the network. */
+const FICTIONAL = ['--token 33', 'tlog-proof', '--address'];
+
+/** These run until they are stopped. */
+const ENDLESS = ["cron '", 'cron --file'];
+
+let home = '';
+let server: Serving;
+let program: Client;
+const cwd = process.cwd();
+let cli: Command;
+const usages = new Map<string, string>();
+
+beforeAll(async () => {
+  cli = await loadProgram();
+  // The examples of `break` release a lock that those of `token` take, so the order of the help matters.
+  for (const command of cli.commands) usages.set(command.name(), helpOf(command));
+  home = mkdtempSync(join(tmpdir(), 'holdfast-help-'));
+  const holdfast = `exec '${process.execPath}' '${MAIN}' "$@"`;
+  const scripts = { holdfast, 'job.sh': '', 'serve-gateway.sh': '', npm: '', make: '' };
+  for (const [name, script] of Object.entries(scripts)) {
+    writeFileSync(join(home, name), `#!/bin/sh\n${script}\n`);
+    chmodSync(join(home, name), 0o755);
+  }
+  await (await connect(join(home, 'locks'))).close();
+  server = await serving(['--engine', 'memory:']);
+  program = await connect(`etcd://127.0.0.1:${server.port}`, { log: () => {} });
+  program.schedule('billing', '0 0 1 1 *', () => {});
+  const isStored = async (): Promise<boolean> => (await program.schedules.list()).length > 0;
+  await eventually(isStored, 'the schedule', 60_000);
+  vi.stubEnv('HOLDFAST_URL', `etcd://root@127.0.0.1:${server.port}`);
+  // Instead of a file, a command reads its name.
+  vi.stubEnv('HOLDFAST_PASSWORD', 'password-file');
+  process.chdir(home);
+});
+afterAll(async () => {
+  process.chdir(cwd);
+  vi.unstubAllEnvs();
+  await program?.close();
+  server?.child.kill('SIGKILL');
+  rmSync(home, { recursive: true, force: true });
+});
+
+function helpOf(command: Command['commands'][number]): string {
+  return [command.helpInformation(), ...command.commands.map(helpOf)].join('\n');
+}
+
+/** The lines that begin with `holdfast`, without what explains them. */
+function examplesIn(usage: string): string[] {
+  const lines = usage.matchAll(/^ {2}((?:\w+=\$\()?holdfast .*?)(?: {2,}.*)?$/gm);
+  return [...lines].map(([, line = '']) => line).filter((line) => !/\[|…| [A-Z]{3,}/.test(line));
+}
+
+const variables = new Map<string, string>();
+
+/** The words of a line. Quotes are removed, and variables replaced. */
+function wordsIn(line: string): string[] {
+  const words = line.match(/'[^']*'|"[^"]*"|\S+/g) ?? [];
+  return words.map((word) => {
+    const text = word.replace(/^(['"])(.*)\1$/, '$2');
+    return text.startsWith('$') ? (variables.get(text.slice(1)) ?? '') : text;
+  });
+}
+
+/** Returns the exit code. Redirections of the output, and what follows after `&&`, are left out. */
+async function runHere(line: string): Promise<number> {
+  const pattern = /^(?:(\w+)=\$\()?holdfast ?(.*?)\)?(?: (?:&&|>+) .*)?$/;
+  const [, variable, text = ''] = pattern.exec(line)!;
+  const [own = '', input] = text.split(' < ');
+  const [name = 'help', ...words] = wordsIn(own);
+  const stdin = Readable.from([`${input}\n`]) as unknown as typeof process.stdin;
+  vi.spyOn(process, 'stdin', 'get').mockReturnValue(stdin);
+  vi.spyOn(console, 'log').mockImplementation(() => {});
+  const write = vi.spyOn(process.stdout, 'write').mockImplementation((_text, done: unknown) => {
+    if (typeof done === 'function') done();
+    return true;
+  });
+  try {
+    return await cli.run([name, ...words]);
+  } finally {
+    if (variable) variables.set(variable, String(write.mock.calls[0]?.[0]).trimEnd());
+    vi.restoreAllMocks();
+  }
+}
+
+async function runInShell(line: string): Promise<number> {
+  const env = { ...process.env, PATH: `${home}${delimiter}${process.env.PATH}` };
+  await promisify(execFile)('sh', ['-c', line], { cwd: home, env });
+  return 0;
+}
+
+test('the help of each command begins with an example', () => {
+  const without = [...usages].filter(
+    ([, usage]) => !examplesIn(usage.split('\n\n')[2] ?? '').length,
+  );
+  expect(without.map(([name]) => name)).toEqual([]);
+});
+
+test('each command that prints data can print JSON', () => {
+  // These run until they are stopped, or their output is that of another program or a text for a shell.
+  const others = [
+    'sql',
+    'run',
+    'lead',
+    'migrate',
+    'serve',
+    'demo',
+    'guard',
+    'witness',
+    'completion',
+  ];
+  const without = [...usages].filter(([, usage]) => !usage.includes('--json'));
+  expect(without.map(([name]) => name).sort()).toEqual(others.sort());
+});
+
+test('the examples in the help work', async () => {
+  const failures: string[] = [];
+  const run = async (name: string, line: string): Promise<void> => {
+    const ran = IN_A_SHELL.includes(name) ? runInShell(line) : runHere(line);
+    const result = await ran.catch((error: Error) => error.message);
+    if (result !== 0) failures.push(`${line}: ${result}`);
+  };
+  for (const [name, usage] of usages) {
+    if (TESTED_ELSEWHERE.includes(name)) continue;
+    for (const line of BEFORE[name] ?? []) await run('', line);
+    for (const example of examplesIn(usage)) {
+      if ([...FICTIONAL, ...ENDLESS].some((part) => example.includes(part))) continue;
+      const local = example.replace('./locks etcd://10.0.0.1:2379', './locks ./copied');
+      await run(name, local.replace(/(10|127)\.0\.0\.1:2379/, `127.0.0.1:${server.port}`));
+    }
+    // Its changes would disturb `copy`.
+    if (name === 'cron') await program.close();
+  }
+  expect(failures).toEqual([]);
+});

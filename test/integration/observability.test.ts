@@ -1,0 +1,231 @@
+/** Checks that the dashboard and the alert rules use only metrics and labels that exist. */
+import { execFile, spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import { Registry } from 'prom-client';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { utf8 } from '../../src/base/bytes.ts';
+import { type Client, connect } from '../../src/client/client.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { holdfastMetrics } from '../../src/integrations/metrics.ts';
+import { type RunningServer, serve } from '../../src/server/serve.ts';
+import { eventually } from '../support/waiting.ts';
+import {
+  KVService,
+  LeaseService,
+  LockService,
+  WatchService,
+} from '../../src/wire/messages/methods.ts';
+import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+import { installed } from '../support/servers/daemon.ts';
+
+const run = promisify(execFile);
+const DASHBOARD = 'docs/observability/dashboard.json';
+const ALERTS = 'docs/observability/alerts.yml';
+const PAGE = 'docs/observability.md';
+
+/** Labels that Prometheus adds to every series. */
+const TARGET_LABELS = new Set(['job', 'instance']);
+/** Metrics of clients and guards. All others must come from the server. */
+const CLIENT_METRICS = new Set([
+  'holdfast_acquire_total',
+  'holdfast_acquire_wait_seconds_bucket',
+  'holdfast_hold_seconds_bucket',
+  'holdfast_waiters',
+  'holdfast_lost_total',
+  'holdfast_scheduler_up',
+  'holdfast_schedule_state',
+  'holdfast_schedule_ticks_total',
+  'holdfast_schedule_takeovers_total',
+  'holdfast_schedule_late_seconds_bucket',
+  'holdfast_guard_rejected_total',
+  'holdfast_guard_admitted_total',
+]);
+
+/** Name of a series → names of its labels. */
+type Rendered = ReadonlyMap<string, ReadonlySet<string>>;
+
+function rendered(page: string): Rendered {
+  const series = new Map<string, Set<string>>();
+  for (const line of page.split('\n')) {
+    const [, name, labels = ''] = /^([a-z_][a-z0-9_]*)(\{.*\})? \S+$/.exec(line) ?? [];
+    if (name === undefined) continue;
+    const known = series.get(name) ?? new Set<string>();
+    for (const [, label] of labels.matchAll(/[{,]([a-z_]+)="/g)) known.add(label!);
+    series.set(name, known);
+  }
+  return series;
+}
+
+interface SelectedSeries {
+  readonly name: string;
+  readonly labels: readonly string[];
+}
+
+const PREFIXES = '(?:holdfast|etcd|grpc|process|nodejs)';
+
+/** Returns the series in an expression, each with the labels that select it. */
+function selectedSeries(expression: string): SelectedSeries[] {
+  const found = expression.matchAll(new RegExp(`\\b(${PREFIXES}_[a-z0-9_]+)(\\{[^}]*\\})?`, 'g'));
+  return [...found]
+    .filter(([, name]) => !/^grpc_(?:code|type|service|method)$/.test(name!))
+    .map(([, name, selector = '']) => ({
+      name: name!,
+      labels: [...selector.matchAll(/([a-z_]+)(?:=~|!~|!=|=)"/g)].map((match) => match[1]!),
+    }));
+}
+
+function missing(expressions: readonly string[], serverSeries: Rendered): string[] {
+  return expressions.flatMap(selectedSeries).flatMap(({ name, labels }) => {
+    const known = serverSeries.get(name);
+    if (!known) return [`${name} is not rendered`];
+    return labels
+      .filter((label) => !known.has(label) && !TARGET_LABELS.has(label))
+      .map((label) => `${name} has no label ${label}`);
+  });
+}
+
+function expressionsOfDashboard(): string[] {
+  const { panels } = JSON.parse(readFileSync(DASHBOARD, 'utf8')) as {
+    panels: { targets?: { expr: string }[] }[];
+  };
+  return panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
+}
+
+function expressionsOfAlerts(): string[] {
+  return [...readFileSync(ALERTS, 'utf8').matchAll(/^ +expr: (.+)$/gm)].map((match) => match[1]!);
+}
+
+let server: RunningServer;
+let client: GrpcClient;
+let hf: Client;
+let serverSeries: Rendered;
+let clientSeries: Rendered;
+
+beforeAll(async () => {
+  const engine = await openMemoryKv();
+  server = await serve({ engine, listen: { port: 0 } });
+  client = new GrpcClient({ port: server.port });
+  await client.unary(KVService.Put, { key: utf8('a') });
+  await client.unary(KVService.Range, { key: utf8('') }).catch(() => {});
+  await client.unary(LeaseService.LeaseGrant, { ID: 7n, TTL: 60 });
+  const { key } = await client.unary(LockService.Lock, { name: utf8('a'), lease: 7n });
+  await client.unary(LockService.Unlock, { key });
+  const watch = client.stream(WatchService.Watch);
+  watch.send({ createRequest: { key: utf8('a') } });
+  await watch.responses()[Symbol.asyncIterator]().next();
+  serverSeries = rendered(await (await fetch(`${server.url}/metrics`)).text());
+  const registry = new Registry();
+  const metrics = holdfastMetrics(registry);
+  hf = await connect(engine, { observer: metrics.observer });
+  await hf.schedule('billing', '0 2 1 1 *', () => {}).run();
+  const hasRun = async () =>
+    (await registry.metrics()).includes('\nholdfast_schedule_last_success');
+  await eventually(hasRun, 'a tick');
+  clientSeries = rendered(await registry.metrics());
+});
+
+afterAll(async () => {
+  await hf.close();
+  client.destroy();
+  await server.close();
+});
+
+describe.each([
+  ['the dashboard', expressionsOfDashboard()],
+  ['the alert rules', expressionsOfAlerts()],
+])('%s', (_, expressions) => {
+  const byServer = (expression: string): boolean =>
+    selectedSeries(expression).every(({ name }) => !CLIENT_METRICS.has(name));
+
+  test('use only metrics that a server renders', () => {
+    const own = expressions.filter(byServer);
+    expect(own.length).toBeGreaterThan(8);
+    expect(missing(own, serverSeries)).toEqual([]);
+  });
+
+  test('use only metrics that clients and guards render', () => {
+    const elsewhere = expressions.filter((expression) => !byServer(expression));
+    expect(elsewhere.length).toBeGreaterThan(1);
+    expect(missing(elsewhere, clientSeries)).toEqual([]);
+  });
+});
+
+test('the documentation lists every metric of servers, clients and guards', () => {
+  const page = readFileSync(PAGE, 'utf8');
+  const families = [...serverSeries.keys(), ...clientSeries.keys()].map((name) =>
+    name.replace(/_seconds_(?:bucket|sum|count)$/, '_seconds'),
+  );
+  expect([...new Set(families)].filter((name) => !page.includes(`\`${name}`))).toEqual([]);
+});
+
+test('control: a missing metric and a missing label are reported', () => {
+  const faults = missing(
+    ['rate(holdfast_gone_total[5m]) > 1', 'sum(holdfast_leases{lock="a"})', 'holdfast_leases'],
+    serverSeries,
+  );
+  expect(faults).toEqual([
+    'holdfast_gone_total is not rendered',
+    'holdfast_leases has no label lock',
+  ]);
+});
+
+test.skipIf(!installed('promtool'))('promtool accepts the rules (needs promtool)', () => {
+  const { status, stdout, stderr } = spawnSync('promtool', ['check', 'rules', ALERTS]);
+  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 15 rules found/);
+  expect(status).toBe(0);
+});
+
+/**
+ * Two jobs ran schedules for two hours. Then no tick is due in `idle`, the process of `dead` has ended, and that of `cut` no
+ * longer reaches the authority.
+ */
+const RULES_TEST = `rule_files: [${resolve(ALERTS)}]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'holdfast_scheduler_up{job="idle"}', values: '1x180' }
+      - { series: 'holdfast_scheduler_up{job="dead"}', values: '1x120' }
+      - { series: 'holdfast_scheduler_up{job="cut"}', values: '1x120 0x60' }
+    alert_rule_test:
+      - { alertname: HoldfastSchedulersDown, eval_time: 100m }
+      - alertname: HoldfastSchedulersDown
+        eval_time: 140m
+        exp_alerts:
+`;
+
+test.skipIf(!installed('promtool'))(
+  'a scheduler that is dead causes an alert, and one without due ticks does not (needs promtool)',
+  async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'holdfast-rules-'));
+    const file = join(directory, 'test.yml');
+    const alert = (
+      job: string,
+    ): string => `          - exp_labels: { job: ${job}, severity: critical }
+            exp_annotations:
+              summary: "${job}: no process can start the ticks of its schedules"
+              description: An hour ago there was one. Either no process with schedules runs, or none reaches the authority.
+`;
+    const check = async (...jobs: string[]): Promise<void> => {
+      writeFileSync(file, RULES_TEST + jobs.map(alert).join(''));
+      await run('promtool', ['test', 'rules', file]);
+    };
+    try {
+      await check('cut', 'dead');
+      await expect(check('cut', 'dead', 'idle')).rejects.toMatchObject({ code: 1 });
+    } finally {
+      rmSync(directory, { recursive: true });
+    }
+  },
+);
+
+test.skipIf(!installed('promtool'))('promtool accepts the metrics (needs promtool)', async () => {
+  const input = await (await fetch(`${server.url}/metrics`)).text();
+  const { stdout, stderr } = spawnSync('promtool', ['check', 'metrics'], { input });
+  // Its linter objects to some names that must stay compatible with etcd.
+  const faults = `${stdout}${stderr}`.split('\n').filter((line) => /pars|error/i.test(line));
+  expect(faults).toEqual([]);
+});

@@ -1,0 +1,440 @@
+/**
+ * Tests the statements of docs/production.md that no other test covers, and checks that every
+ * reference of that page exists.
+ */
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir, totalmem } from 'node:os';
+import { join, posix } from 'node:path';
+import { createInterface } from 'node:readline';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import pg from 'pg';
+import { beforeEach, describe, expect, it, onTestFinished, test, vi } from 'vitest';
+import { bundled } from '../../scripts/bundled.ts';
+import { type Clock, ManualClock } from '../../src/base/clock.ts';
+import { seededRandom } from '../../src/base/random.ts';
+import { type Client, type ClientOptions, connect } from '../../src/client/client.ts';
+import { defaultQuotaBytes, type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { guardFiles } from '../../src/guard/file/index.ts';
+import { HoldfastError } from '../../src/model/errors.ts';
+import type { LeaseRenewal } from '../../src/kv/model/lease.ts';
+import type { LeaseId } from '../../src/kv/model/transaction.ts';
+import { type RunningServer, serve } from '../../src/server/serve.ts';
+import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
+import { startProxy } from '../support/servers/proxy.ts';
+
+const PAGE = 'docs/production.md';
+const page = readFileSync(PAGE, 'utf8');
+
+let directory: string;
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-production-'));
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
+});
+async function connected(url: string, options: ClientOptions = {}): Promise<Client> {
+  const client = await connect(url, { ttl: '5m', ...options });
+  onTestFinished(() => client.close());
+  return client;
+}
+
+interface HolderOptions {
+  readonly ttl?: string;
+  /** Code that runs before the program acquires the lock. */
+  readonly before?: string;
+  /** The command that runs the program. */
+  readonly command?: readonly string[];
+}
+
+/** Starts a process that holds the lock "a". */
+async function holder(url: string, options: HolderOptions = {}): Promise<ChildProcess> {
+  const { ttl = '5m', before = '', command = [] } = options;
+  const program = `
+    const { connect } = await import(${JSON.stringify(bundled('src/client/client.ts'))});
+    const hf = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });
+    ${before}
+    await hf.lock('a').acquire();
+    console.log('holds');
+    setInterval(() => {}, 1_000);`;
+  const node = [process.execPath, '--input-type=module', '--eval', program];
+  const [first = '', ...rest] = [...command, ...node];
+  const child = spawn(first, rest, { stdio: ['ignore', 'pipe', 'inherit'] });
+  onTestFinished(() => void child.kill('SIGKILL'));
+  await once(createInterface({ input: child.stdout! }), 'line');
+  return child;
+}
+
+/** A server in this process on its own store, behind a proxy that can cut the connections. */
+interface Served {
+  readonly url: string;
+  /** Replaces the server as after a crash: the new one takes the store over without help from the old. */
+  restart(): Promise<void>;
+}
+
+async function startServer(clock?: Clock): Promise<Served> {
+  const path = join(directory, 'data');
+  const running: { readonly engine: FileKv; readonly server: RunningServer }[] = [];
+  onTestFinished(async () => {
+    for (const { engine, server } of running) {
+      await server.close();
+      await engine.close();
+    }
+  });
+  const open = async (unresponsiveSocket?: string): Promise<number> => {
+    const options = { ...(clock && { clock }), role: 'shared' as const, unresponsiveSocket };
+    const engine = await openFileKv(path, options);
+    const server = await serve({ engine, listen: { port: 0 } });
+    running.push({ engine, server });
+    return server.port;
+  };
+  const proxy = await startProxy(await open());
+  onTestFinished(() => proxy.close());
+  const restart = async (): Promise<void> => {
+    proxy.target = undefined;
+    proxy.cut();
+    proxy.target = await open(running.at(-1)!.engine.socket.name);
+  };
+  return { url: `etcd://127.0.0.1:${proxy.port}`, restart };
+}
+
+describe('an outage that is shorter than the TTL', () => {
+  it('costs a holder nothing, and waiters keep their places', async () => {
+    const { url, restart } = await startServer();
+    const [hf, second, third] = [await connected(url), await connected(url), await connected(url)];
+    const grant = await hf.lock('a').acquire();
+    const order: string[] = [];
+    const wait = async (client: Client, name: string): Promise<void> => {
+      const next = await client.lock('a').acquire();
+      order.push(name);
+      await next.release();
+    };
+    const waiting = wait(second, 'second');
+    await expect
+      .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 20_000 })
+      .toBe(1);
+    await restart();
+    const late = wait(third, 'third');
+    await expect
+      .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 20_000 })
+      .toBe(2);
+    grant.ensureHeld();
+    const { succeeded } = await hf.engine.txn({ compare: [grant.ownership()] });
+    expect([succeeded, order]).toEqual([true, []]);
+    await grant.release();
+    await Promise.all([waiting, late]);
+    expect(order).toEqual(['second', 'third']);
+  });
+});
+
+test('a process that starts before its server connects when the server is there', async () => {
+  const server = await serve({ engine: await openMemoryKv(), listen: { port: 0 } });
+  onTestFinished(() => server.close());
+  const proxy = await startProxy(server.port);
+  onTestFinished(() => proxy.close());
+  proxy.target = undefined;
+  const url = `etcd://user:secret@127.0.0.1:${proxy.port}`;
+  const engine = { callTimeout: 100 };
+  const refused = connect(url, { engine });
+  await expect(refused).rejects.toThrow(`cannot connect to etcd://127.0.0.1:${proxy.port}: `);
+  const connecting = connected(url, { engine, wait: '1m' });
+  await Promise.race([connecting, new Promise((resolve) => setTimeout(resolve, 500))]);
+  proxy.target = server.port;
+  await (await connecting).lock('a').acquire();
+});
+
+test('a program without a log is warned when another store answers', async () => {
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  const warnings = (): string => warn.mock.calls.join('\n');
+  const start = async (): Promise<RunningServer> => {
+    const server = await serve({ engine: await openMemoryKv(), listen: { port: 0 } });
+    onTestFinished(() => server.close());
+    return server;
+  };
+  const proxy = await startProxy((await start()).port);
+  onTestFinished(() => proxy.close());
+  const hf = await connected(`etcd://127.0.0.1:${proxy.port}`, { ttl: '3s' });
+  hf.schedule('s', '* * * * * *', () => {});
+  // Of all long waits, only the first causes a warning.
+  await hf.lock('a').acquire();
+  hf.lock('a')
+    .acquire()
+    .catch(() => {});
+  await expect.poll(warnings, { timeout: 20_000 }).toContain('shows all such waits');
+  proxy.target = (await start()).port;
+  proxy.cut();
+  await expect.poll(warnings, { timeout: 30_000 }).toContain('another cluster answers');
+});
+
+/** An engine that refuses renewals, or does not answer them, during an outage. */
+class OutageEngine extends KvWrapper {
+  outage: 'none' | 'refusing' | 'silent' = 'none';
+
+  override async keepAlive(id: LeaseId): Promise<LeaseRenewal> {
+    if (this.outage === 'silent') return await new Promise(() => {});
+    if (this.outage === 'refusing') throw new HoldfastError('unavailable', 'away');
+    return await this.inner.keepAlive(id);
+  }
+}
+
+test.each(['refusing', 'silent'] as const)(
+  'an outage of half the TTL costs no lock, whenever it begins (%s)',
+  async (outage) => {
+    const clock = new ManualClock();
+    const advance = async (ms: number): Promise<void> => {
+      for (let at = 0; at < ms; at += 20) {
+        clock.advance(20);
+        await nextTurn();
+      }
+    };
+    /** A command is ended a fifth of the TTL before the deadline. */
+    const survives = async (
+      startMs: number,
+      outageMs: number,
+      isCommand = false,
+    ): Promise<boolean> => {
+      const random = seededRandom(startMs);
+      const engine = new OutageEngine(await openMemoryKv({ clock, random }));
+      const hf = await connect(engine, { clock, random, drift: isCommand ? 0.1 : undefined });
+      const grant = await hf.lock('a').acquire();
+      if (isCommand) grant.session.renewOften();
+      let leastMs = Number.POSITIVE_INFINITY;
+      grant.session.onRenewal(({ leftMs }) => (leastMs = Math.min(leastMs, leftMs)));
+      await advance(startMs);
+      engine.outage = outage;
+      await advance(outageMs);
+      engine.outage = 'none';
+      await advance(10_000);
+      const { held } = grant;
+      await hf.close();
+      await engine.close();
+      return held && (!isCommand || leastMs > 2_000);
+    };
+    for (let startMs = 2_000; startMs <= 3_000; startMs += 100) {
+      expect([startMs, await survives(startMs, 5_000, true)]).toEqual([startMs, true]);
+    }
+    for (let startMs = 2_000; startMs <= 6_000; startMs += 200) {
+      expect([startMs, await survives(startMs, 5_000)]).toEqual([startMs, true]);
+    }
+    expect(await survives(2_000, 10_000)).toBe(false);
+  },
+);
+
+describe('a process that gets a signal', () => {
+  it.each(['SIGINT', 'SIGTERM'] as const)(
+    'frees what it held at once when it closes its client, as the page shows (%s)',
+    async (signal) => {
+      const [, handler] = /```ts\n(for \(const \[signal.*?)```/s.exec(page)!;
+      const { url } = await startServer();
+      // npm forwards the signal that the terminal has sent already.
+      const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
+      const child = await holder(url, { before: handler + again });
+      const next = (await connected(url)).lock('a').acquire({ wait: '20s' });
+      child.kill(signal);
+      await (await next).release();
+      expect(await ended(child)).toBe(signal === 'SIGINT' ? 130 : 143);
+    },
+  );
+
+  it('without that leaves its lock to the TTL', async () => {
+    const clock = new ManualClock();
+    const { url } = await startServer(clock);
+    const child = await holder(url, { ttl: '4s' });
+    const lock = (await connected(url)).lock('a');
+    child.kill('SIGTERM');
+    await ended(child);
+    clock.advance(3_900);
+    expect(await lock.tryAcquire()).toBeUndefined();
+    clock.advance(100);
+    await (await lock.acquire({ wait: '30s' })).release();
+  });
+});
+
+async function ended(child: ChildProcess): Promise<number | null> {
+  if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
+  return child.exitCode;
+}
+
+const mayUnshare = process.getuid?.() === 0 && installed('unshare');
+
+describe.skipIf(!mayUnshare)('containers that have a directory in common (needs root)', () => {
+  it('share its locks, and take over from each other', async () => {
+    const url = `file:${join(directory, 'data')}`;
+    const command = ['unshare', '--pid', '--net', '--fork', '--kill-child', '--mount-proc'];
+    const child = await holder(url, { ttl: '4s', command });
+    const lock = (await connected(url)).lock('a');
+    expect(await lock.tryAcquire()).toBeUndefined();
+    child.kill('SIGKILL');
+    await (await lock.acquire({ wait: '30s' })).release();
+  });
+});
+
+describe('a guard', () => {
+  it('decides while the authority is away', async () => {
+    const hf = await connected('memory:');
+    const older = await hf.lock('a').acquire();
+    const texts = [String(older)];
+    await older.release();
+    texts.push(String(await hf.lock('a').acquire()));
+    await hf.close();
+    await using guarded = await guardFiles(directory, { lock: 'a' });
+    await guarded.enter(texts[1]!, (dir) => dir.write('f', 'new'));
+    await expect(guarded.enter(texts[0]!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+  });
+
+  it('whose data was restored lets an older holder write again until a newer one has acted', async () => {
+    const [data, backup] = [join(directory, 'data'), join(directory, 'backup')];
+    const open = () => guardFiles(data, { lock: 'a' });
+    const [before, older, newer] = [1, 2, 3].map((token) => ({ lock: 'a', token }));
+    const guarded = await open();
+    await guarded.enter(before!, (dir) => dir.write('f', 'saved'));
+    await guarded.close();
+    execFileSync('cp', ['-a', data, backup]);
+    const used = await open();
+    await used.enter(newer!, (dir) => dir.write('f', 'new'));
+    await expect(used.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    await used.close();
+    rmSync(data, { recursive: true });
+    execFileSync('cp', ['-a', backup, data]);
+    await using restored = await open();
+    await restored.enter(older!, (dir) => dir.write('f', 'late'));
+    await restored.fence(newer!);
+    await expect(restored.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+  });
+});
+
+const BLOCK = 'x'.repeat(50_000);
+
+test('sizes and counts have the limits that the page names', async () => {
+  const hf = await connect(directory);
+  onTestFinished(() => hf.close());
+  expect((await hf.session()).ttlMs).toBe(10_000);
+  const long = await hf.lock('x'.repeat(512)).acquire();
+  const names = (count: number) => Array.from({ length: count }, (_, i) => `${i}`);
+  await hf.locks(names(32)).run(() => {});
+  await using guarded = await guardFiles(join(directory, 'g'), { lock: long.name });
+  await guarded.enter(long, (dir) => dir.write('f', ''));
+  const refused = {
+    'invalid-argument': [
+      () => hf.lock('x'.repeat(513)).acquire(),
+      () => hf.locks(names(33)).acquire(),
+    ],
+    'request-too-large': [() => hf.transact((at) => at.put('a', 'x'.repeat(1.5 * 2 ** 20)))],
+    'too-many-operations': [
+      () => hf.transact((at) => names(129).forEach((name) => void at.put(name, ''))),
+    ],
+  };
+  for (const [code, calls] of Object.entries(refused)) {
+    for (const call of calls) await expect((async () => call())()).rejects.toMatchObject({ code });
+  }
+});
+
+test('the memory of a store is half of what the machine or the container has, and at most 2 GiB', () => {
+  const constrained = vi.spyOn(process, 'constrainedMemory').mockReturnValue(2 ** 28);
+  onTestFinished(() => constrained.mockRestore());
+  expect(defaultQuotaBytes()).toBe(2 ** 27);
+  constrained.mockReturnValue(2 ** 62);
+  expect(defaultQuotaBytes()).toBe(Math.min(Math.floor(totalmem() / 2), 2 ** 31));
+  // Zero means that the limit is unknown.
+  constrained.mockReturnValue(0);
+  expect(defaultQuotaBytes()).toBe(Math.min(Math.floor(totalmem() / 2), 2 ** 31));
+});
+
+test.skipIf(!installed(...postgresCommands))(
+  'a client has at most 6 connections to PostgreSQL, whatever it does',
+  async () => {
+    const server = await startPostgres();
+    onTestFinished(() => server.stop());
+    const observer = new pg.Client({ connectionString: server.url });
+    await observer.connect();
+    onTestFinished(() => observer.end());
+    const hf = await connected(server.url);
+    let most = 0;
+    const count = async (): Promise<void> => {
+      const { rows } = await observer.query(
+        `select count(*) from pg_stat_activity
+         where backend_type = 'client backend' and pid <> pg_backend_pid()`,
+      );
+      most = Math.max(most, Number(rows[0].count));
+    };
+    const locks = Array.from({ length: 40 }, (_, i) => hf.lock(`${i % 20}`).run(count));
+    await Promise.all(locks);
+    expect(most).toBeGreaterThan(1);
+    expect(most).toBeLessThanOrEqual(6);
+  },
+);
+
+test('a full store grants no lock, and takes none from its holder', async () => {
+  const clock = new ManualClock();
+  const hf = await connect(directory, { clock, ttl: '1s', engine: { quotaBytes: 2_000_000 } });
+  onTestFinished(() => hf.close());
+  const grant = await hf.lock('a').acquire();
+  const fill = async (): Promise<void> => {
+    for (let i = 0; ; i++) await hf.transact((at) => at.put(`${i}`, BLOCK));
+  };
+  await expect(fill()).rejects.toMatchObject({ code: 'no-space' });
+  await expect(hf.lock('b').acquire()).rejects.toMatchObject({ code: 'no-space' });
+  // Three times the TTL, with time for a renewal after each step.
+  for (let ms = 0; ms < 3_000; ms += 50) {
+    clock.advance(50);
+    await hf.engine.range({ key: grant.key });
+  }
+  grant.ensureHeld();
+  await grant.release();
+  expect((await hf.engine.range({ key: grant.key })).count).toBe(0);
+});
+
+/** `[name]: path "text to find there"`, at the end of the page. */
+const DEFINITION = /^\[([\w-]+)\]: (\S+) "(.+)"$/gm;
+/** Cases of the recipe suite, which a test file runs but does not contain. */
+const CASES = 'test/suites/recipes';
+
+function faultsOf(text: string): string[] {
+  const known = new Set<string>();
+  const faults: string[] = [];
+  const body = text.replace(DEFINITION, (_, name: string, target: string, title: string) => {
+    known.add(name);
+    if (!hasText(posix.join('docs', target), title)) faults.push(`${name}: ${target} "${title}"`);
+    return '';
+  });
+  const used = new Set([...body.matchAll(/\[([a-z-]+)\](?!\()/g)].map(([, name]) => name!));
+  for (const name of used) if (!known.has(name)) faults.push(`${name} is not defined`);
+  for (const name of known) if (!used.has(name)) faults.push(`${name} is not used`);
+  return faults;
+}
+
+function hasText(path: string, title: string): boolean {
+  if (!existsSync(path)) return false;
+  if (path.startsWith('test/experiments/')) return title === `npm run prove -- ${posix.basename(path, '.ts')}`;
+  const cases =
+    path === 'test/integration/recipes.test.ts' ? readdirSync(CASES).map((f) => `${CASES}/${f}`) : [];
+  return [path, ...cases].some((file) => readFileSync(file, 'utf8').includes(title));
+}
+
+test('every test and experiment that the page names exists', () => {
+  expect(faultsOf(page)).toEqual([]);
+});
+
+test('control: missing and renamed tests, and undefined and unused names, are reported', () => {
+  const text = `It holds [a] [b] [c].
+
+[a]: ../test/gone.test.ts "x"
+[b]: ../test/watchdog.test.ts "a title of nothing"
+[d]: ../test/experiments/outage.ts "npm run prove -- outage"
+`;
+  expect(faultsOf(text)).toEqual([
+    'a: ../test/gone.test.ts "x"',
+    'b: ../test/watchdog.test.ts "a title of nothing"',
+    'c is not defined',
+    'd is not used',
+  ]);
+});

@@ -1,0 +1,115 @@
+/** Runs the examples of docs/schedules.md and README.md that `schedules.test.ts` and `nestjs.test.ts` do not. */
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { SOURCE_FLAGS } from '../../scripts/source.mjs';
+import { installed } from '../support/servers/daemon.ts';
+import { MAIN } from '../support/servers/holdfast.ts';
+import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
+
+const run = promisify(execFile);
+let home: string;
+let env: NodeJS.ProcessEnv;
+
+beforeEach(() => {
+  home = mkdtempSync(join(tmpdir(), 'holdfast-schedule-examples-'));
+  const record = `echo "\${0##*/}" $* >> '${home}/ran'`;
+  const scripts = {
+    holdfast: `exec '${process.execPath}' '${MAIN}' "$@"`,
+    npx: 'exec "$@"',
+    'backup.sh': record,
+    'bill.sh': record,
+    'job.sh': record,
+  };
+  for (const [name, script] of Object.entries(scripts)) {
+    writeFileSync(join(home, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+  }
+  const PATH = `${home}${delimiter}${process.env.PATH}`;
+  env = { ...process.env, PATH, HOLDFAST_URL: join(home, 'locks') };
+});
+afterEach(() => rmSync(home, { recursive: true, force: true }));
+
+/** The block of code that contains `part`. */
+function example(part: string, page = 'docs/schedules.md'): string {
+  const blocks = [...readFileSync(page, 'utf8').matchAll(/^```\w+\n(.*?)^```/gms)];
+  return blocks.map(([, code = '']) => code).find((code) => code.includes(part))!;
+}
+
+const whatRan = (): string => readFileSync(join(home, 'ran'), 'utf8');
+const shell = (script: string) => run('sh', ['-ec', script], { cwd: home, env });
+
+/** Runs a line that makes schedules while `work` lasts. */
+async function whileRunning(line: string, work: () => Promise<unknown>): Promise<void> {
+  const program = spawn('sh', ['-c', `exec ${line}`], { cwd: home, env });
+  const ended = once(program, 'exit');
+  try {
+    const listed = async (): Promise<string> => (await shell('holdfast cron ls')).stdout;
+    await expect.poll(listed, { timeout: 60_000 }).toContain('waiting');
+    await work();
+  } finally {
+    program.kill();
+    await ended;
+  }
+}
+
+/** The file is in this package, so that it can import `holdfast`. */
+async function runProgram(code: string): Promise<string> {
+  mkdirSync('.cache', { recursive: true });
+  const folder = mkdtempSync(resolve('.cache/example-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const file = join(folder, 'example.mjs');
+  writeFileSync(file, code.replaceAll("'./", `'${home}/`));
+  return (await run(process.execPath, [...SOURCE_FLAGS, file])).stdout;
+}
+
+test('the commands of README.md', async () => {
+  const [locked = '', scheduled = ''] = example('npx holdfast run', 'README.md').split('\n');
+  await shell(locked);
+  await whileRunning(scheduled, () => shell('holdfast cron run job'));
+  expect(whatRan()).toBe('job.sh\njob.sh\n');
+});
+
+test('a schedule on the command line', async () => {
+  const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
+  await whileRunning(line, () => shell("holdfast cron run '0 3 * * * ./backup.sh'"));
+  expect(whatRan()).toContain('backup.sh\n');
+});
+
+test('a file of schedules, and the commands that control them', async () => {
+  writeFileSync(join(home, 'schedules.json'), example('"backup":'));
+  await whileRunning(example('--file'), () => shell(example('holdfast cron ls')));
+  expect(whatRan()).toContain('bill.sh --all\n');
+  expect((await shell('holdfast cron ls')).stdout).toMatch(/^billing +paused/m);
+});
+
+test('the coordinator for node-cron', async () => {
+  const report = 'function sendReport({ held }) { console.log(held); process.exit(); }';
+  const code = example('holdfast/node-cron').replace('0 3 * * *', '* * * * * *');
+  expect(await runProgram(code + report)).toBe('true\n');
+});
+
+test.skipIf(!installed(...postgresCommands))('a command, a request and a transaction', async () => {
+  const server = await startPostgres();
+  onTestFinished(() => server.stop());
+  const before = `
+    import { createServer } from 'node:http';
+    import pg from 'pg';
+    import { connect } from 'holdfast';
+    const reports = createServer((request, response) => response.end(console.log(request.url)));
+    await new Promise((resolve) => reports.listen(0, '127.0.0.1', resolve));
+    const pool = new pg.Pool({ connectionString: '${server.url}' });
+    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, at text)");
+    const hf = await connect('./locks');`;
+  const after = `
+    for (const name of ['backup', 'report', 'billing']) await hf.schedules.run(name);
+    console.log((await pool.query('select customer from bills')).rows[0].customer);
+    process.exit();`;
+  const origin = "'http://127.0.0.1:' + reports.address().port + '";
+  const code = example('holdfast/jobs').replace("'https://reports.example.com", origin);
+  expect(await runProgram(before + code + after)).toBe('/weekly\nann\n');
+  expect(whatRan()).toBe('backup.sh --all\n');
+});

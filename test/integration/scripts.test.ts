@@ -1,0 +1,163 @@
+/** Tests the scripts that run tests and experiments. */
+import { existsSync } from 'node:fs';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { parseArguments } from '../../scripts/arguments.ts';
+import type { Story } from '../../scripts/experiment.ts';
+import { install, locate, missing } from '../../scripts/packages.mjs';
+import { BELOW_TARGET, runAll } from '../../scripts/run-all.ts';
+import { KINDS, type Kind, load, names } from '../../scripts/runner.ts';
+import { closingLine, failureLines, tally } from '../../scripts/tally.mjs';
+import { plantedTree } from '../support/source-tree.ts';
+import { integrationTests } from '../support/unit-tests.ts';
+
+describe('arguments', () => {
+  test('bare words are words, an option takes the next bare word as its value', () => {
+    expect(parseArguments(['paused-holder', '--guard', 'redis', '--seed=7'])).toEqual({
+      words: ['paused-holder'],
+      options: { guard: 'redis', seed: '7' },
+    });
+  });
+
+  test('a flag never swallows the word after it', () => {
+    expect(parseArguments(['--long', 'engine', '--json'])).toEqual({
+      words: ['engine'],
+      options: { long: true, json: true },
+    });
+  });
+
+  test('an option at the end or before another option is on', () => {
+    expect(parseArguments(['--fast', '--slow']).options).toEqual({ fast: true, slow: true });
+  });
+
+  test('a value may contain an equals sign', () => {
+    expect(parseArguments(['--url=postgres://h/?a=b']).options).toEqual({
+      url: 'postgres://h/?a=b',
+    });
+  });
+});
+
+describe('packages', () => {
+  test('a command on the path is found, an invented one is not', () => {
+    expect(existsSync(locate('node') ?? '')).toBe(true);
+    expect(locate('holdfast-no-such-command')).toBeUndefined();
+  });
+
+  test('a path is looked for as it stands', () => {
+    expect(locate(process.execPath)).toBe(process.execPath);
+    expect(locate('/no/such/path')).toBeUndefined();
+  });
+
+  test('each missing package is named once', () => {
+    const needs = { node: 'nodejs', 'no-such-a': 'brings-both', 'no-such-b': 'brings-both' };
+    expect(missing(needs)).toEqual(['brings-both']);
+  });
+
+  test('nothing is installed when nothing is missing', () => {
+    expect(install({ node: 'nodejs' })).toEqual([]);
+  });
+});
+
+describe('the closing line', () => {
+  const report = (over: object): object => ({
+    numPassedTests: 3,
+    numFailedTests: 0,
+    numPendingTests: 0,
+    numTodoTests: 0,
+    testResults: [],
+    ...over,
+  });
+
+  test('counts what passed and failed, and names skipped tests only if there are any', () => {
+    expect(closingLine(tally(report({}), 0))).toBe('3 passed, 0 failed');
+    expect(closingLine(tally(report({ numPendingTests: 2 }), 0))).toBe(
+      '3 passed, 0 failed, 2 skipped',
+    );
+  });
+
+  test('a file that does not load counts as a failure and is named', () => {
+    const broken = report({
+      testResults: [
+        { status: 'failed', name: 'a.test.ts', message: 'no such import', assertionResults: [] },
+      ],
+    });
+    expect(tally(broken, 1).failed).toBe(1);
+    expect(failureLines(broken)).toEqual(['failed to load a.test.ts: no such import']);
+  });
+
+  test('a failed test counts once and is shown with its first line', () => {
+    const assertion = { status: 'failed', fullName: 'x holds', failureMessages: ['no\n at …'] };
+    const failed = report({
+      numFailedTests: 1,
+      testResults: [{ status: 'failed', name: 'a.test.ts', assertionResults: [assertion] }],
+    });
+    expect(tally(failed, 1).failed).toBe(1);
+    expect(failureLines(failed)).toEqual(['failed: a.test.ts › x holds', '  no']);
+  });
+
+  test('a skipped group is named once', () => {
+    const test = { status: 'skipped', ancestorTitles: ['etcd (not installed)'], fullName: 'x' };
+    const file = { status: 'passed', name: 'a.test.ts', assertionResults: [test, test] };
+    expect(failureLines(report({ testResults: [file] }))).toEqual([
+      'skipped: a.test.ts › etcd (not installed)',
+    ]);
+  });
+
+  test('an error outside every test, a stopped run and a missing report are failures', () => {
+    expect(tally(report({}), 1).failed).toBe(1);
+    expect(tally(report({}), undefined).failed).toBe(1);
+    expect(tally(null, 0)).toEqual({ passed: 0, failed: 1, skipped: 0 });
+  });
+
+  test('checks are counted with the tests', () => {
+    expect(tally(report({}), 0, { passed: 5, failed: 1 })).toEqual({
+      passed: 8,
+      failed: 1,
+      skipped: 0,
+    });
+  });
+});
+
+const source = async (name: string): Promise<Story> =>
+  ((await import(`../../examples/${name}.ts`)) as { readonly story: Story }).story;
+
+const programs = await Promise.all(
+  (Object.keys(KINDS) as Kind[]).map(async (kind) =>
+    (await names(kind)).map((name) => [kind, name] as const),
+  ),
+).then((kinds) => kinds.flat());
+
+describe.skipIf(programs.length === 0)('programs', () => {
+  test.each(programs)('%s %s loads, says what it is about and can be run', async (kind, name) => {
+    // An example is loaded from its source, because a bundle for each would take long.
+    const program = kind === 'example' ? await source(name) : await load(kind, name);
+    expect(program.about).toMatch(/^.{10,100}$/);
+    expect(program.run).toBeTypeOf('function');
+    for (const [command, name] of Object.entries(program.needs ?? {})) {
+      expect([command, name]).toEqual([expect.stringMatching(/\S/), expect.stringMatching(/\S/)]);
+    }
+  });
+});
+
+test('a missed target does not fail --all, but a failure, a crash and a hang do', async () => {
+  const log = vi.spyOn(console, 'log').mockImplementation(() => {});
+  onTestFinished(() => log.mockRestore());
+  const run = (programs: object, limitMs?: number): Promise<boolean> =>
+    runAll(new Map(Object.entries(programs).map(([name, code]) => [name, ['-e', code]])), limitMs);
+  expect(await run({ fine: '0', slow: `process.exit(${BELOW_TARGET})` })).toBe(true);
+  expect(
+    await run({ wrong: 'process.exit(1)', killed: 'process.kill(process.pid, 9)', fine: '0' }),
+  ).toBe(false);
+  expect(String(log.mock.lastCall)).toMatch(/^all +\d+ s {2}1 of 3 held$/);
+  expect(await run({ hangs: 'setTimeout(() => {}, 30_000)' }, 100)).toBe(false);
+  expect(log.mock.calls.join('\n')).toMatch(/^hangs .* FAILED: time limit$/m);
+});
+
+test('a test that starts programs, also through a helper, is no unit test', () => {
+  const tree = plantedTree({
+    'src/unit.test.ts': "import 'node:fs';",
+    'src/server.test.ts': "import '../test/etcd.ts';",
+    'test/etcd.ts': "import 'node:child_process';",
+    'test/whole.test.ts': '',
+  });
+  expect(integrationTests(tree)).toEqual(['src/server.test.ts', 'test/whole.test.ts']);
+});

@@ -1,0 +1,438 @@
+/** Recipe cases for the lock, and for inspecting and breaking it. */
+import { utf8 } from '../../../src/base/bytes.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
+import { leaseHex } from '../../../src/kv/model/lease.ts';
+import type { WaitReport } from '../../../src/client/acquire.ts';
+import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { type RecipeCase, trackSettlement, type World } from './world.ts';
+
+export function lockCases(): readonly RecipeCase[] {
+  return [
+    ...LOCKS.map((one) => ({ group: 'lock', ...one })),
+    ...RETRIES.map((one) => ({ group: 'lock under lost answers', ...one })),
+    ...OPERATOR.map((one) => ({ group: 'lock, seen and broken by an operator', ...one })),
+    ...FOREIGN.map((one) => ({ group: 'lock beside foreign clients', ...one })),
+  ];
+}
+
+/** Waits until this many claims wait for the lock `a`. */
+async function waitForQueue(world: World, length: number): Promise<void> {
+  const lock = world.client('observer').lock('a');
+  while ((await world.finish(lock.inspect(), 'the queue')).waiters.length < length) {
+    await world.advance(world.ttlMs / 20);
+  }
+}
+
+const LOCKS = [
+  {
+    name: 'run holds the lock, returns the result, and releases',
+    run: async (world: World) => {
+      const hf = world.client();
+      const result = await hf.lock('orders/42').run(({ token, signal, ensureHeld }) => {
+        ensureHeld();
+        expectTrue(token > 0 && !signal.aborted, 'a token and a quiet signal');
+        return 'done';
+      });
+      expectEqual(result, 'done');
+      expectTrue((await hf.lock('orders/42').tryAcquire()) !== undefined, 'free again');
+    },
+  },
+  {
+    name: 'run throws the error of the callback and still releases',
+    run: async (world: World) => {
+      const hf = world.client();
+      const thrown = await hf
+        .lock('a')
+        .run(() => {
+          throw new RangeError('the work failed');
+        })
+        .catch((error: unknown) => error);
+      expectTrue(thrown instanceof RangeError, 'the own error of the work');
+      expectTrue((await hf.lock('a').tryAcquire()) !== undefined, 'free again');
+    },
+  },
+  {
+    name: 'run throws when the grant was lost before the callback ended',
+    run: async (world: World) => {
+      const hf = world.client();
+      const work = hf.lock('a').run(async ({ session }) => {
+        await world.fixture.engine.revokeLease(session.id);
+        await world.until(() => !session.alive, 'the loss');
+      });
+      const error = await expectError(work, 'grant-lost');
+      expectEqual(error.details.reason, 'revoked');
+    },
+  },
+  {
+    name: 'waiters get the lock in order of arrival, with increasing tokens',
+    run: async (world: World) => {
+      const order: string[] = [];
+      const tokens: number[] = [];
+      const first = await world.client('p0').lock('a').acquire();
+      const waiting = [];
+      for (const name of ['p1', 'p2', 'p3', 'p4']) {
+        const grant = world.client(name).lock('a').acquire();
+        waiting.push(
+          grant.then(async (held) => {
+            order.push(name);
+            tokens.push(held.token);
+            await held.release();
+          }),
+        );
+        await waitForQueue(world, waiting.length);
+      }
+      await first.release();
+      await world.finish(Promise.all(waiting), 'all to have their turn');
+      expectEqual(order, ['p1', 'p2', 'p3', 'p4']);
+      for (const [i, token] of tokens.entries()) {
+        expectTrue(token > (tokens[i - 1] ?? first.token), 'tokens rise');
+      }
+    },
+  },
+  {
+    name: 'tasks of one process exclude each other',
+    run: async (world: World) => {
+      const hf = world.client();
+      let inside = 0;
+      let most = 0;
+      const task = () =>
+        hf.lock('a').run(async () => {
+          inside++;
+          most = Math.max(most, inside);
+          await world.fixture.engine.status();
+          inside--;
+        });
+      await world.finish(Promise.all(Array.from({ length: 10 }, task)), 'ten tasks');
+      expectEqual(most, 1);
+    },
+  },
+  {
+    name: 'tryAcquire returns undefined immediately and leaves no claim in the queue',
+    run: async (world: World) => {
+      const grant = await world.client('first').lock('a').acquire();
+      const second = world.client('second');
+      expectEqual(await second.lock('a').tryAcquire(), undefined);
+      const { claims } = await second.lock('a').inspect();
+      expectEqual(claims.length, 1);
+      await grant.release();
+      expectTrue((await second.lock('a').tryAcquire()) !== undefined, 'free now');
+    },
+  },
+  {
+    name: 'a wait that times out throws not-acquired and removes the claim from the queue',
+    run: async (world: World) => {
+      const grant = await world.client('holder').lock('a').acquire();
+      const second = world.client('second');
+      const attempt = second.lock('a').acquire({ wait: world.ttlMs / 2 });
+      const error = await expectError(world.finish(attempt, 'the wait to end'), 'not-acquired');
+      expectTrue(error.message.includes('holder'), 'the message names who holds');
+      await world.advance(world.ttlMs / 10);
+      expectEqual((await second.lock('a').inspect()).claims.length, 1);
+      grant.ensureHeld();
+    },
+  },
+  {
+    name: 'an aborted wait rejects with the reason of the abort',
+    run: async (world: World) => {
+      const grant = await world.client('holder').lock('a').acquire();
+      const controller = new AbortController();
+      const waiting = trackSettlement(
+        world.client('second').lock('a').acquire({ signal: controller.signal }),
+      );
+      await world.advance(world.ttlMs / 10);
+      controller.abort();
+      await world.until(() => waiting.settled, 'the abort');
+      expectTrue(HoldfastError.is(waiting.error, 'cancelled'), 'a typed error');
+      await grant.release();
+      await world.advance(world.ttlMs / 10);
+      expectTrue(
+        (await world.client('third').lock('a').tryAcquire()) !== undefined,
+        'the lock is free',
+      );
+    },
+  },
+  {
+    name: 'a waiter whose lease has expired queues again with a new session, and reports it',
+    run: async (world: World) => {
+      const first = await world.client('first').lock('a').acquire();
+      const { client, connection } = world.connect('second');
+      const session = await client.session();
+      const losses: unknown[] = [];
+      const onWait = ({ lost }: WaitReport): void => {
+        if (lost) losses.push(lost.details.reason);
+      };
+      const waiting = trackSettlement(client.lock('a').acquire({ onWait }));
+      await world.advance(world.ttlMs / 10);
+      connection.cut = true;
+      await world.until(() => !session.alive, 'the session to be lost');
+      await world.until(() => losses.length > 0, 'the report');
+      expectEqual(losses, ['unreachable']);
+      await world.advance(world.ttlMs * 2);
+      expectEqual(waiting.settled, false);
+      connection.cut = false;
+      await world.advance(world.ttlMs * 2);
+      expectEqual(waiting.settled, false);
+      first.ensureHeld();
+      await first.release();
+      await world.until(() => waiting.settled, 'its turn');
+      expectTrue(waiting.value?.session !== session, 'the session is another');
+      expectTrue((waiting.value?.token ?? 0) > first.token, 'the token rose');
+    },
+  },
+  {
+    name: 'a waiter that leaves the queue does not let the next one overtake the holder',
+    run: async (world: World) => {
+      const first = await world.client('first').lock('a').acquire();
+      const controller = new AbortController();
+      const second = trackSettlement(
+        world.client('second').lock('a').acquire({ signal: controller.signal }),
+      );
+      await world.advance(world.ttlMs / 10);
+      const third = trackSettlement(world.client('third').lock('a').acquire());
+      await world.advance(world.ttlMs / 10);
+      controller.abort();
+      await world.advance(world.ttlMs / 2);
+      expectTrue(second.settled && !third.settled, 'the third one still waits');
+      await first.release();
+      await world.until(() => third.settled, 'the third to have its turn');
+      third.value?.ensureHeld();
+    },
+  },
+  {
+    name: 'release is idempotent and ends the grant before the claim is gone',
+    run: async (world: World) => {
+      const grant = await world.client().lock('a').acquire();
+      const { signal } = grant;
+      const releasing = Promise.all([grant.release(), grant.release()]);
+      expectTrue(signal.aborted && !grant.held, 'ended first');
+      await releasing;
+      await grant.release();
+      await expectError(
+        Promise.resolve().then(() => grant.ensureHeld()),
+        'grant-lost',
+      );
+    },
+  },
+  {
+    name: 'a late release does not take the lock from the next holder',
+    run: async (world: World) => {
+      const hf = world.client();
+      const first = await hf.lock('a').acquire();
+      await hf.lock('a').forceRelease({ reason: 'a test' });
+      const second = await world.client('second').lock('a').acquire();
+      await first.release();
+      await world.advance(world.ttlMs / 10);
+      second.ensureHeld();
+      expectEqual((await hf.lock('a').inspect()).holder?.token, second.token);
+    },
+  },
+  {
+    name: 'a call within a grant of the same lock fails, and leaves no claim',
+    run: async (world: World) => {
+      const lock = world.client().lock('a');
+      const rival = world.client('rival').lock('a');
+      await lock.run((within) => expectError(lock.acquire({ within }), 'deadlock'));
+      await rival.run(() => {});
+      expectTrue((await rival.tryAcquire()) !== undefined, 'free');
+    },
+  },
+  {
+    name: 'locks with a common name prefix are independent',
+    run: async (world: World) => {
+      const hf = world.client();
+      const child = await hf.lock('orders/42').acquire();
+      const parent = await hf.lock('orders').tryAcquire();
+      expectTrue(parent !== undefined, 'the parent name is free');
+      await expectTrue(child.held, 'and the child is held');
+      const rival = world.client('rival');
+      expectEqual(await rival.lock('orders').tryAcquire(), undefined);
+      await parent?.release();
+      await rival.lock('orders').acquire();
+    },
+  },
+  {
+    name: 'the ownership check of a transaction succeeds only while the grant is held',
+    run: async (world: World) => {
+      const grant = await world.client().lock('a').acquire();
+      const write = {
+        compare: [grant.ownership()],
+        success: [{ type: 'put' as const, key: utf8(`${world.fixture.namespace}row`) }],
+      };
+      expectEqual((await world.fixture.engine.txn(write)).succeeded, true);
+      await grant.release();
+      expectEqual((await world.fixture.engine.txn(write)).succeeded, false);
+    },
+  },
+  {
+    name: 'lock-delay delays the next grant after a loss, but not after a release',
+    run: async (world: World) => {
+      const delay = world.ttlMs * 2;
+      const next = world.client('next');
+      const clean = await world.client('clean').lock('a', { lockDelay: delay }).acquire();
+      await clean.release();
+      const { client, connection } = world.connect('unclean');
+      const grant = await client.lock('a', { lockDelay: delay }).acquire();
+      let grantedAtMs = 0;
+      const acquiring = next.lock('a').acquire();
+      const waiting = trackSettlement(
+        acquiring.finally(() => (grantedAtMs = world.fixture.clock.now())),
+      );
+      await world.advance(world.ttlMs / 10);
+      connection.cut = true;
+      const cutAtMs = world.fixture.clock.now();
+      await world.until(() => !grant.held, 'the loss');
+      await world.until(() => waiting.settled, 'the delay to end');
+      waiting.value?.ensureHeld();
+      // The delay begins when the lease ends, which is after the connection was cut.
+      expectTrue(grantedAtMs - cutAtMs >= delay, 'the next grant comes after the delay');
+    },
+  },
+];
+
+const RETRIES = [
+  {
+    name: 'an acquire whose answer was lost returns one grant with its original token',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('p');
+      await client.session();
+      connection.loseAnswers = 1;
+      const grant = await world.finish(client.lock('a').acquire(), 'the retry');
+      const { claims } = await world.client('other').lock('a').inspect();
+      expectEqual(claims.length, 1);
+      expectEqual(claims[0]?.token, grant.token);
+      await grant.release();
+      await world.advance(world.ttlMs);
+      expectTrue((await world.client('x').lock('a').tryAcquire()) !== undefined, 'free');
+    },
+  },
+  {
+    name: 'a release whose answer was lost takes effect once',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('p');
+      const grant = await client.lock('a').acquire();
+      connection.loseAnswers = 1;
+      await world.finish(grant.release(), 'the retry');
+      const next = await client.lock('a').acquire();
+      expectTrue(next.token > grant.token, 'a new claim');
+    },
+  },
+  {
+    name: 'an acquire that is aborted while its answer is lost leaves no claim',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('p');
+      await client.session();
+      connection.loseAnswers = 1;
+      const controller = new AbortController();
+      const attempt = trackSettlement(client.lock('a').acquire({ signal: controller.signal }));
+      controller.abort();
+      await world.until(() => attempt.settled, 'the abort');
+      await world.advance(world.ttlMs);
+      const grant = await world.client('other').lock('a').tryAcquire();
+      expectTrue(grant !== undefined, 'the line is empty');
+    },
+  },
+];
+
+const OPERATOR = [
+  {
+    name: 'a waiter gets reports about the holder and its position in the queue',
+    run: async (world: World) => {
+      const grant = await world.client('holder').lock('a').acquire();
+      const reports: [string | undefined, number][] = [];
+      const waiting = trackSettlement(
+        world
+          .client('second')
+          .lock('a')
+          .acquire({ onWait: ({ holder, ahead }) => void reports.push([holder?.holder, ahead]) }),
+      );
+      await world.until(() => reports.length > 0, 'a report');
+      expectEqual(reports[0], ['holder', 1]);
+      await grant.release();
+      await world.until(() => waiting.settled, 'its turn');
+    },
+  },
+  {
+    name: 'an inspection returns the holder and all waiters in order, with the remaining TTL of their leases',
+    run: async (world: World) => {
+      const grant = await world.client('holder').lock('a').acquire();
+      trackSettlement(
+        world
+          .client('second')
+          .lock('a')
+          .acquire()
+          .then((held) => held.release()),
+      );
+      await world.advance(world.ttlMs / 10);
+      const { holder, waiters } = await world.client('operator').lock('a').inspect();
+      expectEqual(holder?.holder, 'holder');
+      expectEqual(holder?.token, grant.token);
+      expectTrue(typeof holder?.heldSinceMs === 'number', 'since when');
+      expectTrue((holder?.ttlLeftMs ?? 0) > 0, 'what is left');
+      expectEqual(
+        waiters.map(({ holder: who, position }) => [who, position]),
+        [['second', 1]],
+      );
+      await grant.release();
+      await world.advance(world.ttlMs / 10);
+    },
+  },
+  {
+    name: 'breaking a lock tells its holder the reason, and the next waiter gets the lock',
+    run: async (world: World) => {
+      const grant = await world.client('holder').lock('a').acquire();
+      const { signal } = grant;
+      const operator = world.client('operator');
+      expectEqual(await operator.lock('a').forceRelease({ reason: 'stuck' }), true);
+      await world.until(() => signal.aborted, 'the holder to be told');
+      expectEqual(grant.lossReason, 'broken');
+      expectTrue(String(signal.reason).includes('stuck'), 'the reason');
+      const next = await world.client('next').lock('a').acquire();
+      expectTrue(next.token > grant.token, 'the token rose');
+      expectEqual(await operator.lock('b').forceRelease({ reason: 'not held' }), false);
+    },
+  },
+  {
+    name: 'a holder whose key was deleted by hand notices it at its next renewal',
+    run: async (world: World) => {
+      const grant = await world.client('holder').lock('a').acquire();
+      await world.fixture.engine.txn({ success: [{ type: 'delete', key: grant.key }] });
+      await world.until(() => !grant.held, 'the loss');
+      expectEqual(grant.lossReason, 'broken');
+    },
+  },
+];
+
+const FOREIGN = [
+  {
+    name: 'the key has the format of other etcd clients',
+    run: async (world: World) => {
+      const grant = await world.client().lock('orders/42').acquire();
+      const wanted = `${world.fixture.namespace}orders/42/${leaseHex(grant.session.id)}`;
+      expectEqual(grant.key, utf8(wanted));
+      const { kvs, header } = await world.fixture.engine.range({ key: utf8(wanted) });
+      expectEqual(kvs[0]?.lease, grant.session.id);
+      expectEqual(grant.token, (kvs[0]?.createRevision ?? 0) + (header.tokenOffset ?? 0));
+    },
+  },
+  {
+    name: 'claims of other etcd clients are respected, for the holder and for waiters',
+    run: async (world: World) => {
+      const { engine, namespace, ttlMs } = world.fixture;
+      const keys: Uint8Array[] = [];
+      for (let i = 0; i < 2; i++) {
+        const { id } = await engine.grantLease({ ttlMs: ttlMs * 100 });
+        const key = utf8(`${namespace}a/${leaseHex(id)}`);
+        await engine.txn({ success: [{ type: 'put', key, value: utf8(''), lease: id }] });
+        keys.push(key);
+      }
+      const waiting = trackSettlement(world.client().lock('a').acquire());
+      await world.advance(ttlMs / 10);
+      await engine.txn({ success: [{ type: 'delete', key: keys[1]! }] });
+      await world.advance(ttlMs / 2);
+      expectEqual(waiting.settled, false);
+      await engine.txn({ success: [{ type: 'delete', key: keys[0]! }] });
+      await world.until(() => waiting.settled, 'its turn');
+      waiting.value?.ensureHeld();
+    },
+  },
+];

@@ -1,0 +1,112 @@
+/** Recipe cases for sessions: renewal, and the loss of a lease. */
+import { HoldfastError } from '../../../src/model/errors.ts';
+import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import type { RecipeCase, World } from './world.ts';
+
+export function sessionCases(): readonly RecipeCase[] {
+  return SESSIONS.map((one) => ({ group: 'session', ...one }));
+}
+
+const SESSIONS = [
+  {
+    name: 'a session outlives its TTL while it renews its lease',
+    run: async (world: World) => {
+      const grant = await world.client().lock('a').acquire();
+      await world.advance(world.ttlMs * 4);
+      grant.ensureHeld();
+      const rival = await world.client('rival').lock('a').tryAcquire();
+      expectEqual(rival, undefined, 'a rival');
+    },
+  },
+  {
+    name: 'a partitioned holder loses its grant before the authority grants the lock again',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('first');
+      const grant = await client.lock('a').acquire();
+      const { signal } = grant;
+      const next = world.client('next').lock('a').acquire();
+      let overlap = false;
+      void next.then(() => {
+        overlap = !signal.aborted || grant.held;
+      });
+      connection.cut = true;
+      const second = await world.finish(next, 'the lock to be free');
+      expectTrue(!overlap, 'the first holder still believed when the second had the lock');
+      expectEqual(grant.lossReason, 'unreachable');
+      expectTrue(second.token > grant.token, 'the token rose');
+      expectTrue(HoldfastError.is(signal.reason, 'grant-lost'), 'the signal carries the loss');
+    },
+  },
+  {
+    name: 'a lost renewal answer does not lose the lease',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('first');
+      const grant = await client.lock('a').acquire();
+      for (let i = 0; i < 6; i++) {
+        connection.loseAnswers = 1;
+        await world.advance(world.ttlMs / 2);
+      }
+      grant.ensureHeld();
+    },
+  },
+  {
+    name: 'a revoked lease ends the session with its reason at the next renewal',
+    run: async (world: World) => {
+      const client = world.client();
+      const grant = await client.lock('a').acquire();
+      await world.fixture.engine.revokeLease(grant.session.id);
+      await world.until(() => !grant.held, 'the loss');
+      expectEqual(grant.lossReason, 'revoked');
+      expectEqual(grant.session.lossReason, 'revoked');
+    },
+  },
+  {
+    name: 'after a loss the client continues with a new session and a higher token',
+    run: async (world: World) => {
+      const client = world.client();
+      const grant = await client.lock('a').acquire();
+      await world.fixture.engine.revokeLease(grant.session.id);
+      await world.until(() => !grant.held, 'the loss');
+      const again = await client.lock('a').acquire();
+      expectTrue(again.token > grant.token, 'the token rose');
+      expectTrue(again.session.id !== grant.session.id, 'the session is another');
+    },
+  },
+  {
+    name: 'an unhealthy process lets its lease expire and reports the reason',
+    run: async (world: World) => {
+      let healthy = true;
+      const client = world.client('sick', { health: { healthy: () => healthy } });
+      const grant = await client.lock('a').acquire();
+      await world.advance(world.ttlMs * 2);
+      grant.ensureHeld();
+      healthy = false;
+      await world.until(() => !grant.held, 'the loss');
+      expectEqual(grant.lossReason, 'unhealthy');
+    },
+  },
+  {
+    name: 'the sessions of one client end independently',
+    run: async (world: World) => {
+      const client = world.client();
+      const one = await client.lock('a').acquire();
+      const other = await client.lock('b').acquire({ ttl: world.ttlMs * 2 });
+      expectTrue(one.session.id !== other.session.id, 'the sessions differ');
+      await one.session.close();
+      expectEqual(one.lossReason, 'closed');
+      other.ensureHeld();
+    },
+  },
+  {
+    name: 'closing a client releases its locks immediately',
+    run: async (world: World) => {
+      const first = world.client('first');
+      const grant = await first.lock('a').acquire();
+      await first.close();
+      expectEqual(grant.held, false);
+      const second = await world.client('second').lock('a').tryAcquire();
+      expectTrue(second !== undefined, 'the lock is free');
+      await expectError(first.lock('a').acquire(), 'closed');
+    },
+  },
+];

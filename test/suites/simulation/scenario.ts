@@ -1,0 +1,345 @@
+/**
+ * The workload of the simulation, and its invariants. Processes acquire a lock, campaign in an
+ * election, observe it, and increment a counter, all under faults. Then the faults stop, and every
+ * waiting call must complete.
+ */
+import { utf8 } from '../../../src/base/bytes.ts';
+import { sleep } from '../../../src/base/clock.ts';
+import type { Random } from '../../../src/base/random.ts';
+import { seededRandom } from '../../../src/base/random.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
+import { prefixRange } from '../../../src/kv/model/range.ts';
+import type { Leader } from '../../../src/client/recipes/election.ts';
+import type { Grant } from '../../../src/client/grant.ts';
+import { type SimulatedProcess, SimulatedWorld, type WrapEngine } from './world.ts';
+
+export interface ScenarioResult {
+  readonly seed: number;
+  readonly violations: readonly string[];
+  readonly simulatedMs: number;
+  readonly steps: number;
+  readonly grants: number;
+  readonly losses: number;
+  /**
+   * Steps at which two processes were both between acquire and release. A lock without `ensureHeld`
+   * and without a deadline would have been violated there.
+   */
+  readonly overlapsWithoutChecks: number;
+  readonly kinds: Readonly<Record<string, number>>;
+}
+
+/** Observes the leader of the election. */
+export type Observe = (
+  process: SimulatedProcess,
+  signal: AbortSignal,
+) => AsyncIterable<Leader | undefined>;
+
+export interface ScenarioOptions {
+  readonly seed: number;
+  readonly wrap?: WrapEngine | undefined;
+  /** The clocks of processes do not count pauses; see `ProcessClock`. */
+  readonly clocksStopInPause?: boolean | undefined;
+  readonly observe?: Observe | undefined;
+  /** The duration of the faults, in TTLs. */
+  readonly ttls?: number;
+  readonly faultFactor?: number;
+}
+
+interface Tenure {
+  readonly process: SimulatedProcess;
+  readonly grant: Grant;
+  readonly line: string;
+  released: boolean;
+}
+
+const TTLS_MS = [1_000, 10_000, 60_000, 300_000];
+const RECOVERY_TTLS = 60;
+
+export async function runScenario(options: ScenarioOptions): Promise<ScenarioResult> {
+  const { seed, ttls = 40, faultFactor = 1 } = options;
+  const chance = seededRandom(seed ^ 0x5eed);
+  const ttlMs = chance.pick(TTLS_MS);
+  const world = await SimulatedWorld.open({
+    seed,
+    ttlMs,
+    processes: chance.integer(2, 6),
+    drift: 0.05,
+    conditions: {
+      delayMsMax: chance.pick([1, 20, ttlMs / 8]),
+      lossRate: chance.pick([0, 0.02, 0.15]) * faultFactor,
+      lateRate: chance.pick([0, 0.01, 0.05]) * faultFactor,
+      breakRate: chance.pick([0, 0.05]) * faultFactor,
+    },
+    wrap: options.wrap,
+    clocksStopInPause: options.clocksStopInPause,
+  });
+  const scenario = new Scenario(world, ttlMs, options.observe);
+  const faultsEndMs = ttlMs * ttls;
+  world.startFaults(faultsEndMs);
+  scenario.start(faultsEndMs);
+  await world.run(faultsEndMs);
+  world.stopFaults();
+  const recoveryEndMs = faultsEndMs + ttlMs * RECOVERY_TTLS + 120_000;
+  await world.run(recoveryEndMs, () => scenario.idle);
+  scenario.checkEnd();
+  await scenario.checkCount();
+  const simulatedMs = world.clock.now();
+  scenario.stop();
+  await world.dispose();
+  return {
+    seed,
+    violations: world.violations,
+    simulatedMs,
+    steps: world.steps,
+    grants: scenario.grants,
+    losses: scenario.losses,
+    overlapsWithoutChecks: scenario.overlapsWithoutChecks,
+    kinds: scenario.kinds,
+  };
+}
+
+class Scenario {
+  readonly #world: SimulatedWorld;
+  readonly #observeBy: Observe;
+  /** When an operator revoked each lease. Its holder notices within a TTL. */
+  readonly #revokedAtMs = new Map<bigint, number>();
+  readonly #ttlMs: number;
+  readonly #tenures = new Set<Tenure>();
+  readonly #newest = new Map<string, number>();
+  readonly #observing = new AbortController();
+  readonly kinds: Record<string, number> = {};
+  #running = 0;
+  #counted = 0;
+  #possiblyCounted = 0;
+  #claimChecks = 0;
+  grants = 0;
+  losses = 0;
+  overlapsWithoutChecks = 0;
+
+  constructor(world: SimulatedWorld, ttlMs: number, observe?: Observe) {
+    this.#observeBy =
+      observe ?? (({ client }, signal) => client.election('election').observe({ signal }));
+    this.#world = world;
+    this.#ttlMs = ttlMs;
+    world.check(() => this.#checkHolders());
+  }
+
+  get idle(): boolean {
+    return this.#running === 0;
+  }
+
+  start(untilMs: number): void {
+    for (const process of this.#world.processes) {
+      for (const task of [0, 1]) {
+        void this.#work(process, process.random.fork(), untilMs, task);
+      }
+    }
+    void this.#observe(this.#world.processes[0]!);
+    if (this.#world.random.chance(0.5)) void this.#evict(untilMs);
+  }
+
+  /**
+   * An operator who revokes the holder's lease or deletes the claim of a waiter, at random times.
+   */
+  async #evict(untilMs: number): Promise<void> {
+    const { engine, clock, random } = this.#world;
+    const line = prefixRange(utf8('lock/'));
+    for (;;) {
+      await sleep(clock, this.#ttlMs * (1 + random.next() * 4));
+      if (clock.now() >= untilMs) return;
+      const { kvs } = await engine.range({ ...line, sortTarget: 'create' });
+      const [first, ...waiting] = kvs;
+      if (first && first.lease !== 0n && random.chance(0.4)) await this.#revoke(first.lease);
+      if (!first || waiting.length === 0) continue;
+      const { key } = random.pick(waiting);
+      await engine.txn({
+        compare: [{ key: first.key, target: 'mod', result: '=', value: first.modRevision }],
+        success: [{ type: 'delete', key }],
+      });
+    }
+  }
+
+  async #revoke(lease: bigint): Promise<void> {
+    const { engine, clock } = this.#world;
+    this.#revokedAtMs.set(lease, clock.now());
+    await engine.revokeLease(lease).catch(() => {});
+  }
+
+  /** An operator has revoked the lease, and the holder may not have noticed yet. */
+  #isRecentlyRevoked(grant: Grant): boolean {
+    const atMs = this.#revokedAtMs.get(grant.session.id);
+    return atMs !== undefined && this.#world.clock.now() - atMs < this.#ttlMs;
+  }
+
+  stop(): void {
+    this.#observing.abort();
+  }
+
+  /** Every waiting call must have completed at the end of the time without faults. */
+  checkEnd(): void {
+    if (this.#running > 0) {
+      this.#world.violate(`${this.#running} tasks still wait long after the faults ended`);
+    }
+  }
+
+  async checkCount(): Promise<void> {
+    const [process] = this.#world.processes;
+    let value: bigint | undefined;
+    void process!.client
+      .counter('count')
+      .get()
+      .then((read) => {
+        value = read;
+      });
+    await this.#world.run(this.#world.clock.now() + 60_000, () => value !== undefined);
+    const count = Number(value ?? -1n);
+    if (count < this.#counted || count > this.#counted + this.#possiblyCounted) {
+      this.#world.violate(
+        `the counter is ${count} after ${this.#counted} additions and ${this.#possiblyCounted} without an answer`,
+      );
+    }
+  }
+
+  /** At most one running process may pass its own `ensureHeld` for a lock or election. */
+  #checkHolders(): boolean {
+    let asked = false;
+    const believers = new Map<string, Tenure>();
+    const openTenures = new Map<string, number>();
+    for (const tenure of this.#tenures) {
+      const { line, process, grant } = tenure;
+      openTenures.set(line, (openTenures.get(line) ?? 0) + 1);
+      // A paused process does nothing. It is checked after it resumes.
+      if (process.clock.paused || !grant.held || this.#isRecentlyRevoked(tenure.grant)) continue;
+      const other = believers.get(line);
+      if (other) {
+        this.#world.violate(
+          `two holders of "${line}": ${other.process.name} with ${other.grant.token} and ${process.name} with ${grant.token}`,
+        );
+      }
+      believers.set(line, tenure);
+      asked = this.#checkClaim(tenure) || asked;
+    }
+    for (const open of openTenures.values()) if (open > 1) this.overlapsWithoutChecks++;
+    return asked;
+  }
+
+  /**
+   * A holder that passes `ensureHeld` must have a claim in the store, and a lease that outlives its
+   * deadline.
+   */
+  #checkClaim({ grant, process, line }: Tenure): boolean {
+    // Runs only every seventh check, because checking at every step would be too slow.
+    if (this.#claimChecks++ % 7 !== 0) return false;
+    const { engine } = this.#world;
+    void engine.range({ key: grant.key }).then(({ kvs }) => {
+      if (kvs[0] || !grant.held || process.clock.paused) return;
+      this.#world.violate(`${process.name} believes in "${line}" without a claim`);
+    });
+    const remainingMs = grant.session.remainingMs;
+    void engine.leaseInfo(grant.session.id).then(
+      ({ remainingTtlMs }) => {
+        if (process.clock.toWorldMs(remainingMs) > remainingTtlMs) {
+          this.#world.violate(
+            `${process.name}'s deadline in ${remainingMs} ms is after the expiry in ${remainingTtlMs} ms`,
+          );
+        }
+      },
+      () => {},
+    );
+    return true;
+  }
+
+  async #work(
+    process: SimulatedProcess,
+    random: Random,
+    untilMs: number,
+    task: number,
+  ): Promise<void> {
+    this.#running++;
+    try {
+      await sleep(process.clock, random.next() * this.#ttlMs);
+      while (this.#world.clock.now() < untilMs) {
+        const kind = random.pick(task === 0 ? ['lock', 'lock', 'try'] : ['elect', 'lock', 'count']);
+        this.kinds[kind] = (this.kinds[kind] ?? 0) + 1;
+        await this.#act(kind, process, random);
+        await sleep(process.clock, random.next() * this.#ttlMs * random.pick([0.1, 1, 4]));
+      }
+    } finally {
+      this.#running--;
+    }
+  }
+
+  async #act(kind: string, process: SimulatedProcess, random: Random): Promise<void> {
+    const { client } = process;
+    try {
+      if (kind === 'count') await this.#count(process);
+      else if (kind === 'try') {
+        const grant = await client.lock('lock').tryAcquire();
+        if (grant) await this.#hold('lock', process, grant, random);
+      } else {
+        const wait = random.chance(0.3) ? { wait: this.#ttlMs * random.next() * 4 } : {};
+        const grant =
+          kind === 'lock'
+            ? await client.lock('lock').acquire(wait)
+            : await client.election('election').campaign({
+                ...wait,
+                value: process.name,
+              });
+        await this.#hold(kind === 'lock' ? 'lock' : 'election', process, grant, random);
+      }
+    } catch (error) {
+      if (!HoldfastError.is(error) || error.code === 'internal') {
+        this.#world.violate(`${process.name}, ${kind}: ${String(error)}`);
+      }
+    }
+  }
+
+  async #hold(
+    line: string,
+    process: SimulatedProcess,
+    grant: Grant,
+    random: Random,
+  ): Promise<void> {
+    this.grants++;
+    const newest = this.#newest.get(line) ?? 0;
+    // The answer with the grant may still be on its way when an operator revokes its lease.
+    if (grant.token <= newest && !this.#isRecentlyRevoked(grant)) {
+      this.#world.violate(`"${line}" was granted with ${grant.token} after ${newest}`);
+    }
+    this.#newest.set(line, Math.max(grant.token, newest));
+    const tenure: Tenure = { process, grant, line, released: false };
+    this.#tenures.add(tenure);
+    try {
+      await sleep(process.clock, random.next() * this.#ttlMs * random.pick([0.1, 0.5, 2]));
+      if (!grant.held) this.losses++;
+    } finally {
+      // The process does nothing under the grant after this point, even if the release fails.
+      this.#tenures.delete(tenure);
+    }
+    await grant.release();
+  }
+
+  async #count({ client }: SimulatedProcess): Promise<void> {
+    this.#possiblyCounted++;
+    await client.counter('count').add(1);
+    this.#possiblyCounted--;
+    this.#counted++;
+  }
+
+  async #observe(process: SimulatedProcess): Promise<void> {
+    const { name } = process;
+    let newest = 0;
+    try {
+      const { signal } = this.#observing;
+      for await (const leader of this.#observeBy(process, signal)) {
+        if (!leader) continue;
+        if (leader.token < newest) {
+          this.#world.violate(`${name} observed the term ${leader.token} after ${newest}`);
+        }
+        newest = leader.token;
+      }
+    } catch (error) {
+      if (!HoldfastError.is(error)) this.#world.violate(`observer: ${String(error)}`);
+    }
+  }
+}

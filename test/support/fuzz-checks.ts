@@ -1,0 +1,115 @@
+/**
+ * Runs a fuzzer and checks that it does not hang and does not leak memory.
+ *
+ * A thread cannot detect that it hangs itself. So every fuzzer reports each input with `heartbeat`,
+ * and another thread checks the progress. If there is none, it prints the seed and kills the
+ * process, which reports the finding.
+ */
+import { memoryUsage } from 'node:process';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { Worker } from 'node:worker_threads';
+import { HoldfastError } from '../../src/model/errors.ts';
+
+/**
+ * The permitted growth of the heap after a full collection. A leak of a few bytes for each input
+ * soon exceeds it.
+ */
+const RETAINED_BYTES_MAX: number = 16 * 2 ** 20;
+/** The permitted growth of the process, garbage included. */
+const GROWN_BYTES_MAX: number = 256 * 2 ** 20;
+/** Longer than any input takes, even on a busy machine. */
+const STALL_MS = 60_000;
+
+/** The number of started inputs, and the seed of the last one. */
+const beats = new Int32Array(new SharedArrayBuffer(8));
+
+/** Reports the next input. Every fuzzer calls this before each one. */
+export function heartbeat(seed: number): void {
+  beats[1] = seed;
+  Atomics.add(beats, 0, 1);
+}
+
+/** Returns the target with the given name, or all without a name. Throws for an unknown name. */
+export function selectTargets<T extends { readonly name: string }>(
+  all: readonly T[],
+  name: string | true | undefined,
+): readonly T[] {
+  if (name === undefined) return all;
+  const selected = all.filter((target) => target.name === name);
+  if (selected.length > 0) return selected;
+  const names = all.map((target) => target.name).join(', ');
+  throw new HoldfastError('invalid-argument', `--target is one of ${names}, not ${name}`);
+}
+
+export interface Checked<T> {
+  readonly result: T;
+  readonly retainedBytes: number;
+  readonly grownBytes: number;
+  readonly leaksMemory: boolean;
+}
+
+/**
+ * Runs `warmUp`, which makes one-time allocations, and then measures `work`. A hang kills the
+ * process.
+ */
+export async function runChecked<T>(
+  name: string,
+  warmUp: () => unknown,
+  work: () => T | Promise<T>,
+  stallMs: number = STALL_MS,
+): Promise<Checked<T>> {
+  const stop = startMonitor(name, stallMs);
+  try {
+    await warmUp();
+    const before = retained();
+    const rss = memoryUsage.rss();
+    const result = await work();
+    const grownBytes = memoryUsage.rss() - rss;
+    const retainedBytes = retained() - before;
+    const leaksMemory = retainedBytes > RETAINED_BYTES_MAX || grownBytes > GROWN_BYTES_MAX;
+    return { result, retainedBytes, grownBytes, leaksMemory };
+  } finally {
+    await stop();
+  }
+}
+
+export const mebibytes = (bytes: number): number => Math.round((bytes / 2 ** 20) * 10) / 10;
+
+let collect: (() => void) | undefined;
+
+function retained(): number {
+  if (!collect) {
+    setFlagsFromString('--expose-gc');
+    collect = runInNewContext('gc') as () => void;
+  }
+  collect();
+  collect();
+  const { heapUsed, external } = memoryUsage();
+  return heapUsed + external;
+}
+
+/** Plain JavaScript, because a worker does not inherit the TypeScript loader. */
+const MONITOR = `
+  const { workerData: { beats, name, stallMs } } = require('node:worker_threads');
+  const { writeSync } = require('node:fs');
+  let seen = -1;
+  let sinceMs = performance.now();
+  setInterval(() => {
+    const now = Atomics.load(beats, 0);
+    if (now !== seen) {
+      seen = now;
+      sinceMs = performance.now();
+    } else if (performance.now() - sinceMs > stallMs) {
+      writeSync(2, 'HANGS in ' + name + ', seed ' + Atomics.load(beats, 1) + '\\n');
+      process.kill(process.pid, 'SIGKILL');
+    }
+  }, Math.min(1_000, stallMs / 4));
+`;
+
+function startMonitor(name: string, stallMs: number): () => Promise<unknown> {
+  const workerData = { beats, name, stallMs };
+  const monitor = new Worker(MONITOR, { eval: true, workerData, execArgv: [] });
+  monitor.unref();
+  return () => monitor.terminate();
+}

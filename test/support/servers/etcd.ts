@@ -1,0 +1,110 @@
+/** Starts a real etcd: one member, or a cluster whose members can be killed and stopped. */
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { locate } from '../../../scripts/packages.mjs';
+import { accepts, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
+
+export interface Etcd extends Daemon {
+  /** `http://127.0.0.1:PORT` */
+  readonly url: string;
+  /**
+   * Starts the member again after `kill()`, on the same port and files. With `forget` it has lost its files, as if it kept its
+   * log and its votes in memory only.
+   */
+  restart(options?: { readonly forget?: boolean }): Promise<Etcd>;
+}
+
+export interface EtcdCluster extends AsyncDisposable {
+  readonly members: readonly Etcd[];
+  readonly urls: readonly string[];
+  stop(): Promise<void>;
+}
+
+export interface EtcdOptions {
+  /** Further flags: `['--quota-backend-bytes', '16777216']`. */
+  readonly args?: readonly string[];
+  /** With `https`, give the certificates in `args`. */
+  readonly scheme?: 'http' | 'https';
+  /** The network location of each member, if it is not loopback. */
+  readonly locations?: readonly NetworkLocation[];
+}
+
+export interface NetworkLocation {
+  readonly address: string;
+  /** A prefix for the command: `['ip', 'netns', 'exec', 'name']`. */
+  readonly within: readonly string[];
+}
+
+interface MemberConfig {
+  readonly name: string;
+  readonly directory: string;
+  readonly clientPort: number;
+  readonly peerPort: number;
+  readonly location: NetworkLocation;
+}
+
+const LOOPBACK: NetworkLocation = { address: '127.0.0.1', within: [] };
+
+export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
+  const config = await configureMember(0, options);
+  return await serve(config, [config], options);
+}
+
+export async function startEtcdCluster(size = 3, options: EtcdOptions = {}): Promise<EtcdCluster> {
+  const configs: MemberConfig[] = [];
+  for (let i = 0; i < size; i++) configs.push(await configureMember(i, options));
+  // No member answers before a majority has started, so all start concurrently.
+  const members = await Promise.all(configs.map((config) => serve(config, configs, options)));
+  const stop = async (): Promise<void> => {
+    await Promise.all(members.map((member) => member.stop()));
+  };
+  return { members, urls: members.map(({ url }) => url), stop, [Symbol.asyncDispose]: stop };
+}
+
+async function configureMember(index: number, { locations }: EtcdOptions): Promise<MemberConfig> {
+  return {
+    name: `m${index}`,
+    directory: freshDirectory('etcd'),
+    clientPort: await freePort(),
+    peerPort: await freePort(),
+    location: locations?.[index] ?? LOOPBACK,
+  };
+}
+
+const at = ({ location }: MemberConfig, port: number): string =>
+  `http://${location.address}:${port}`;
+
+async function serve(
+  config: MemberConfig,
+  all: readonly MemberConfig[],
+  options: EtcdOptions,
+): Promise<Etcd> {
+  const { scheme = 'http' } = options;
+  const url = at(config, config.clientPort).replace('http', scheme);
+  const peerUrl = at(config, config.peerPort);
+  const command = [...config.location.within, locate('etcd') ?? 'etcd'];
+  const daemon = await startDaemon({
+    command: command[0]!,
+    args: [
+      ...command.slice(1),
+      ...['--name', config.name, '--data-dir', join(config.directory, 'data')],
+      ...['--listen-client-urls', url, '--advertise-client-urls', url],
+      ...['--listen-peer-urls', peerUrl, '--initial-advertise-peer-urls', peerUrl],
+      ...['--initial-cluster', all.map((one) => `${one.name}=${at(one, one.peerPort)}`).join(',')],
+      ...['--logger', 'zap', '--log-level', 'error'],
+      ...(options.args ?? []),
+    ],
+    port: config.clientPort,
+    directory: config.directory,
+    ready: async () =>
+      scheme === 'https' ? await accepts(config.clientPort) : (await fetch(`${url}/health`)).ok,
+  });
+  const restart: Etcd['restart'] = ({ forget } = {}) => {
+    if (!forget) return serve(config, all, options);
+    rmSync(join(config.directory, 'data'), { recursive: true });
+    // A new cluster would refuse a member that it knows.
+    const args = [...(options.args ?? []), '--initial-cluster-state', 'existing'];
+    return serve(config, all, { ...options, args });
+  };
+  return { ...daemon, url, restart };
+}

@@ -1,0 +1,62 @@
+/** Runs `holdfast serve` in a separate process, for tests that need a real process. */
+
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { bundled } from '../../../scripts/bundled.ts';
+
+const ROOT = new URL('../../..', import.meta.url).pathname;
+/** The program, bundled as in the package. */
+export const MAIN: string = bundled('src/cli/main.ts');
+
+export interface Run {
+  readonly child: ChildProcess;
+  /** Its standard error so far, unless that is redirected. */
+  stderr(): string;
+  /** Resolves with its exit code, or null after a signal. */
+  readonly ended: Promise<number | null>;
+}
+
+/**
+ * Runs a `holdfast` command. `log` is a file descriptor for its standard error, or a pipe to this
+ * process.
+ */
+export function holdfast(
+  args: readonly string[],
+  log: number | 'pipe' = 'pipe',
+  nodeArgs: readonly string[] = [],
+): Run {
+  const child = spawn(process.execPath, [...nodeArgs, MAIN, ...args], {
+    cwd: ROOT,
+    stdio: ['ignore', 'ignore', log],
+  });
+  let errors = '';
+  child.stderr?.on('data', (chunk: Buffer) => {
+    errors += chunk.toString();
+  });
+  const ended = once(child, 'close').then(([code]) => code as number | null);
+  return { child, stderr: () => errors, ended };
+}
+
+/** Resolves when the output matches the pattern. */
+export async function waitForOutput(run: Run, pattern: RegExp): Promise<RegExpExecArray> {
+  for (;;) {
+    const match = pattern.exec(run.stderr());
+    if (match) return match;
+    if (run.child.exitCode !== null) throw new Error(run.stderr());
+    await Promise.race([once(run.child.stderr!, 'data'), run.ended]);
+  }
+}
+
+export interface Serving extends Run {
+  readonly port: number;
+}
+
+/** Starts a server and resolves when it is ready. */
+export async function serving(
+  args: readonly string[],
+  nodeArgs: readonly string[] = [],
+): Promise<Serving> {
+  const run = holdfast(['serve', '--listen', '0', ...args], 'pipe', nodeArgs);
+  const [, port] = await waitForOutput(run, /"url":"https?:\/\/127\.0\.0\.1:(\d+)"/);
+  return { ...run, port: Number(port) };
+}

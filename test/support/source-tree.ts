@@ -1,0 +1,93 @@
+/**
+ * Reads the TypeScript files of the repository for the architecture tests: their text, their code
+ * without comments, and their imports. It needs no compiler and takes milliseconds.
+ */
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { join, posix } from 'node:path';
+
+const FOLDERS = [
+  ...['src', 'lab', 'test', 'scripts', 'bench', 'examples', 'console'],
+] as const;
+
+export interface SourceFile {
+  readonly path: string;
+  readonly text: string;
+  /** The text with comments replaced by spaces, so that positions stay the same. */
+  readonly code: string;
+  /**
+   * The targets of all imports, as written: static, side-effect and dynamic imports, and
+   * re-exports.
+   */
+  readonly imports: readonly string[];
+}
+
+export type SourceTree = ReadonlyMap<string, SourceFile>;
+
+function sourceFile(path: string, text: string): SourceFile {
+  const code = withoutComments(text);
+  return { path, text, code, imports: importsOf(code) };
+}
+
+/** Makes a tree that exists only in a test. */
+export function plantedTree(files: Readonly<Record<string, string>>): SourceTree {
+  return new Map(Object.entries(files).map(([path, text]) => [path, sourceFile(path, text)]));
+}
+
+export function readTree(root = '.'): SourceTree {
+  const tree = new Map<string, SourceFile>();
+  for (const folder of FOLDERS) {
+    if (!existsSync(join(root, folder))) continue;
+    for (const name of readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })) {
+      if (!/\.(tsx?|mts|mjs)$/.test(name)) continue;
+      const path = posix.join(folder, name.replaceAll('\\', '/'));
+      tree.set(path, sourceFile(path, readFileSync(join(root, path), 'utf8')));
+    }
+  }
+  return tree;
+}
+
+export function isTest(path: string): boolean {
+  return path.endsWith('.test.ts');
+}
+
+/** Resolves a relative reference from the file that contains it. */
+export function resolveFrom(path: string, reference: string): string {
+  return posix.join(posix.dirname(path), reference);
+}
+
+/**
+ * Returns every file of the tree that a string names: an import, the URL of a worker, or a program.
+ */
+export function references(file: SourceFile, tree: SourceTree): string[] {
+  const quoted = [...file.code.matchAll(/['"`]([^'"`\n]+\.(?:ts|mjs))['"`]/g)].map((m) => m[1]!);
+  return quoted
+    .flatMap((name) => [resolveFrom(file.path, name), posix.normalize(name)])
+    .filter((path) => tree.has(path));
+}
+
+const PIECES = new RegExp(
+  [
+    /\/\*[\s\S]*?\*\//, // a block comment
+    /\/\/[^\n]*/, // a line comment
+    /'(?:\\.|[^'\\\n])*'|"(?:\\.|[^"\\\n])*"|`(?:\\.|[^`\\])*`/, // a string
+    /(?<=[=(,:!&|?{};[\n]\s*)\/(?![*/])(?:\\.|\[(?:\\.|[^\]\\\n])*\]|[^/\\\n[])+\//, // a pattern
+  ]
+    .map((piece) => piece.source)
+    .join('|'),
+  'g',
+);
+
+function withoutComments(text: string): string {
+  return text.replace(PIECES, (piece) =>
+    piece.startsWith('/*') || piece.startsWith('//') ? piece.replace(/[^\n]/g, ' ') : piece,
+  );
+}
+
+function importsOf(code: string): string[] {
+  const statements = /(?:^|[;\n}])\s*(?:import|export)\b[^;'"`]*?\bfrom\s*['"]([^'"]+)['"]/g;
+  const sideEffects = /(?:^|[;\n])\s*import\s*['"]([^'"]+)['"]/g;
+  const dynamic = /\b(?:import|require)\(\s*['"`]([^'"`]+)['"`]/g;
+  return [statements, sideEffects, dynamic].flatMap((pattern) =>
+    [...code.matchAll(pattern)].map((match) => match[1]!),
+  );
+}
