@@ -18,10 +18,10 @@ import { guardObjects } from '../src/guard/object/index.ts';
 import { guardPostgres } from '../src/guard/postgres/index.ts';
 import { guardRedis } from '../src/guard/redis/index.ts';
 import { guardStream } from '../src/guard/stream/index.ts';
+import { listen } from '../test/support/listening.ts';
 import { ObjectServer } from '../test/support/servers/object-server.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 import { startRedis } from '../test/support/servers/redis.ts';
-import { listen } from '../test/support/listening.ts';
 import { type Cycle, measureRate, type Rate } from './support/cycles.ts';
 
 interface Pair {

@@ -1,8 +1,9 @@
 /** Follows the changes of a key range through the JSON gateway's watch. */
-import { HoldfastError } from '../src/model/errors.ts';
+
 import type { KeyRange } from '../src/kv/model/range.ts';
 import type { Header } from '../src/kv/model/transaction.ts';
 import type { Event } from '../src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../src/model/errors.ts';
 import { eventToModel, headerToModel } from '../src/wire/messages/convert.ts';
 import { watchCancelError } from '../src/wire/messages/index.ts';
 import { KVService, WatchService } from '../src/wire/messages/methods.ts';

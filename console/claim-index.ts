@@ -1,8 +1,8 @@
 /** The claims below a prefix: built from one read, then updated by the events of a watch. */
 import { type Bytes, compareBytes, text } from '../src/base/bytes.ts';
+import { Claims, type Line } from '../src/engine/etcd/find-lines.ts';
 import type { Header, KeyValue, RangeResult } from '../src/kv/model/transaction.ts';
 import type { Event } from '../src/kv/model/watch/watch.ts';
-import { Claims, type Line } from '../src/engine/etcd/find-lines.ts';
 import type { Changes } from './changes.ts';
 
 export interface ClaimSnapshot {

@@ -1,8 +1,8 @@
 /** Ghosts: stale holders that a guard refused. Guards report them through `recipes/authority/refusals.ts`. */
 import { type Bytes, text } from '../src/base/bytes.ts';
-import { parseToken, type Token } from '../src/model/token.ts';
-import type { KeyValue } from '../src/kv/model/transaction.ts';
 import type { RefusalRecord } from '../src/client/refusals.ts';
+import type { KeyValue } from '../src/kv/model/transaction.ts';
+import { parseToken, type Token } from '../src/model/token.ts';
 
 export interface Ghost extends RefusalRecord {
   readonly key: string;

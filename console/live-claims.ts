@@ -4,9 +4,9 @@
  */
 import { signal } from '@preact/signals';
 import { utf8 } from '../src/base/bytes.ts';
-import type { HoldfastError } from '../src/model/errors.ts';
 import { type KeyRange, prefixRange } from '../src/kv/model/range.ts';
 import type { KeyValue } from '../src/kv/model/transaction.ts';
+import type { HoldfastError } from '../src/model/errors.ts';
 import { rangeResultToModel } from '../src/wire/messages/convert.ts';
 import { KVService } from '../src/wire/messages/methods.ts';
 import { watchChanges } from './changes.ts';

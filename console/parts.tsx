@@ -2,8 +2,8 @@
 import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import type { LeaseId } from '../src/kv/model/transaction.ts';
 import type { Claim } from '../src/engine/etcd/find-lines.ts';
+import type { LeaseId } from '../src/kv/model/transaction.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
 import { useLease } from './leases.ts';
 import { quoteForShell } from './value.ts';

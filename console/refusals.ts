@@ -1,8 +1,8 @@
 /** The refusals that guards have reported, polled because their keys may lie outside of the selected prefix. */
 import { signal } from '@preact/signals';
 import { utf8 } from '../src/base/bytes.ts';
-import { HoldfastError } from '../src/model/errors.ts';
 import { prefixRange } from '../src/kv/model/range.ts';
+import { HoldfastError } from '../src/model/errors.ts';
 import { rangeToWire } from '../src/wire/messages/convert.ts';
 import { KVService } from '../src/wire/messages/methods.ts';
 import type { Gateway } from './gateway.ts';

@@ -1,10 +1,6 @@
 /** Reads schedules through the JSON gateway, and changes them as far as the signed-in user may. */
 import { utf8 } from '../src/base/bytes.ts';
-import { HoldfastError } from '../src/model/errors.ts';
-import { prefixRange } from '../src/kv/model/range.ts';
-import type { KeyValue } from '../src/kv/model/transaction.ts';
 import { parseRecord } from '../src/client/recipes/authority/authority.ts';
-import { reservedKey } from '../src/engine/etcd/keys.ts';
 import {
   parseSchedules,
   parseState,
@@ -22,6 +18,10 @@ import {
   type ScheduleState,
   type TickReport,
 } from '../src/client/schedule/state.ts';
+import { reservedKey } from '../src/engine/etcd/keys.ts';
+import { prefixRange } from '../src/kv/model/range.ts';
+import type { KeyValue } from '../src/kv/model/transaction.ts';
+import { HoldfastError } from '../src/model/errors.ts';
 import { rangeToWire, txnToWire } from '../src/wire/messages/convert.ts';
 import { KVService } from '../src/wire/messages/methods.ts';
 import type { Gateway } from './gateway.ts';

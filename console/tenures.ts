@@ -7,7 +7,6 @@
  * estimated.
  */
 import { text } from '../src/base/bytes.ts';
-import type { Event } from '../src/kv/model/watch/watch.ts';
 import {
   type Claim,
   Claims,
@@ -15,6 +14,7 @@ import {
   type Kind,
   parseClaimKey,
 } from '../src/engine/etcd/find-lines.ts';
+import type { Event } from '../src/kv/model/watch/watch.ts';
 
 export interface Tenure {
   readonly key: string;

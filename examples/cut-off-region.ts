@@ -6,8 +6,9 @@
  * One authority for all regions has numbered the changes of the page. The cache agent of the region compares the numbers, and keeps the
  * newer page. Without this check the caches drop it, load the older one, and keep that for an hour.
  */
-import { CACHE_NEEDS, ContentNetwork } from '../test/experiments/regions/content-network.ts';
+
 import type { Context, Story } from '../scripts/experiment.ts';
+import { CACHE_NEEDS, ContentNetwork } from '../test/experiments/regions/content-network.ts';
 
 const MEASURE = 'caches that went back to the older page';
 

@@ -15,11 +15,11 @@ import { utf8 } from '../src/base/bytes.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { type Client, connect } from '../src/index.ts';
 import { prefixRange } from '../src/kv/model/range.ts';
-import { eventually } from '../test/support/waiting.ts';
 import { LeaseService, LockService } from '../src/wire/messages/methods.ts';
 import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { type EtcdCluster, startEtcdCluster } from '../test/support/servers/etcd.ts';
 import { type Serving, serving } from '../test/support/servers/holdfast.ts';
+import { eventually } from '../test/support/waiting.ts';
 import { startCuttableProxy } from './support/partition.ts';
 import { outcomeOf, TTL_MS } from './support/worker.ts';
 

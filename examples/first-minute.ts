@@ -14,7 +14,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Context, Report, Results, Story } from '../scripts/experiment.ts';
 import { type Files, guardFiles } from '../src/guard/file/index.ts';
-import { connect, type Kv, type Grant, HoldfastError, openEngine } from '../src/index.ts';
+import { connect, type Grant, HoldfastError, type Kv, openEngine } from '../src/index.ts';
 import { pipedEngine, serveEngine } from './support/piped-engine.ts';
 import { plainFiles } from './support/plain-files.ts';
 

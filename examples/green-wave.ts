@@ -8,8 +8,8 @@
  * time, even with the same token, so that the guards of the lights cannot tell them apart.
  */
 
-import { HOST_NEEDS, isolated } from '../test/experiments/support/hosts.ts';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
+import { HOST_NEEDS, isolated } from '../test/experiments/support/hosts.ts';
 import { Road } from './support/green-wave/road.ts';
 
 export const story: Story = {

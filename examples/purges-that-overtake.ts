@@ -11,8 +11,8 @@ import { createServer } from 'node:http';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { guardCache, varnishCache, varnishVcl } from '../src/guard/cache/index.ts';
 import { connect } from '../src/index.ts';
-import { startVarnish } from '../test/support/servers/cache.ts';
 import { listen } from '../test/support/listening.ts';
+import { startVarnish } from '../test/support/servers/cache.ts';
 import { openAuthority, outcomeOf } from './support/worker.ts';
 
 const PAGE = '/page';

@@ -8,8 +8,8 @@
  * at the devices can stop them.
  */
 
-import { HOST_NEEDS, startHosts } from '../test/experiments/support/hosts.ts';
 import type { Results, Story } from '../scripts/experiment.ts';
+import { HOST_NEEDS, startHosts } from '../test/experiments/support/hosts.ts';
 import { cutOffHolders, SharedDevice } from './support/charging-pad/shared-device.ts';
 
 export const story: Story = {

@@ -8,9 +8,10 @@
  *
  * docs/router-pair.md shows how to set up such a pair.
  */
+
+import type { Results, Story } from '../scripts/experiment.ts';
 import type { Gateway } from '../test/experiments/gateway/routers.ts';
 import { NEEDS, onlyHolder, startRouters } from '../test/experiments/gateway.ts';
-import type { Results, Story } from '../scripts/experiment.ts';
 import { eventually } from '../test/support/waiting.ts';
 
 const PATIENCE_MS = 60_000;

@@ -137,7 +137,7 @@ async function proveAll({ options: { seed } }: Arguments): Promise<number> {
     'prove',
     ...(seed ? [`--seed=${seed}`] : []),
   ];
-  const programs = new Map((await names('test/experiments')).map((name) => [name, [...runner, name]]));
+  const programs = new Map((await names('prove')).map((name) => [name, [...runner, name]]));
   return (await runAll(programs)) ? 0 : 1;
 }
 

@@ -403,7 +403,12 @@ describe('control: planted faults are reported', () => {
     ['an upward import', 'src/model/a.ts', "import { x } from '../mvcc/b.ts';", 'src/kv/mvcc/b.ts'],
     ['a type import', 'src/base/a.ts', "import type { X } from '../model/b.ts';", 'src/model/b.ts'],
     ['a re-export', 'src/base/a.ts', "export { x } from '../model/b.ts';", 'src/model/b.ts'],
-    ['a side-effect import', 'src/guard/a.ts', "import '../recipes/b.ts';", 'src/client/recipes/b.ts'],
+    [
+      'a side-effect import',
+      'src/guard/a.ts',
+      "import '../recipes/b.ts';",
+      'src/client/recipes/b.ts',
+    ],
     ['a dynamic import', 'src/wire/a.ts', "await import('./net/b.ts');", 'src/wire/net/b.ts'],
     [
       'an import over several lines',

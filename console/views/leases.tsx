@@ -1,8 +1,8 @@
 /** The leases page: all leases, and one lease with its keys. */
 import type { JSX } from 'preact';
+import { claimantName, type Line } from '../../src/engine/etcd/find-lines.ts';
 import { leaseHex } from '../../src/kv/model/lease.ts';
 import type { LeaseId } from '../../src/kv/model/transaction.ts';
-import { claimantName, type Line } from '../../src/engine/etcd/find-lines.ts';
 import { LeaseService } from '../../src/wire/messages/methods.ts';
 import { snapshot } from '../live-claims.ts';
 import { linkTo, route } from '../navigation.ts';

@@ -2,7 +2,6 @@
 import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { HoldfastError } from '../../src/model/errors.ts';
 import { describeAttempts } from '../../src/client/schedule/records.ts';
 import {
   openTickNow,
@@ -12,6 +11,7 @@ import {
   type ScheduleState,
   type TickReport,
 } from '../../src/client/schedule/state.ts';
+import { HoldfastError } from '../../src/model/errors.ts';
 import { formatDuration, now } from '../clock.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, Command, Table } from '../parts.tsx';

@@ -7,10 +7,10 @@ import type { ChildProcess } from 'node:child_process';
 import { abortable } from '../../src/base/abort.ts';
 import { type Deferred, deferred } from '../../src/base/deferred.ts';
 import type { CallOptions, Capabilities, Kv } from '../../src/kv/contract.ts';
-import { abortError, HoldfastError } from '../../src/model/errors.ts';
 import type { Header } from '../../src/kv/model/transaction.ts';
 import { WatchQueue } from '../../src/kv/model/watch/queue.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../src/kv/model/watch/watch.ts';
+import { abortError, HoldfastError } from '../../src/model/errors.ts';
 
 const QUEUED_BYTES_MAX = 2 ** 20;
 

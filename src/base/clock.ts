@@ -77,11 +77,12 @@ export function abortAfter(
   };
 }
 
-/** Waits for `work`, but not longer than `ms`. Errors: those of `work`. */
-export async function waitAtMost(clock: Clock, ms: number, work: unknown): Promise<void> {
-  const timeout = new AbortController();
-  const expired = sleep(clock, ms, timeout.signal).catch(() => {});
-  await Promise.race([work, expired]).finally(() => timeout.abort());
+/** Settles like `work`, or resolves to `undefined` after `ms`. The work continues. */
+export function waitAtMost<T>(clock: Clock, ms: number, work: T): Promise<Awaited<T> | undefined> {
+  return new Promise((resolve, reject) => {
+    const cancel = clock.wakeAt(clock.now() + ms, () => resolve(undefined));
+    Promise.resolve(work).finally(cancel).then(resolve, reject);
+  });
 }
 
 interface Alarm {

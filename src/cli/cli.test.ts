@@ -12,12 +12,12 @@ import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { MAIN } from '../../test/support/servers/holdfast.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { connect as connectTo } from '../client/client.ts';
-import { VERSION } from '../kv/embedded-options.ts';
 import { openEngine } from '../engine/open.ts';
 import { advanceTokens } from '../kv/advance.ts';
-import { eventually } from '../../test/support/waiting.ts';
+import { VERSION } from '../kv/embedded-options.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 

@@ -3,8 +3,8 @@
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { type Client, type ClientOptions, connect } from '../client/client.ts';
-import { pathOf } from '../storage/directory-url.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { pathOf } from '../storage/directory-url.ts';
 import { printInBackground } from './run/shared-output.ts';
 import { isDirectory } from './stores.ts';
 

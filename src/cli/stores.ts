@@ -1,6 +1,7 @@
 /** Opens the servers and stores that the commands for operators name. */
-import type { Kv } from '../kv/contract.ts';
+
 import { openEngine } from '../engine/open.ts';
+import type { Kv } from '../kv/contract.ts';
 
 /** The server or store that a command for operators uses. */
 export function serverUrl(given: string | undefined): string {

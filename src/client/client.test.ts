@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it } from 'vitest';
+import { eventually } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
-import { connect } from './client.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { serve } from '../server/serve.ts';
-import { eventually } from '../../test/support/waiting.ts';
+import { connect } from './client.ts';
 
 it.each([
   ['etcd', {}],

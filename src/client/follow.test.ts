@@ -1,15 +1,15 @@
 /** Following a range while connections break. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { faultyKv } from '../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
+import { turn } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { seededRandom } from '../base/random.ts';
 import type { EmbeddedKv } from '../kv/embedded.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
-import { HoldfastError } from '../model/errors.ts';
 import type { RangeResult, Revision } from '../kv/model/transaction.ts';
-import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../test/suites/kv/faults.ts';
-import { turn } from '../../test/support/waiting.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { follow } from './follow.ts';
 
 /** Answers once with an earlier state, like a replica that lags. */

@@ -1,11 +1,11 @@
 /** The end of grants. */
 import { expect, it } from 'vitest';
+import { eventually } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
-import { Client } from './client.ts';
+import { forcedReleaseKey } from '../engine/etcd/keys.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { prefixRange } from '../kv/model/range.ts';
-import { eventually } from '../../test/support/waiting.ts';
-import { forcedReleaseKey } from '../engine/etcd/keys.ts';
+import { Client } from './client.ts';
 
 it('a listener that throws does not keep the other grants of a lost session from ending', async () => {
   const errors: string[] = [];

@@ -2,66 +2,42 @@
  * A grant: the right to use a resource, with a token that the resource can check.
  *
  * `ensureHeld` is synchronous and reads the clock. Call it right before an effect. `signal` aborts before
- * the authority can grant the lock to another holder, unless the event loop is blocked. Then only
+ * the engine can grant the lock to another holder, unless the event loop is blocked. Then only
  * `ensureHeld`, the watchdog and the guard at the resource protect it.
  *
  * Most methods are bound, so a grant can be destructured: `({ token, signal, ensureHeld }) => …`.
  */
 
 import { abortable, onAbort } from '../base/abort.ts';
-import { type Bytes, text } from '../base/bytes.ts';
-import { type Duration, parseDurationStrict } from '../model/duration.ts';
-import { HoldfastError, invalidArgument, type LossReason, withOutcome } from '../model/errors.ts';
+import { waitAtMost } from '../base/clock.ts';
+import type { Duration } from '../model/duration.ts';
+import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
-import { leaseHex } from '../kv/model/lease.ts';
-import { checkOptions, type OptionNames } from '../model/options.ts';
+import type { OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
-import type { Compare, Revision } from '../kv/model/transaction.ts';
-import {
-  CONFIRMATION_MS,
-  Interruption,
-  WAIT_OPTIONS,
-  type WaitOptions,
-  withTimeout,
-} from './limits.ts';
-import { detachClaim, endedError } from './recipes/line/detached.ts';
-import { hasCreateRevision } from './recipes/line/line.ts';
-import type { Holding } from './session/claim-monitor.ts';
+import type { ClientContext } from './context.ts';
+import { detachHold } from './detach.ts';
+import { CONFIRMATION_MS, WAIT_OPTIONS, type WaitOptions, withLimits } from './limits.ts';
+import { checkText } from './names.ts';
 import { SealCache, type SealOptions } from './seals.ts';
+import type { Loss, OwnClaim } from './session/claim.ts';
 import type { Session } from './session/session.ts';
+import { parseTtl } from './session/sessions.ts';
 
 /** The argument of the constructor of `Grant`, which recipes create. */
 export interface GrantInit {
   readonly kind: GrantKind;
   readonly name: string;
-  /** Identifies the lock in `enclosingGrants`. */
-  readonly lockPrefixes: readonly string[];
-  readonly session: Session;
-  readonly token: Token;
-  readonly key: Bytes;
-  readonly createRevision: Revision;
-  /** The version of the key when the grant begins. @default 1 */
-  readonly version?: number;
+  readonly context: ClientContext;
+  readonly claim: OwnClaim;
   /** Only for read-write locks. */
-  readonly mode?: 'read' | 'write';
-  /** Only for multi-locks: the keys of the other claims. The grant is lost if one of them is deleted. */
-  readonly otherKeys?: readonly Bytes[] | undefined;
-  /** Only for grants that were resumed: the version of the claim. */
-  readonly generation?: number;
-  /** Deletes the claim at the authority. Called again after a failure. */
-  readonly deleteClaim: () => Promise<unknown>;
-  /**
-   * Ensures that no copy of the request that made the claim can make it again. Absent if the grant cannot be detached.
-   */
-  readonly closeAttempt?: (() => Promise<unknown>) | undefined;
-  /**
-   * Prevents later claims from reusing the key. Returns false if the claim was deleted and its key is already free for
-   * reuse.
-   */
-  readonly reserveKey?: (() => boolean) | undefined;
-  readonly delayLease?: Holding['delayLease'];
-  readonly beforeRevoke?: Holding['beforeRevoke'];
+  readonly mode?: 'read' | 'write' | undefined;
+  readonly canDetach?: boolean;
+  /** The grant that encloses this one. */
+  readonly within?: Grant | undefined;
+  /** Never fails. */
+  readonly beforeRelease?: () => Promise<void>;
 }
 
 export interface DetachOptions extends WaitOptions {
@@ -70,7 +46,6 @@ export interface DetachOptions extends WaitOptions {
 }
 
 const DETACH_OPTIONS: OptionNames<DetachOptions> = { ...WAIT_OPTIONS, ttl: true };
-const NONE: readonly Bytes[] = [];
 const ignore = (): void => {};
 
 export class Grant implements AsyncDisposable {
@@ -80,37 +55,45 @@ export class Grant implements AsyncDisposable {
   /** Greater than all earlier tokens for this name. */
   readonly token: Token;
   /** @internal */
-  readonly key: Bytes;
+  readonly context: ClientContext;
+  /** @internal */
+  readonly claim: OwnClaim;
   /** @internal */
   readonly session: Session;
   readonly #init: GrantInit;
-  readonly #holdings: Holding[];
   #endListeners: Set<() => void> | undefined;
-  #within: Grant | undefined;
   #controller: AbortController | undefined;
-  #ended: { readonly reason: LossReason; readonly message: string } | undefined;
+  #endSignal: AbortSignal | undefined;
+  #ended: Loss | undefined;
   #error: HoldfastError | undefined;
   #releasing: Promise<void> | undefined;
   #isDetached = false;
-  #sealCache: SealCache | undefined;
+  #seals: readonly SealCache[] | undefined;
 
   /** @internal */
   constructor(init: GrantInit) {
+    const { claim, within } = init;
     this.#init = init;
     this.kind = init.kind;
     this.name = init.name;
-    this.token = init.token;
-    this.key = init.key;
-    this.session = init.session;
-    const lose: Holding['lose'] = (reason, message) => this.#end(reason, message);
-    const { createRevision, beforeRevoke, delayLease } = init;
-    this.#holdings = [
-      { key: init.key, createRevision, lose, beforeRevoke, delayLease, index: undefined },
-    ];
-    for (const key of init.otherKeys ?? NONE) {
-      this.#holdings.push({ key, createRevision, lose, index: undefined });
+    this.token = claim.token;
+    this.context = init.context;
+    this.claim = claim;
+    this.session = claim.session;
+    this.session.markGranted(claim);
+    claim.onChange = () => this.#onClaimChange();
+    this.#onClaimChange();
+    if (within) this.#endWith(within);
+  }
+
+  /** Unlike `signal`, it does not abort with the signal of the caller. @internal */
+  get endSignal(): AbortSignal {
+    if (!this.#endSignal) {
+      const controller = new AbortController();
+      this.#endSignal = controller.signal;
+      this.onEnd(() => controller.abort(this.#loss()));
     }
-    for (const holding of this.#holdings) this.session.addHolding(holding);
+    return this.#endSignal;
   }
 
   /** Aborts when the grant ends, with a `grant-lost` error that contains the reason. */
@@ -124,12 +107,12 @@ export class Grant implements AsyncDisposable {
 
   /** The name of the lock for guards, including the namespace. A multi-lock has several. */
   get lock(): string | readonly string[] {
-    return this.session.authority.namespace + this.name;
+    return this.context.namespace + this.name;
   }
 
   /** Only for resumed grants: guards use it to refuse earlier holders of the same grant. @internal */
   get generation(): number | undefined {
-    return this.#init.generation;
+    return this.claim.generation || undefined;
   }
 
   /** @internal */
@@ -139,22 +122,17 @@ export class Grant implements AsyncDisposable {
 
   /** Identifies the authority, because guards cannot compare tokens of different authorities. @internal */
   get authorityName(): string | undefined {
-    return this.session.authorityName;
+    return this.session.authority;
   }
 
   /** @internal */
   get sessionId(): string {
-    return leaseHex(this.session.id);
+    return this.session.id;
   }
 
   /** @internal */
   get holder(): string {
-    return this.session.identity.holder;
-  }
-
-  /** Identifies the lock among the grants that enclose a call. @internal */
-  get lockPrefixes(): readonly string[] {
-    return this.#init.lockPrefixes;
+    return this.context.identity.holder;
   }
 
   /** Also aborts the signal of the grant when `signal` aborts. The grant stays held until it is released. @internal */
@@ -182,12 +160,11 @@ export class Grant implements AsyncDisposable {
 
   /** The grant that encloses this one. @internal */
   get within(): Grant | undefined {
-    return this.#within;
+    return this.#init.within;
   }
 
-  /** Ends this grant when `outer` ends. The lock stays taken until its release, because the work may still run. @internal */
-  endWith(outer: Grant): void {
-    this.#within = outer;
+  /** Ends this grant when `outer` ends. The lock stays taken until its release, because the work may still run. */
+  #endWith(outer: Grant): void {
     const end = (): void =>
       this.#end(
         'outer-ended',
@@ -206,7 +183,7 @@ export class Grant implements AsyncDisposable {
 
   /** Whether the grant is held. Reads the clock. */
   get held(): boolean {
-    return !this.#ended && this.session.alive && this.#within?.held !== false && !this.#ended;
+    return !this.#ended && this.session.alive && this.within?.held !== false && !this.#ended;
   }
 
   /** @internal */
@@ -220,71 +197,60 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * A comparison for transactions on the same authority. It is true while the grant exists. It stays true after
-   * `detach` if the grant is a permit, or if this session has resumed it. Use `ownerships()` in these cases.
-   * @internal
-   */
-  readonly ownership = (): Compare =>
-    this.#canPassOn && this.kind !== 'semaphore' && this.#init.reserveKey?.() !== false
-      ? this.#isOnLease()
-      : hasCreateRevision(this.key, this.#init.createRevision);
-
-  /** The comparisons that are true while the grant exists: at least one for each lock. @internal */
-  ownerships(): readonly Compare[] {
-    const { createRevision } = this.#init;
-    const compares = this.#holdings.map(({ key }) => hasCreateRevision(key, createRevision));
-    return this.#canPassOn ? [...compares, this.#wasNotPassedOn()] : compares;
-  }
-
-  get #canPassOn(): boolean {
-    return this.#init.closeAttempt !== undefined;
-  }
-
-  /** A detached or resumed claim keeps its key and create revision, but moves to another lease. */
-  #isOnLease(): Compare {
-    return { key: this.key, target: 'lease', result: '=', value: this.session.id };
-  }
-
-  /** Each `detach` and `resume` raises the version of the claim. */
-  #wasNotPassedOn(): Compare {
-    const { generation, version = 1 } = this.#init;
-    const value = generation ?? version;
-    return { key: this.key, target: 'version', result: '=', value };
-  }
-
-  /**
    * Returns the token with a signature of the authority, for guards that require it. Only for locks and
    * elections. Call it before each use, because seals are short-lived; a valid one is cached. Errors:
    * `unsupported` if the authority is not a Holdfast server, `grant-lost`.
    */
-  readonly sealedToken = async (options?: SealOptions): Promise<SealedToken> => {
+  readonly sealedToken = (options?: SealOptions): Promise<SealedToken> => this.sealAt(0, options);
+
+  /** Seals the token for one of the names of the claim. @internal */
+  protected async sealAt(at: number, options?: SealOptions): Promise<SealedToken> {
     this.ensureHeld();
     if (this.generation !== undefined) {
       const text = `"${this.name}": a resumed grant cannot be sealed; release the lock and acquire it again`;
       throw new HoldfastError('unsupported', text);
     }
-    this.#sealCache ??= new SealCache(this);
-    const sealed = await this.#sealCache.get(options);
+    this.#seals ??= this.claim.holds.map((hold) => new SealCache(this.context, this.session, hold));
+    const sealed = await this.#seals[at]!.get(options);
     this.ensureHeld();
     return sealed;
-  };
+  }
+
+  /** Replaces what a leader or a member shows to others. @internal */
+  protected async setValue(value: string, options: WaitOptions): Promise<void> {
+    this.ensureHeld();
+    const operation = {
+      type: 'proclaim',
+      id: this.claim.id,
+      value: checkText(value, 'value'),
+    } as const;
+    const { session } = this;
+    const { type } = await withLimits(
+      this.context,
+      options,
+      (signal) => session.send(operation, signal),
+      { until: session.signal },
+    );
+    if (type !== 'done')
+      throw new HoldfastError('grant-lost', `"${this.name}": the grant is no longer held`);
+  }
 
   /**
-   * Releases the grant. Resolves when the claim is deleted, or after 2 s without an answer. Then the session
-   * continues with the release in the background, and the claim ends with the lease at the latest. Idempotent;
-   * can be repeated after an error.
+   * Releases the grant. Resolves when the engine has confirmed that, or after 2 s without an answer. Then the session
+   * goes on trying, and the claim ends with it at the latest. Idempotent, and never rejects.
    */
-  readonly release = (): Promise<void> => this.session.releaseTimeout.limit(this.#deleteClaim());
+  readonly release = (): Promise<void> => {
+    this.#releasing ??= this.session.releaseTimeout.limit(this.#release());
+    return this.#releasing;
+  };
 
   /** Like `release`, but waits only a moment for the answer when `signal` aborts. @internal */
-  async releaseUntil(signal: AbortSignal | undefined): Promise<void> {
+  releaseUntil(signal: AbortSignal | undefined): Promise<void> {
     const answer = this.release();
-    try {
-      await abortable(answer, signal);
-    } catch (error) {
-      if (!signal?.aborted) throw error;
-      await withTimeout(this.session.authority.clock, answer, CONFIRMATION_MS);
-    }
+    if (!signal) return answer;
+    return abortable(answer, signal).catch(() =>
+      waitAtMost(this.context.clock, CONFIRMATION_MS, answer),
+    );
   }
 
   /**
@@ -294,41 +260,32 @@ export class Grant implements AsyncDisposable {
    * errors change nothing.
    */
   async detach(options: DetachOptions = {}): Promise<string> {
-    const { session, name } = this;
-    const { closeAttempt } = this.#init;
-    checkOptions(options, DETACH_OPTIONS);
-    const ttlMs =
-      options.ttl === undefined ? session.ttlMs : parseDurationStrict(options.ttl, 'ttl');
-    if (ttlMs === 0) throw invalidArgument('ttl: expected more than 0');
+    const { context, session } = this;
     this.ensureHeld();
-    if (!closeAttempt) {
-      const text = `"${name}": this kind of grant cannot be detached, only a simple lock, read-write lock or permit`;
+    if (!this.#init.canDetach) {
+      const text = `"${this.name}": this kind of grant cannot be detached, only a simple lock, read-write lock or permit`;
       throw new HoldfastError('unsupported', text);
     }
-    const grant = { ...this.toJSON(), key: text(this.key) };
-    const call = new Interruption().limit(session.authority.clock, options);
-    if (call.interrupted) call.dispose();
-    call.throwIfInterrupted();
-    // Fails the call when the session is lost or the client closes, because the claim ends with the session.
-    call.interruptOn((fail) => session.onLoss(fail));
-    // Once the grant has ended, the client could otherwise close the session as idle.
-    session.activeCalls++;
-    // The signal must abort before another process can use the lock.
-    this.#end('released', 'the grant was detached');
-    try {
-      await call.race(closeAttempt());
-      const detached = await detachClaim(session, grant, ttlMs, call);
-      if (this.#releasing) throw endedError(grant);
-      this.#releasing = Promise.resolve();
-      this.#isDetached = true;
-      return detached;
-    } catch (error) {
-      void this.#deleteClaim().catch(() => {});
-      throw withOutcome(error, 'unknown');
-    } finally {
-      session.activeCalls--;
-      call.dispose();
-    }
+    const detach = async (signal: AbortSignal): Promise<string> => {
+      const ttlMs = options.ttl === undefined ? session.ttlMs : parseTtl(options.ttl);
+      const request = { grant: this.toJSON(), hold: this.claim.holds[0]!, ttlMs };
+      // The signal must abort before another process can use the lock.
+      this.#end('released', 'the grant was detached');
+      try {
+        const text = await detachHold(context, request, signal);
+        this.#isDetached = true;
+        return text;
+      } catch (error) {
+        throw withOutcome(error, 'unknown');
+      } finally {
+        // After a move, this only lets the engine forget the old claim.
+        void this.release();
+      }
+    };
+    return await withLimits(context, options, detach, {
+      names: DETACH_OPTIONS,
+      until: session.signal,
+    });
   }
 
   toJSON(): GrantRecord {
@@ -356,39 +313,32 @@ export class Grant implements AsyncDisposable {
     return this.release();
   }
 
-  /** Concurrent calls share one request. */
-  #deleteClaim(): Promise<void> {
-    this.#releasing ??= this.#release();
-    return this.#releasing;
-  }
-
-  #release(): Promise<void> {
-    // The signal must abort before the claim is deleted.
+  async #release(): Promise<void> {
+    const { beforeRelease } = this.#init;
+    const isOrderly = beforeRelease && this.held;
+    // The signal must abort before the next holder can begin.
     this.#end(
       'released',
       'the grant was released; await all work that uses it before, and leave the release to `run` if you use that',
     );
-    const { session } = this;
-    if (!session.alive) {
-      return session.lossReason === 'closed' ? session.close() : Promise.resolve();
-    }
-    return this.#init.deleteClaim().then(ignore, (error) => {
-      // The lease has ended, and the claim with it.
-      if (HoldfastError.is(error, 'session-lost')) return;
-      this.#releasing = undefined;
-      throw error;
-    });
+    if (isOrderly) await beforeRelease();
+    // While the client closes, the end of the session releases the lock.
+    if (!(await this.session.release(this.claim))) await this.context.closing();
+  }
+
+  #onClaimChange(): void {
+    const { loss } = this.claim;
+    if (!loss) return;
+    this.#end(loss.reason, loss.message);
+    // The session goes on, and the claim may hold other names.
+    if (loss.reason === 'broken') void this.release();
   }
 
   #end(reason: LossReason, message: string): void {
-    // A session without holdings may be closed as idle, which would free the lock before its release.
-    if (reason !== 'outer-ended') for (const one of this.#holdings) this.session.removeHolding(one);
     if (this.#ended) return;
     this.#ended = { reason, message };
     this.#controller?.abort(this.#loss());
     for (const listener of this.#endListeners ?? []) this.#notify(listener);
-    // The session continues, so the remaining keys of the claim must be deleted.
-    if (reason === 'broken') void this.#deleteClaim().catch(() => {});
   }
 
   /** Catches errors, so that the other grants of a lost session end as well. */
@@ -396,7 +346,7 @@ export class Grant implements AsyncDisposable {
     try {
       listener();
     } catch (error) {
-      this.session.log('error', `a listener of the grant threw: ${error}`, { error });
+      this.context.log('error', `a listener of the grant threw: ${error}`, { error });
     }
   }
 

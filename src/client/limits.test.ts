@@ -2,19 +2,19 @@
 
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { onAbort } from '../base/abort.ts';
-import { utf8 } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
-import { Client, type ClientOptions } from './client.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import type { HoldfastError } from '../model/errors.ts';
-import { prefixRange } from '../kv/model/range.ts';
 import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
 import { trackSettlement } from '../../test/suites/recipes/world.ts';
 import { eventually, turn, within } from '../../test/support/waiting.ts';
-import type { Grant } from './grant.ts';
+import { onAbort } from '../base/abort.ts';
+import { utf8 } from '../base/bytes.ts';
+import { ManualClock } from '../base/clock.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { prefixRange } from '../kv/model/range.ts';
+import type { HoldfastError } from '../model/errors.ts';
 import type { AcquireOptions, WaitReport } from './acquire.ts';
+import { Client, type ClientOptions } from './client.ts';
+import type { Grant } from './grant.ts';
 
 /** Does not answer while it is `silent`. Still applies the requests if `arrive` is set. */
 class SilentEngine extends KvWrapper {
@@ -26,8 +26,7 @@ class SilentEngine extends KvWrapper {
   override grantLease: Kv['grantLease'] = (...given) =>
     this.#send(() => this.inner.grantLease(...given));
   override keepAlive: Kv['keepAlive'] = (id) => this.#send(() => this.inner.keepAlive(id));
-  override revokeLease: Kv['revokeLease'] = (id) =>
-    this.#send(() => this.inner.revokeLease(id));
+  override revokeLease: Kv['revokeLease'] = (id) => this.#send(() => this.inner.revokeLease(id));
   override async close(): Promise<void> {}
 
   #send<T>(request: () => Promise<T>): Promise<T> {

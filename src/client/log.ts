@@ -1,4 +1,5 @@
 /** The log of a client. It shows why a process waits, and why sessions ended. */
+import type { Clock } from '../base/clock.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
@@ -63,5 +64,28 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
     } catch {
       // A broken log must not end a session or a wait.
     }
+  };
+}
+
+/**
+ * Logs the first failure of a request, and one more after `LONG_WAIT_MS`. The level of `era-regressed` is `error`,
+ * because only an operator can fix it.
+ */
+export function retryLogger(
+  clock: Clock,
+  log: Log,
+  what: string,
+  sinceMs: number = clock.now(),
+): (error: unknown) => void {
+  let nextMs = 0;
+  let sawEraRegressed = false;
+  return (error) => {
+    const waitedMs = Math.round(clock.now() - sinceMs);
+    const isEraRegressed = HoldfastError.is(error, 'era-regressed');
+    const isNews = isEraRegressed && !sawEraRegressed;
+    sawEraRegressed ||= isEraRegressed;
+    if (waitedMs < nextMs && !isNews) return;
+    nextMs = waitedMs < LONG_WAIT_MS ? LONG_WAIT_MS : Number.POSITIVE_INFINITY;
+    log(isEraRegressed ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
   };
 }

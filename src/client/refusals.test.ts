@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { turn } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { seededRandom } from '../base/random.ts';
 import type { Kv } from '../kv/contract.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { prefixRange } from '../kv/model/range.ts';
-import { turn } from '../../test/support/waiting.ts';
 import { RefusalReporter } from './refusals.ts';
 
 const HOUR_MS = 3_600_000;

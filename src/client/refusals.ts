@@ -1,19 +1,18 @@
 /**
- * Reports the refusals of guards to the authority, so that operators can see which stale holders came back.
+ * Reports the refusals of guards to the engine, so that operators can see which stale holders came back.
  * Each token and resource has one record below `.holdfast/refused/`, which is kept for a day.
  *
- * Guards do not wait for the report. If the authority cannot be reached, the record is lost, but the
+ * Guards do not wait for the report. If the engine cannot be reached, the record is lost, but the
  * operation was refused all the same. Records are written at most once a second, however often a stale
  * holder tries.
  */
-import { utf8 } from '../base/bytes.ts';
 import { sleep, waitAtMost } from '../base/clock.ts';
-import { HoldfastError } from '../model/errors.ts';
-import { leaseHex } from '../kv/model/lease.ts';
 import type { Token } from '../model/token.ts';
-import type { LeaseId, Operation } from '../kv/model/transaction.ts';
-import type { Authority } from './recipes/authority/authority.ts';
-import { reservedKey } from '../engine/etcd/keys.ts';
+import type { ClientContext } from './context.ts';
+import { withLimits } from './limits.ts';
+import { reservedKey } from './names.ts';
+import { ANSWER_MS_MAX } from './session/requests.ts';
+import type { UnrenewedSession } from './session/sessions.ts';
 
 /** An operation that a guard refused. */
 export interface Refusal {
@@ -37,11 +36,11 @@ export interface RefusalRecord {
 }
 
 const RECORD_LIFE_MS = 86_400_000;
-/** New records get a new lease after this time, because a lease is never renewed. */
-const LEASE_REUSE_MS = RECORD_LIFE_MS / 24;
+/** New records get a new session after this time, because a session is never renewed. */
+const SESSION_REUSE_MS = RECORD_LIFE_MS / 24;
 const WRITE_INTERVAL_MS = 1_000;
 /**
- * The maximum number of records on one lease. Stale holders are few, but a client that invents tokens could otherwise
+ * The maximum number of records on one session. Stale holders are few, but a client that invents tokens could otherwise
  * fill the store through a guard that accepts tokens without a seal.
  */
 const RECORDS_MAX = 100;
@@ -53,20 +52,20 @@ interface PendingRecord {
 }
 
 export class RefusalReporter {
-  readonly #authority: Authority;
+  readonly #context: ClientContext;
   readonly #closed = new AbortController();
   readonly #records = new Map<string, PendingRecord>();
   readonly #unsent = new Set<PendingRecord>();
   #count = 0;
-  #lease: LeaseId | undefined;
-  /** When the records and the lease are replaced. */
+  #session: UnrenewedSession | undefined;
+  /** When the records and the session are replaced. */
   #resetAtMs = 0;
   /** A part of the keys, because several clients may report the same token. */
   #reporterId = '';
   #sending: Promise<void> | undefined;
 
-  constructor(authority: Authority) {
-    this.#authority = authority;
+  constructor(context: ClientContext) {
+    this.#context = context;
   }
 
   report(refusal: Refusal): void {
@@ -74,7 +73,7 @@ export class RefusalReporter {
     if (token === undefined || this.#closed.signal.aborted) return;
     const pending = this.#recordFor(token, `${guard} ${resource}`);
     if (!pending) return;
-    const lastMs = this.#authority.clock.wall();
+    const lastMs = this.#context.clock.wall();
     const { times = 0, firstMs = lastMs } = pending.record ?? {};
     pending.record = { guard, resource, holder, mark, times: times + 1, firstMs, lastMs };
     this.#unsent.add(pending);
@@ -86,17 +85,17 @@ export class RefusalReporter {
   /** Waits a short time until the pending records are written. */
   async close(): Promise<void> {
     this.#closed.abort();
-    if (this.#sending) await waitAtMost(this.#authority.clock, WRITE_INTERVAL_MS, this.#sending);
+    if (this.#sending) await waitAtMost(this.#context.clock, WRITE_INTERVAL_MS, this.#sending);
   }
 
-  /** Returns `undefined` if the lease has `RECORDS_MAX` records already. */
+  /** Returns `undefined` if the session has `RECORDS_MAX` records already. */
   #recordFor(token: Token, about: string): PendingRecord | undefined {
-    const nowMs = this.#authority.clock.now();
+    const nowMs = this.#context.clock.now();
     if (nowMs >= this.#resetAtMs) {
-      // The written records stay until their lease ends. A stale holder that returns gets a new record.
+      // The written records stay until their session ends. A stale holder that returns gets a new record.
       this.#records.clear();
-      this.#lease = undefined;
-      this.#resetAtMs = nowMs + LEASE_REUSE_MS;
+      this.#session = undefined;
+      this.#resetAtMs = nowMs + SESSION_REUSE_MS;
     }
     const name = `${token} ${about}`;
     const known = this.#records.get(name);
@@ -112,33 +111,27 @@ export class RefusalReporter {
       const records = [...this.#unsent];
       this.#unsent.clear();
       try {
-        await this.#write(records);
-      } catch (error) {
-        // The records are only informative. The next refusal is written on a new lease.
-        if (HoldfastError.is(error, 'lease-not-found')) this.#lease = undefined;
+        await withLimits(this.#context, { wait: ANSWER_MS_MAX }, (limit) =>
+          this.#write(records, limit),
+        );
+      } catch {
+        // The records only inform. The next refusal is written on a new session.
+        this.#session = undefined;
       }
       if (!signal.aborted)
-        await sleep(this.#authority.clock, WRITE_INTERVAL_MS, signal).catch(() => {});
+        await sleep(this.#context.clock, WRITE_INTERVAL_MS, signal).catch(() => {});
     }
   }
 
-  async #write(records: readonly PendingRecord[]): Promise<void> {
-    const { engine, namespace } = this.#authority;
-    const lease = await this.#currentLease();
-    const success = records.map(({ token, number, record }): Operation => {
-      const key = reservedKey(namespace, 'refused', String(token), `${this.#reporterId}-${number}`);
-      return { type: 'put', key, value: utf8(JSON.stringify(record)), lease };
-    });
-    await engine.txn({ success });
-  }
-
-  /** The lease is never renewed, so its records expire a day after it was granted. */
-  async #currentLease(): Promise<LeaseId> {
-    if (this.#lease === undefined) {
-      const { id } = await this.#authority.engine.grantLease({ ttlMs: RECORD_LIFE_MS });
-      this.#lease = id;
-      this.#reporterId ||= leaseHex(id);
-    }
-    return this.#lease;
+  async #write(records: readonly PendingRecord[], signal: AbortSignal): Promise<void> {
+    const { sessions, namespace } = this.#context;
+    this.#session ??= await sessions.openUnrenewed(RECORD_LIFE_MS, signal);
+    this.#reporterId ||= this.#session.id;
+    const changes = records.slice(-RECORDS_MAX).map(({ token, number, record }) => ({
+      key: namespace + reservedKey('refused', String(token), `by-${this.#reporterId}-${number}`),
+      value: JSON.stringify(record),
+      isEphemeral: true,
+    }));
+    await this.#session.send({ type: 'write', expect: [], holds: [], changes }, signal);
   }
 }

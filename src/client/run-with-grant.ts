@@ -1,9 +1,11 @@
+/** Runs work under a lock: acquire, fence, work, release. */
+import { abortable } from '../base/abort.ts';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { type Fenceable, TOO_OLD_RETRIES } from '../model/grant.ts';
-import { type ClientContext, withWaitOptions } from './context.ts';
-import type { Interruption, WaitOptions } from './limits.ts';
+import type { ClientContext } from './context.ts';
 import type { Grant } from './grant.ts';
+import { hasTimedOut, type WaitOptions, withLimits } from './limits.ts';
 
 export interface FenceOptions {
   /**
@@ -28,8 +30,8 @@ export async function runWithGrant<G extends Grant, T, O extends WaitOptions & F
 }
 
 /**
- * Acquires, fences, runs `work`, and releases the grant. Rejects with an unknown outcome if the grant was lost or the
- * release fails. The signal of the caller also aborts the signal of the grant.
+ * Acquires, fences, runs `work`, and releases the grant. Rejects with an unknown outcome if the grant was lost.
+ * The signal of the caller also aborts the signal of the grant.
  */
 export async function tryRunWithGrant<G extends Grant, T, O extends WaitOptions & FenceOptions>(
   context: ClientContext,
@@ -61,10 +63,10 @@ async function acquireFenced<G extends Grant, O extends WaitOptions & FenceOptio
     const grant = await acquire({ ...options, guards: undefined });
     if (!grant) return undefined;
     try {
-      await withWaitOptions(context, { wait, signal }, (call) => fenceAll(guards, grant, call));
+      await withLimits(context, { wait, signal }, (call) => fenceAll(guards, grant, call));
       return grant;
     } catch (error) {
-      await grant.releaseUntil(signal).catch(() => {});
+      await grant.releaseUntil(signal);
       if (retries === 0 || !HoldfastError.is(error, 'too-old')) throw error;
     }
   }
@@ -74,13 +76,13 @@ async function acquireFenced<G extends Grant, O extends WaitOptions & FenceOptio
 async function fenceAll(
   guards: readonly Fenceable[],
   grant: Grant,
-  call: Interruption,
+  call: AbortSignal,
 ): Promise<void> {
   const { signal } = grant;
   try {
-    await call.race(Promise.all(guards.map((guard) => guard.fence(grant, { signal }))));
+    await abortable(Promise.all(guards.map((guard) => guard.fence(grant, { signal }))), call);
   } catch (error) {
-    if (!call.timedOut) throw withOutcome(error, 'rejected');
+    if (!hasTimedOut(call)) throw withOutcome(error, 'rejected');
     throw new HoldfastError(
       'deadline-exceeded',
       `"${grant.name}": a guard did not raise its mark in time`,
@@ -116,8 +118,7 @@ async function runAndRelease<G extends Grant, T>(
       : work(grant));
     if (!grant.isDetached) grant.ensureHeld();
   } catch (error) {
-    // The error of the work takes precedence. If the release fails as well, the session repeats it.
-    await grant.releaseUntil(signal).catch(() => {});
+    await grant.releaseUntil(signal);
     if (closing()) await closing();
     // The work may have had effects before the loss, which a second `run` would repeat.
     const isLoss = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'stale');
@@ -125,11 +126,7 @@ async function runAndRelease<G extends Grant, T>(
   } finally {
     unlink();
   }
-  try {
-    await grant.releaseUntil(signal);
-  } catch (error) {
-    throw withOutcome(error, 'unknown');
-  }
+  await grant.releaseUntil(signal);
   return result;
 }
 

@@ -1,13 +1,14 @@
 /**
  * Requests and caches the sealed token of a grant, for guards that require seals.
  *
- * A seal expires when the lease would have expired without further renewals. So it is replaced after half of
+ * A seal expires when the session would have expired without further renewals. So it is replaced after half of
  * its lifetime.
  */
-import type { Bytes } from '../base/bytes.ts';
+import type { Hold } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { SealedToken } from '../model/seal.ts';
-import type { Token } from '../model/token.ts';
+import type { ClientContext } from './context.ts';
+import { withLimits } from './limits.ts';
 import type { Session } from './session/session.ts';
 
 export interface SealOptions {
@@ -18,49 +19,40 @@ export interface SealOptions {
   readonly refresh?: boolean | undefined;
 }
 
-export interface SealedClaim {
-  readonly name: string;
-  readonly key: Bytes;
-  readonly token: Token;
-  readonly session: Session;
-}
-
 export class SealCache {
-  readonly #claim: SealedClaim;
+  readonly #context: ClientContext;
+  readonly #session: Session;
+  readonly #hold: Hold;
   #fresh: { readonly sealed: SealedToken; readonly untilMs: number } | undefined;
   #pending: Promise<SealedToken> | undefined;
 
-  constructor(claim: SealedClaim) {
-    this.#claim = claim;
+  constructor(context: ClientContext, session: Session, hold: Hold) {
+    this.#context = context;
+    this.#session = session;
+    this.#hold = hold;
   }
 
   /** Concurrent calls share one request. */
   async get({ refresh = false }: SealOptions = {}): Promise<SealedToken> {
-    const { clock } = this.#claim.session.authority;
-    if (this.#fresh && !refresh && clock.now() < this.#fresh.untilMs) return this.#fresh.sealed;
-    this.#pending ??= this.#request().finally(() => {
+    if (this.#fresh && !refresh && this.#context.clock.now() < this.#fresh.untilMs)
+      return this.#fresh.sealed;
+    this.#pending ??= withLimits(this.#context, {}, () => this.#request()).finally(() => {
       this.#pending = undefined;
     });
     return await this.#pending;
   }
 
   async #request(): Promise<SealedToken> {
-    const { key, token, session, name } = this.#claim;
-    const { engine, clock } = session.authority;
-    const { sealer } = engine;
-    if (!sealer) {
-      throw new HoldfastError(
-        'unsupported',
-        `"${name}": this authority (${engine.capabilities.name}) cannot seal tokens; use a Holdfast server`,
-      );
-    }
-    let sentAtMs = 0;
-    const answer = await session.call(() => {
-      sentAtMs = clock.now();
-      return sealer.seal({ key, token, lease: session.id });
-    });
-    const sealed = { ...answer };
-    this.#fresh = { sealed, untilMs: sentAtMs + sealed.validMs / 2 };
-    return sealed;
+    const { engine, clock, requests } = this.#context;
+    const { id, ttlMs, signal } = this.#session;
+    const seal = async (limit: AbortSignal) => {
+      const sentAtMs = clock.now();
+      const sealed = await engine.seal?.(id, this.#hold, limit);
+      if (sealed) return { sealed, untilMs: sentAtMs + sealed.validMs / 2 };
+      const text = `"${this.#hold.name}": this engine (${engine.properties.name}) cannot seal tokens; use a Holdfast server`;
+      throw new HoldfastError('unsupported', text);
+    };
+    this.#fresh = await requests.retry(seal, signal, { ttlMs });
+    return this.#fresh.sealed;
   }
 }

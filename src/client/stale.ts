@@ -1,21 +1,17 @@
 /**
  * Repairs an authority that has lost a part of its history, as after a restore from a backup. Guards then
  * refuse fresh grants, because their marks are above the new tokens. Tokens then go on above the mark and
- * the clock, in a new era.
+ * the clock, in a new history.
  *
  * This ends all sessions, and a mark can also be high because a client has invented a number. So the caller must
  * say that the mark is trusted. The clock cannot keep tokens rising while they are ahead of it, so a report
- * beyond `DAYS_AHEAD_MAX` is refused. Each raise leaves a record.
+ * beyond `DAYS_AHEAD_MAX` is refused.
  */
-import { utf8 } from '../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { REVISIONS_PER_DAY, revisionByClock } from '../model/new-history.ts';
-import { checkOptions } from '../model/options.ts';
-import { parseToken, type Token, tokenAt } from '../model/token.ts';
-import type { Header } from '../kv/model/transaction.ts';
-import { Interruption, WAIT_OPTIONS, type WaitOptions } from './limits.ts';
-import { type Authority, type Identity, retryUntilAnswered } from './recipes/authority/authority.ts';
-import { reservedKey } from '../engine/etcd/keys.ts';
+import { parseToken, type Token } from '../model/token.ts';
+import type { ClientContext } from './context.ts';
+import { WAIT_OPTIONS, type WaitOptions, withLimits } from './limits.ts';
 
 export interface StaleReport {
   /** Tokens were raised, and new grants pass the mark. */
@@ -33,33 +29,36 @@ export interface StaleOptions extends WaitOptions {
 /** How far a mark may be ahead of both the clock and the authority. */
 const DAYS_AHEAD_MAX = 7;
 
-export async function reportStale(
-  authority: Authority,
+export function reportStale(
+  context: ClientContext,
   given: Token,
-  by: Identity,
   options: StaleOptions = {},
 ): Promise<StaleReport> {
-  const mark = parseToken(given);
-  checkOptions(options, { ...WAIT_OPTIONS, trusted: 'boolean' });
-  const interruption = new Interruption().limit(authority.clock, options);
-  const ask = <T extends object>(send: () => Promise<T>): Promise<T> =>
-    retryUntilAnswered(authority, send, interruption);
-  try {
-    const { header } = await ask(() => authority.engine.status());
-    const newest = tokenAt(header, header.revision);
+  const { engine, requests, clock, log } = context;
+  const report = async (signal: AbortSignal): Promise<StaleReport> => {
+    const mark = parseToken(given);
+    let status = await requests.retry((limit) => engine.status(limit), signal);
     // New tokens are above the mark already: the grant was refused because a newer holder has acted.
-    if (newest >= mark) return { raised: false };
-    const byClock = revisionByClock(authority.clock.wall());
-    checkMark(mark, Math.max(newest, byClock), options);
-    const record = { mark, from: newest, to: Math.max(mark, byClock), by: by.holder };
-    // Repeating is safe: an era that was raised already stays as it is.
-    await ask(() => raiseEra(authority, header.era + 1, record)).catch((error) => {
-      throw interruption.interrupted ? withOutcome(error, 'unknown') : error;
-    });
+    if (status.lastToken >= mark) return { raised: false };
+    const byClock = revisionByClock(clock.wall());
+    checkMark(mark, Math.max(status.lastToken, byClock), options);
+    log(
+      'warn',
+      `raising the tokens from ${status.lastToken} above the mark ${mark}, which ends all sessions`,
+      { mark },
+    );
+    // Another process may begin a history first, for a lower mark.
+    while (status.lastToken < mark) {
+      const request = { after: status.history, above: Math.max(mark, byClock) };
+      status = await requests
+        .retry((limit) => engine.beginHistory(request, limit), signal)
+        .catch((error) => {
+          throw signal.aborted ? withOutcome(error, 'unknown') : error;
+        });
+    }
     return { raised: true };
-  } finally {
-    interruption.dispose();
-  }
+  };
+  return withLimits(context, options, report, { names: { ...WAIT_OPTIONS, trusted: 'boolean' } });
 }
 
 /** Errors: `era-regressed` if the mark may be invented. */
@@ -75,16 +74,4 @@ function checkMark(mark: Token, expected: Token, { trusted }: StaleOptions): voi
       { mark },
     );
   }
-}
-
-async function raiseEra(
-  { engine, namespace, clock }: Authority,
-  era: number,
-  record: { readonly to: Token },
-): Promise<Header> {
-  const raised = await engine.raiseEra(era, { above: record.to });
-  const key = reservedKey(namespace, 'era', String(era).padStart(5, '0'));
-  const value = utf8(JSON.stringify({ ...record, at: clock.wall() }));
-  await engine.txn({ success: [{ type: 'put', key, value }] });
-  return raised;
 }

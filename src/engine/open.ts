@@ -1,16 +1,23 @@
 /** Opens the engine that a URL names. Only the module of that engine is loaded. */
+
 import { withoutCredentials } from '../base/url.ts';
-import type { Kv, OnRetry } from '../kv/contract.ts';
+import type { EtcdOptions } from '../kv/etcd/config.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
+import type { Engine, OnRetry } from './contract.ts';
+import type { FileUrlOptions } from './directory/open.ts';
+import type { PostgresUrlOptions } from './postgres/open.ts';
+
+export type EngineTarget = string | URL;
+export type EngineOptions = FileUrlOptions | EtcdOptions | PostgresUrlOptions;
 
 interface EngineModule {
-  open(url: string, options: Readonly<Record<string, unknown>>, onRetry?: OnRetry): Promise<Kv>;
+  open(url: string, options: Readonly<Record<string, unknown>>, onRetry?: OnRetry): Promise<Engine>;
   readonly URL_OPTIONS: Readonly<Record<string, true>>;
 }
 
 const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
-  memory: () => import('../kv/memory/open.ts'),
+  memory: () => import('./memory.ts'),
   file: () => import('./directory/open.ts'),
   etcd: () => import('./etcd/open.ts'),
   etcds: () => import('./etcd/open.ts'),
@@ -24,11 +31,11 @@ const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
  * `postgres://…`.
  */
 export async function openEngine(
-  target: string | URL,
+  target: EngineTarget,
   options: Readonly<Record<string, unknown>> = {},
   onRetry?: OnRetry,
-): Promise<Kv> {
-  const url = typeof target === 'string' ? target : target.href;
+): Promise<Engine> {
+  const url = urlOf(target);
   // A single letter is a Windows drive.
   const scheme = /^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'file';
   const engine = ENGINES[scheme];
@@ -44,4 +51,17 @@ export async function openEngine(
   // `connect` gives its tracer and a signal to every engine.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
   return await open(url, options, onRetry);
+}
+
+/** Names the target in messages. Errors: `invalid-argument`. */
+export function describeTarget(target: EngineTarget): string {
+  return withoutCredentials(urlOf(target));
+}
+
+function urlOf(target: EngineTarget): string {
+  const url = (target as URL)?.href ?? target;
+  if (typeof url === 'string' && url !== '') return url;
+  throw invalidArgument(
+    `connect: expected a URL, a path or an engine, got ${url === '' ? '""' : url}; is a setting missing?`,
+  );
 }

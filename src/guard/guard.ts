@@ -1,9 +1,10 @@
 /** The one way to use a guard: it raises the mark first, and then gives the work a handle to read and write with. */
+
+import type { AcquireOptions } from '../client/acquire.ts';
+import type { Grant } from '../client/grant.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { TOO_OLD_RETRIES } from '../model/grant.ts';
-import type { Grant } from '../client/grant.ts';
-import type { AcquireOptions } from '../client/acquire.ts';
 import type { GuardOptions } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 

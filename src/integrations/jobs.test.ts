@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { eventually } from '../../test/support/waiting.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import { Client, connect } from '../client/client.ts';
+import { Tick } from '../client/schedule/tick.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { command, post } from './jobs.ts';
-import { Tick } from '../client/schedule/tick.ts';
-import { eventually } from '../../test/support/waiting.ts';
 
 let hf: Client;
 beforeAll(async () => {

@@ -14,9 +14,9 @@ import { dirname, join } from 'node:path';
 import { withoutCredentials } from '../base/url.ts';
 import { checkCommand } from '../cli/run/start-problem.ts';
 import { runTickCommand } from '../cli/run/tick-command.ts';
+import type { Job, Tick } from '../client/schedule/tick.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
-import type { Job, Tick } from '../client/schedule/tick.ts';
 
 /**
  * Runs a command, without a shell. The job fails unless the exit code is 0. When the signal of the tick aborts, the

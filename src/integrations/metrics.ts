@@ -8,12 +8,11 @@
  * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.
  */
 import type { Registry, RegistryContentType } from 'prom-client';
+import type { Observer } from '../client/instrumentation.ts';
 import { type GuardHooks, guardMetrics } from '../guard/metrics.ts';
 import { invalidArgument } from '../model/errors.ts';
-import type { Observer } from '../client/instrumentation.ts';
 import { metricsObserver } from './lock-metrics.ts';
 
-export type { GuardHooks } from '../guard/metrics.ts';
 export type {
   AcquireResult,
   HoldEnd,
@@ -26,6 +25,7 @@ export type {
   TickStart,
 } from '../client/instrumentation.ts';
 export type { Renewal } from '../client/session/session.ts';
+export type { GuardHooks } from '../guard/metrics.ts';
 
 export interface HoldfastMetrics {
   /** The `observer` option of `connect`. */

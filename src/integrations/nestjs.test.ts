@@ -5,10 +5,10 @@ import { NestFactory } from '@nestjs/core';
 import * as nestSchedule from '@nestjs/schedule';
 import { transformSync } from 'esbuild';
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { eventually } from '../../test/support/waiting.ts';
 import { Client, connect } from '../client/client.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import * as nestjs from './nestjs.ts';
-import { eventually } from '../../test/support/waiting.ts';
 
 const [, EXAMPLE = ''] =
   /```ts\n([^`]*'holdfast\/nestjs'.*?)```/s.exec(readFileSync('docs/schedules.md', 'utf8')) ?? [];

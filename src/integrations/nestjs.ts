@@ -16,11 +16,11 @@ import {
 } from '@nestjs/common';
 import { DiscoveryModule, DiscoveryService } from '@nestjs/core';
 import { Client } from '../client/client.ts';
-import { invalidArgument } from '../model/errors.ts';
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule } from '../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
 import type { Job } from '../client/schedule/tick.ts';
+import { invalidArgument } from '../model/errors.ts';
 
 export interface CronOptions extends ScheduleOptions {
   /** The name of the schedule, the same in all instances. */

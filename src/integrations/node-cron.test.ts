@@ -1,14 +1,14 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import cron from 'node-cron';
 import { afterEach, expect, test } from 'vitest';
+import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { type Client, connect } from '../client/client.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../kv/model/lease.ts';
 import { nodeCron } from './node-cron.ts';
-import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
-import { eventually } from '../../test/support/waiting.ts';
 
 const clients: Client[] = [];
 

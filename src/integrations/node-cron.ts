@@ -7,9 +7,9 @@
  */
 import { text } from '../base/bytes.ts';
 import type { Client } from '../client/client.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { reservedKey } from '../engine/etcd/keys.ts';
 import type { Grant } from '../client/grant.ts';
+import { reservedKey } from '../engine/etcd/keys.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 /** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. */
 export interface NodeCronCoordinator {

@@ -6,18 +6,18 @@ import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { type ReadableSpan, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { registerSpans } from '../../test/support/spans.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { type Client, type ClientOptions, connect } from '../client/client.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import { guardFiles } from '../guard/file/index.ts';
 import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { openTelemetry } from './opentelemetry.ts';
 import { type RunningServer, serve } from '../server/serve.ts';
-import { eventually } from '../../test/support/waiting.ts';
 import { KVService, WatchService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
+import { openTelemetry } from './opentelemetry.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 

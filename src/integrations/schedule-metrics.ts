@@ -6,7 +6,12 @@
 import { Histogram, type Registry } from 'prom-client';
 import { onAbort } from '../base/abort.ts';
 import { collectors, type Labels, SECONDS_BUCKETS } from '../base/node/collectors.ts';
-import type { Observer, SchedulerEvent, SchedulerStatus, TickEnd } from '../client/instrumentation.ts';
+import type {
+  Observer,
+  SchedulerEvent,
+  SchedulerStatus,
+  TickEnd,
+} from '../client/instrumentation.ts';
 
 type ScheduleStatus = SchedulerStatus['schedules'][number];
 type Sample = readonly [Labels, number];

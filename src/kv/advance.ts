@@ -1,7 +1,8 @@
 /** Lets tokens go on from the clock, after a loss of history that the engine could not notice. */
-import type { Kv } from './contract.ts';
+
 import { eraByClock, revisionByClock } from '../model/new-history.ts';
 import { type Token, tokenAt } from '../model/token.ts';
+import type { Kv } from './contract.ts';
 
 /** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
 export async function advanceTokens(engine: Kv, wallMs: number, above: Token): Promise<Token> {

@@ -1,11 +1,11 @@
 /** How a client finds the name of its authority, and how a new store takes over a name. */
 import { expect, it } from 'vitest';
+import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
 import { connect } from '../client/client.ts';
-import { openMemoryKv } from './memory/kv.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { FIRST_MS } from '../model/new-history.ts';
-import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
 import { adoptAuthority } from './authority-name.ts';
+import { openMemoryKv } from './memory/kv.ts';
 
 it('a client that may not read the name gets grants without it, and a warning', async () => {
   await using engine = await openMemoryKv();

@@ -6,15 +6,19 @@
  * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
  */
 import { text, toHex, utf8 } from '../base/bytes.ts';
-import type { Kv } from './contract.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { AUTHORITY_KEY } from './model/own-keys.ts';
-import type { Token } from '../model/token.ts';
-import type { Operation, RangeOperation } from './model/transaction.ts';
 import { withTimeout } from '../client/limits.ts';
 import type { Log } from '../client/log.ts';
+import {
+  ANSWER_MS_MAX,
+  type Authority,
+  noAnswerError,
+} from '../client/recipes/authority/authority.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { Token } from '../model/token.ts';
 import { advanceTokens } from './advance.ts';
-import { ANSWER_MS_MAX, type Authority, noAnswerError } from '../client/recipes/authority/authority.ts';
+import type { Kv } from './contract.ts';
+import { AUTHORITY_KEY } from './model/own-keys.ts';
+import type { Operation, RangeOperation } from './model/transaction.ts';
 
 const NAME = /^[\w.:-]{1,64}$/;
 const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };

@@ -14,11 +14,11 @@
  */
 import type { Bytes } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
+import type { Sealer } from '../model/seal.ts';
+import type { Token } from '../model/token.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from './model/lease.ts';
 import type { KeyRange } from './model/range.ts';
-import type { Sealer } from '../model/seal.ts';
 import type { AlarmName, KvMetricsSnapshot, Status } from './model/status.ts';
-import type { Token } from '../model/token.ts';
 import type {
   Header,
   LeaseId,

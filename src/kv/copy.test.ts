@@ -2,19 +2,23 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { installed } from '../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../test/support/servers/etcd.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../test/support/servers/postgres.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../test/support/servers/postgres.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { type Client, connect } from '../client/client.ts';
+import { openPostgresEngine } from '../engine/postgres/open.ts';
+import { open as openEtcd } from '../kv/etcd/open.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { prefixRange } from './model/range.ts';
-import type { PutOperation } from './model/transaction.ts';
-import { eventually } from '../../test/support/waiting.ts';
 import type { Kv } from './contract.ts';
 import { type Copied, copy } from './copy.ts';
-import { open as openEtcd } from '../engine/etcd/open.ts';
 import { openMemoryKv } from './memory/kv.ts';
-import { openPostgresEngine } from '../engine/postgres/open.ts';
+import { prefixRange } from './model/range.ts';
+import type { PutOperation } from './model/transaction.ts';
 
 const everything = prefixRange(utf8(''));
 

@@ -14,11 +14,11 @@ import type { Bytes } from '../base/bytes.ts';
 import { compareBytes } from '../base/bytes.ts';
 import { IdMap } from '../base/collections/id-map.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { tokenAt } from '../model/token.ts';
+import type { Kv } from './contract.ts';
 import { AUTHORITY_KEY, ERA_KEY } from './model/own-keys.ts';
 import { keyAfter } from './model/range.ts';
-import { tokenAt } from '../model/token.ts';
 import type { Header, KeyValue, LeaseId, Operation, Revision } from './model/transaction.ts';
-import type { Kv } from './contract.ts';
 
 export interface CopyOptions {
   /** Allow a target that has keys already. Those with the same name are overwritten. */

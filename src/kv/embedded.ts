@@ -1,20 +1,17 @@
 /** Makes an `Kv` from a `LocalKv`. Each embedded engine adds only its store. */
 import { concatBytes, utf8 } from '../base/bytes.ts';
+import type { Kv, Operator, SynchronousKv } from './contract.ts';
 import { leaseHex } from './model/lease.ts';
 import { DETACHED_LEASES } from './model/own-keys.ts';
 import type { LeaseId } from './model/transaction.ts';
 import { LocalKv, type LocalKvOptions } from './mvcc/local-kv.ts';
-import type { Kv, Operator, SynchronousKv } from './contract.ts';
 
 export interface EmbeddedKv extends Kv {
   readonly operator: Operator;
   readonly synchronous: SynchronousKv;
 }
 
-export async function embeddedKv(
-  options: LocalKvOptions,
-  name: string,
-): Promise<EmbeddedKv> {
+export async function embeddedKv(options: LocalKvOptions, name: string): Promise<EmbeddedKv> {
   const local = await LocalKv.open(options);
   const close = (): Promise<void> => local.close();
   return {

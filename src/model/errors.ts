@@ -103,7 +103,6 @@ export type SealFault =
   | 'from-the-future';
 
 export type LossReason =
-  | 'expired'
   | 'revoked'
   /** The claim was deleted while its session was alive, for example by a forced release. */
   | 'broken'

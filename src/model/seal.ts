@@ -9,9 +9,9 @@
  */
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
+import type { LeaseId } from '../kv/model/transaction.ts';
 import { HoldfastError, invalidArgument, type SealFault } from './errors.ts';
 import { parseToken, type Token } from './token.ts';
-import type { LeaseId } from '../kv/model/transaction.ts';
 
 const VERSION = 'hf1';
 const KEY_ID = /^[A-Za-z0-9_-]{1,64}$/;

@@ -8,12 +8,12 @@ import { type LinkedAbort, linkAbort } from '../base/abort.ts';
 import { type Bytes, utf8 } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
 import { systemRandom } from '../base/node/system.ts';
+import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
 import type { CallOptions, Kv, LeaseKeys, SynchronousKv } from '../kv/contract.ts';
-import { abortError } from '../model/errors.ts';
 import { type LeaseInfo, randomLeaseId } from '../kv/model/lease.ts';
 import { explainServerAsEngine } from '../kv/model/server-engine.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../kv/model/transaction.ts';
-import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
+import { abortError } from '../model/errors.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
 import { rpcError } from '../wire/messages/status.ts';
 import { ClientMemoryBudget } from '../wire/net/limits/client-memory-budget.ts';
@@ -75,10 +75,7 @@ export interface BackendOptions extends ServiceOptions {
 }
 
 /** The engine methods that services may call directly. Calls that may read a lot of data go through `KvCalls`. */
-export type ServiceKv = Omit<
-  Kv,
-  'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'
-> & {
+export type ServiceKv = Omit<Kv, 'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'> & {
   readonly synchronous?: Omit<SynchronousKv, 'range'>;
   leaseInfo(id: LeaseId, options?: CallOptions): Promise<LeaseInfo>;
 };

@@ -1,11 +1,11 @@
 /** Runs the conformance suite of engines through our own client and server. */
 import { describe, it } from 'vitest';
-import { utf8 } from '../base/bytes.ts';
-import { seededRandom } from '../base/random.ts';
-import { open } from '../engine/etcd/open.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import { runConformance } from '../../test/suites/kv/conformance/run.ts';
 import type { OpenKvFixture } from '../../test/suites/kv/conformance/suite.ts';
+import { utf8 } from '../base/bytes.ts';
+import { seededRandom } from '../base/random.ts';
+import { open } from '../kv/etcd/open.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import { serve } from './serve.ts';
 
 const openThroughServer: OpenKvFixture = async ({ quotaBytes = 0 }) => {

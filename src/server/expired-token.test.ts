@@ -1,9 +1,9 @@
 import { createSecretKey, randomBytes } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { ServerFixture } from '../../test/integration/security/server-fixture.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
-import { eventually } from '../../test/support/waiting.ts';
 import { KVService, WatchService } from '../wire/messages/methods.ts';
 import { signedAuthTokens } from './access/tokens.ts';
 

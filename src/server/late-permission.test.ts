@@ -1,12 +1,12 @@
 /** A queued request is authorized again when it starts. */
 
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { turn } from '../../test/support/waiting.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import type { EmbeddedKv } from '../kv/embedded.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
-import { turn } from '../../test/support/waiting.ts';
 import { decode, encode } from '../wire/messages/codec.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { ElectionService, KVService, LeaseService, LockService } from '../wire/messages/methods.ts';

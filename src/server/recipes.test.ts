@@ -3,14 +3,14 @@
  * cases run concurrently to wait for their leases at the same time.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import { systemClock } from '../base/node/system.ts';
-import type { Kv } from '../kv/contract.ts';
-import { open as openEtcd } from '../engine/etcd/open.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import { recipeCases } from '../../test/suites/recipes/cases.ts';
 import { advanceRealTime } from '../../test/suites/recipes/real-time.ts';
 import { runRecipeCase } from '../../test/suites/recipes/run.ts';
 import type { Fixture, OpenFixture } from '../../test/suites/recipes/world.ts';
+import { systemClock } from '../base/node/system.ts';
+import type { Kv } from '../kv/contract.ts';
+import { open as openEtcd } from '../kv/etcd/open.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 import { serve } from './serve.ts';

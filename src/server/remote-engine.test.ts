@@ -7,13 +7,13 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { refusedCall, ServerFixture } from '../../test/integration/security/server-fixture.ts';
 import { installed } from '../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../test/support/servers/etcd.ts';
+import { eventually } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
-import type { Kv } from '../kv/contract.ts';
-import { open } from '../engine/etcd/open.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import { MultiProcessEngine } from '../engine/directory/multi-process-engine.ts';
-import { eventually } from '../../test/support/waiting.ts';
+import type { Kv } from '../kv/contract.ts';
+import { open } from '../kv/etcd/open.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import {
   AuthService,

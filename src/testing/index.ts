@@ -5,8 +5,7 @@
  * Random histories are in `holdfast/testing/histories`, because they need the optional peer
  * dependency fast-check.
  */
-export { type Clock, ManualClock } from '../base/clock.ts';
-export { type Random, seededRandom } from '../base/random.ts';
+
 export {
   type ConformanceOptions,
   type Framework,
@@ -28,13 +27,6 @@ export {
   type PartitionOptions,
 } from '../../test/suites/kv/faults.ts';
 export {
-  checkLinearizable,
-  type Linearization,
-  type Operation,
-  type SequentialModel,
-} from '../../test/suites/linearizable.ts';
-export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
-export {
   type RegisterInput,
   type RegisterOutput,
   type RegisterState,
@@ -55,8 +47,8 @@ export {
   dropAnswer,
   dropRequest,
   duplicate,
-  type KvMethod,
   failWith,
+  type KvMethod,
   onCall,
   onMethod,
   pass,
@@ -65,3 +57,12 @@ export {
   sometimes,
   type Verdict,
 } from '../../test/suites/kv/verdicts.ts';
+export {
+  checkLinearizable,
+  type Linearization,
+  type Operation,
+  type SequentialModel,
+} from '../../test/suites/linearizable.ts';
+export { type Clock, ManualClock } from '../base/clock.ts';
+export { type Random, seededRandom } from '../base/random.ts';
+export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';

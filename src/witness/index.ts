@@ -4,8 +4,9 @@
  *   const witnesses = witnessGroup(await readFile('witnesses.policy', 'utf8'));
  *   const certified = await witnesses.certify(await grant.sealedToken());
  */
-import { checkOptions, type OptionNames } from '../model/options.ts';
+
 import { openEngine } from '../engine/open.ts';
+import { checkOptions, type OptionNames } from '../model/options.ts';
 import { CertifiedLog, type LogOptions } from './log.ts';
 
 export { type CertifiedFiles, certifyFiles } from './directory-state.ts';

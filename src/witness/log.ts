@@ -4,8 +4,8 @@
  */
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import type { Kv } from '../kv/contract.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { KeyValue, Operation } from '../kv/model/transaction.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { type AskOptions, askWitnesses, type Post } from './ask.ts';
 import {
   type Checkpoint,

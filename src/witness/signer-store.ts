@@ -6,7 +6,6 @@
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { type Ed25519Pair, generateEd25519 } from '../base/node/ed25519.ts';
 import type { Kv } from '../kv/contract.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { SIGNER_KEY } from '../kv/model/own-keys.ts';
 import { prefixRange } from '../kv/model/range.ts';
 import type {
@@ -16,6 +15,7 @@ import type {
   OperationResult,
   RangeOperationResult,
 } from '../kv/model/transaction.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { type KeyType, type SignerKey, signerKey } from './note.ts';
 
 const FIRST_ERA = 0;

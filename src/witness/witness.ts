@@ -7,14 +7,14 @@
 import { createHash } from 'node:crypto';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
-import type { Kv } from '../kv/contract.ts';
 import type { SealRule } from '../guard/grants/guard-options.ts';
 import { verifySeal } from '../guard/seals/seal.ts';
-import { HoldfastError } from '../model/errors.ts';
+import type { Kv } from '../kv/contract.ts';
 import { prefixRange } from '../kv/model/range.ts';
+import type { KeyValue, Operation } from '../kv/model/transaction.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { ACCEPTED_LIFE_MS_MAX, type SealClaims } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
-import type { KeyValue, Operation } from '../kv/model/transaction.ts';
 import { writeCertificate } from './certificate.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import { type SignerKey, signNote, WITNESS_KEY } from './note.ts';

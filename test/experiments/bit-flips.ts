@@ -13,11 +13,7 @@ import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
-import {
-  type FileKv,
-  type InternalFileOptions,
-  openFileKv,
-} from '../../src/kv/file/kv.ts';
+import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
 
 /** The kinds of files, and the share of the flips that each gets. */
 const KINDS = { checkpoint: 0.5, journal: 1, era: 0.1 } as const;

@@ -9,12 +9,12 @@ import type { Context, Experiment, Results } from '../../scripts/experiment.ts';
 import { conformanceCases } from '../suites/kv/conformance/cases.ts';
 import { runCase, skipReason } from '../suites/kv/conformance/run.ts';
 import type { OpenKvFixture, Skip } from '../suites/kv/conformance/suite.ts';
+import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
 import {
   compareWithModel,
   describeComparison,
   type ModelComparison,
 } from '../suites/kv/random-histories.ts';
-import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
 import { MUTANTS, type Mutant } from './conformance/mutants.ts';
 
 const MEMORY_SKIP: readonly Skip[] = [

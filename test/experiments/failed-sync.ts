@@ -12,11 +12,11 @@ import { join } from 'node:path';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { text, utf8 } from '../../src/base/bytes.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
+import { liveKey, valueOfRecord } from '../../src/kv/mvcc/layout.ts';
+import { HoldfastError } from '../../src/model/errors.ts';
 import { segmentFile, segmentsIn } from '../../src/storage/file/files.ts';
 import type { SyncThread } from '../../src/storage/file/journal/sync-policy.ts';
 import { loadStore } from '../../src/storage/file/load.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { liveKey, valueOfRecord } from '../../src/kv/mvcc/layout.ts';
 
 const KEY = utf8('k');
 /**

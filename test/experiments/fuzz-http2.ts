@@ -6,9 +6,9 @@
  * selects one. Control: for each target a machine with a planted bug, which the fuzzer must find.
  */
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 import { fuzz, TARGETS } from '../integration/http2/fuzz.ts';
 import { type Mutant, plant } from '../integration/http2/mutants.ts';
+import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const PLANTED: Readonly<Record<string, Mutant>> = {
   'header blocks': ['hpack/decode.ts', 'this.#table.version !== version', 'false'],

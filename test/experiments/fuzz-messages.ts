@@ -7,9 +7,9 @@
  * must find.
  */
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 import { fuzz, TARGETS } from '../integration/messages/fuzz.ts';
 import { type Mutant, plant } from '../integration/messages/mutants.ts';
+import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const PLANTED: Readonly<Record<string, Mutant>> = {
   framing: ['grpc/message-reader.ts', 'available < PREFIX_BYTES + length', 'available < length'],

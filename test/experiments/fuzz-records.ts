@@ -6,8 +6,8 @@
  * find.
  */
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 import { fuzzRecords, recordsTargets } from '../integration/security/fuzz-records.ts';
+import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const SLOWEST_MS_MAX = 2_000;
 

@@ -5,8 +5,8 @@
  * each, which the same fuzzer must find.
  */
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { mebibytes, runChecked } from '../support/fuzz-checks.ts';
 import { fuzzSeals, PLANTED } from '../integration/security/fuzz-seals.ts';
+import { mebibytes, runChecked } from '../support/fuzz-checks.ts';
 
 async function run(context: Context): Promise<Report> {
   const minutes = Number(context.options.minutes ?? (context.long ? 11 : 1 / 6));

@@ -5,8 +5,8 @@
  * selects one. Control: checks with one fault each, which the same fuzzer must find.
  */
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 import { fuzzTokens, PLANTED, TOKENS_TARGETS } from '../integration/security/fuzz-tokens.ts';
+import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const SLOWEST_MS_MAX = 2_000;
 

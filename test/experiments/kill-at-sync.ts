@@ -13,11 +13,7 @@ import { join } from 'node:path';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { utf8 } from '../../src/base/bytes.ts';
-import {
-  type FileKv,
-  type InternalFileOptions,
-  openFileKv,
-} from '../../src/kv/file/kv.ts';
+import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
 import type { SyncThread } from '../../src/storage/file/journal/sync-policy.ts';
 import type { Script } from './durability/child.ts';
 import { inParallel } from './durability/in-parallel.ts';

@@ -35,8 +35,7 @@ class InterruptibleEngine extends KvWrapper {
   override grantLease: Kv['grantLease'] = (...given) =>
     this.#send(() => this.inner.grantLease(...given));
   override keepAlive: Kv['keepAlive'] = (id) => this.#send(() => this.inner.keepAlive(id));
-  override revokeLease: Kv['revokeLease'] = (id) =>
-    this.#send(() => this.inner.revokeLease(id));
+  override revokeLease: Kv['revokeLease'] = (id) => this.#send(() => this.inner.revokeLease(id));
   override async close(): Promise<void> {}
 
   #send<T>(request: () => Promise<T>): Promise<T> {

@@ -20,8 +20,8 @@ import { utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
-import { restore } from '../../src/storage/file/restore.ts';
 import { type Token, tokenAt } from '../../src/model/token.ts';
+import { restore } from '../../src/storage/file/restore.ts';
 
 export const experiment: Experiment = {
   about: 'restore older backups; every later token is above every token ever issued',

@@ -16,8 +16,8 @@ import { text } from 'node:stream/consumers';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { connect } from '../../src/client/client.ts';
-import { eventually } from '../support/waiting.ts';
 import { MAIN, serving } from '../support/servers/holdfast.ts';
+import { eventually } from '../support/waiting.ts';
 import { inParallel } from './durability/in-parallel.ts';
 
 export const experiment: Experiment = {

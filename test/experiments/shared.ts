@@ -14,8 +14,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { utf8 } from '../../src/base/bytes.ts';
 import { seededRandom } from '../../src/base/random.ts';
-import { ownerOf } from '../../src/storage/file/owner.ts';
 import { openEngine } from '../../src/engine/open.ts';
+import { ownerOf } from '../../src/storage/file/owner.ts';
 import { type Acknowledged, nowMs, WorkerPool } from './shared/worker-pool.ts';
 
 const PROCESSES = 4;

@@ -12,11 +12,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { utf8 } from '../../src/base/bytes.ts';
-import {
-  type FileKv,
-  type InternalFileOptions,
-  openFileKv,
-} from '../../src/kv/file/kv.ts';
+import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
 import { ownerOf } from '../../src/storage/file/owner.ts';
 import type { Script } from './durability/child.ts';
 import { inParallel } from './durability/in-parallel.ts';

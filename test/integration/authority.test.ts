@@ -5,12 +5,12 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
-import { copy } from '../../src/kv/copy.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import type { Grant } from '../../src/client/grant.ts';
 import { type FileGuard, guardFiles } from '../../src/guard/file/index.ts';
 import { guardJobs } from '../../src/guard/job.ts';
 import { adoptAuthority } from '../../src/kv/authority-name.ts';
-import type { Grant } from '../../src/client/grant.ts';
+import { copy } from '../../src/kv/copy.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
 import { PASSWORDS, refusedCall, ServerFixture } from './security/server-fixture.ts';
 

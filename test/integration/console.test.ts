@@ -10,9 +10,9 @@ import { locate } from '../../scripts/packages.mjs';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
-import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
-import { installed } from '../support/servers/daemon.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../support/network-lock.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
 const WAIT_MS = 20_000;

@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs';
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
+import * as offline from '../../src/client/offline/index.ts';
 import { guardPostgres, protectTable } from '../../src/guard/postgres/index.ts';
 import * as holdfast from '../../src/index.ts';
-import * as offline from '../../src/client/offline/index.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 

@@ -3,6 +3,8 @@
  * working. The reported results come from `npm run prove -- NAME --long`.
  */
 import { describe, expect, it } from 'vitest';
+import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { locate } from '../../scripts/packages.mjs';
 import { experiment as bitFlips } from '../experiments/bit-flips.ts';
 import { experiment as fullDisk } from '../experiments/full-disk.ts';
 import { experiment as killAtSync } from '../experiments/kill-at-sync.ts';
@@ -10,8 +12,6 @@ import { experiment as powerCut } from '../experiments/power-cut.ts';
 import { experiment as restoreEra } from '../experiments/restore-era.ts';
 import { experiment as syncError } from '../experiments/sync-error.ts';
 import { experiment as visibleAfterSync } from '../experiments/visible-after-sync.ts';
-import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { locate } from '../../scripts/packages.mjs';
 import { runExperiment } from '../support/run-experiment.ts';
 
 async function expectToHold(experiment: Experiment, options?: Context['options']): Promise<void> {

@@ -8,17 +8,17 @@ import { command as ls } from '../../src/cli/locks/ls.ts';
 import { command as token } from '../../src/cli/locks/token.ts';
 import { command as advance } from '../../src/cli/store/advance.ts';
 import { connect } from '../../src/client/client.ts';
+import { openEngine } from '../../src/engine/open.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { copy } from '../../src/kv/copy.ts';
-import { revisionByClock } from '../../src/model/new-history.ts';
 import { ERA_KEY } from '../../src/kv/model/own-keys.ts';
+import { revisionByClock } from '../../src/model/new-history.ts';
 import type { Token } from '../../src/model/token.ts';
-import { openEngine } from '../../src/engine/open.ts';
 import { serve } from '../../src/server/serve.ts';
+import { printed, runCommand } from '../support/commands.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
-import { printed, runCommand } from '../support/commands.ts';
 
 const STORES = {
   memory: () => open('memory:'),

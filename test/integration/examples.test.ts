@@ -4,8 +4,8 @@ import { describe, expect, test } from 'vitest';
 import type { Report, Story } from '../../scripts/experiment.ts';
 import { locate } from '../../scripts/packages.mjs';
 import { load, names } from '../../scripts/runner.ts';
-import { installed } from '../support/servers/daemon.ts';
 import { runExperiment } from '../support/run-experiment.ts';
+import { installed } from '../support/servers/daemon.ts';
 
 /** Runs an example as `npm run example` does: from a bundle, which it starts again for its workers. */
 async function outcome(name: string): Promise<Report> {

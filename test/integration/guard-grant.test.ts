@@ -10,8 +10,8 @@ import { guardHttp } from '../../src/guard/http/index.ts';
 import type { RefusalEvent } from '../../src/guard/index.ts';
 import { MemoryMarks } from '../../src/guard/marks/mark-store.ts';
 import { guardObjects } from '../../src/guard/object/index.ts';
-import { ObjectServer } from '../support/servers/object-server.ts';
 import { markOf } from '../support/marks.ts';
+import { ObjectServer } from '../support/servers/object-server.ts';
 
 let root: string;
 let client: Client;

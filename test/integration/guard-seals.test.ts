@@ -19,8 +19,8 @@ import { MemoryMarks } from '../../src/guard/marks/mark-store.ts';
 import { guardObjects, type ObjectGuard } from '../../src/guard/object/index.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../src/guard/seals/seal.ts';
 import { StreamGuard } from '../../src/guard/stream/guard.ts';
-import { ObjectServer } from '../support/servers/object-server.ts';
 import { lateKeys } from '../support/late-keys.ts';
+import { ObjectServer } from '../support/servers/object-server.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 

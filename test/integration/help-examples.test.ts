@@ -9,8 +9,8 @@ import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Command } from '../../src/cli/command.ts';
 import { loadProgram } from '../../src/cli/program.ts';
 import { type Client, connect } from '../../src/client/client.ts';
-import { eventually } from '../support/waiting.ts';
 import { MAIN, type Serving, serving } from '../support/servers/holdfast.ts';
+import { eventually } from '../support/waiting.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });

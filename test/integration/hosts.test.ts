@@ -5,9 +5,9 @@ import { story as robots } from '../../examples/robots-in-a-partition.ts';
 import { story as routers } from '../../examples/router-pair.ts';
 import type { Story } from '../../scripts/experiment.ts';
 import { missing } from '../../scripts/packages.mjs';
-import { Network, NO_NETWORK } from '../support/servers/network.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../support/network-lock.ts';
 import { runExperiment } from '../support/run-experiment.ts';
+import { Network, NO_NETWORK } from '../support/servers/network.ts';
 
 beforeAll(lockNetwork, NETWORK_LOCK_MS);
 

@@ -7,13 +7,13 @@ import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { utf8 } from '../../src/base/bytes.ts';
+import { openEngine } from '../../src/engine/open.ts';
 import { copy } from '../../src/kv/copy.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { openEngine } from '../../src/engine/open.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
-import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
+import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 async function expectNoBackup(port: number, reason: string): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-backup-'));

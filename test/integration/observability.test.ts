@@ -8,10 +8,9 @@ import { Registry } from 'prom-client';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { holdfastMetrics } from '../../src/integrations/metrics.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
-import { eventually } from '../support/waiting.ts';
 import {
   KVService,
   LeaseService,
@@ -20,6 +19,7 @@ import {
 } from '../../src/wire/messages/methods.ts';
 import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { installed } from '../support/servers/daemon.ts';
+import { eventually } from '../support/waiting.ts';
 
 const run = promisify(execFile);
 const DASHBOARD = 'docs/observability/dashboard.json';

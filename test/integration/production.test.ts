@@ -15,12 +15,12 @@ import { bundled } from '../../scripts/bundled.ts';
 import { type Clock, ManualClock } from '../../src/base/clock.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { type Client, type ClientOptions, connect } from '../../src/client/client.ts';
+import { guardFiles } from '../../src/guard/file/index.ts';
 import { defaultQuotaBytes, type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { guardFiles } from '../../src/guard/file/index.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
 import type { LeaseRenewal } from '../../src/kv/model/lease.ts';
 import type { LeaseId } from '../../src/kv/model/transaction.ts';
+import { HoldfastError } from '../../src/model/errors.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
 import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
 import { installed } from '../support/servers/daemon.ts';
@@ -414,9 +414,12 @@ function faultsOf(text: string): string[] {
 
 function hasText(path: string, title: string): boolean {
   if (!existsSync(path)) return false;
-  if (path.startsWith('test/experiments/')) return title === `npm run prove -- ${posix.basename(path, '.ts')}`;
+  if (path.startsWith('test/experiments/'))
+    return title === `npm run prove -- ${posix.basename(path, '.ts')}`;
   const cases =
-    path === 'test/integration/recipes.test.ts' ? readdirSync(CASES).map((f) => `${CASES}/${f}`) : [];
+    path === 'test/integration/recipes.test.ts'
+      ? readdirSync(CASES).map((f) => `${CASES}/${f}`)
+      : [];
   return [path, ...cases].some((file) => readFileSync(file, 'utf8').includes(title));
 }
 

@@ -8,10 +8,10 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { deferred } from '../../src/base/deferred.ts';
 import { connect } from '../../src/client/client.ts';
 import { guardPostgres } from '../../src/guard/postgres/index.ts';
-import { within } from '../support/waiting.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 import { type Redis, startRedis } from '../support/servers/redis.ts';
+import { within } from '../support/waiting.ts';
 
 const PAGE = readFileSync('docs/guards/queues.md', 'utf8');
 const [COMMON, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);

@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { MUTANTS } from '../experiments/conformance/mutants.ts';
 import type { OpenKvFixture } from '../suites/kv/conformance/suite.ts';
-import { compareWithModel, describeComparison } from '../suites/kv/random-histories.ts';
 import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
+import { compareWithModel, describeComparison } from '../suites/kv/random-histories.ts';
 
 const seed = Date.now() % 2 ** 31;
 

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { afterAll, describe, it } from 'vitest';
 import { ManualClock } from '../../src/base/clock.ts';
 import type { OpenKvFixture } from '../suites/kv/conformance/suite.ts';
+import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
 import { advanceManualClock } from '../suites/recipes/manual-time.ts';
 import { runRecipes } from '../suites/recipes/run.ts';
 import type { OpenFixture } from '../suites/recipes/world.ts';
-import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
 
 function withManualClock(open: OpenKvFixture): OpenFixture {
   return async () => {

@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, expect, test, vi } from 'vitest';
-import { simulate } from '../experiments/cron/simulation.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { command } from '../../src/cli/schedules/cron.ts';
+import { simulate } from '../experiments/cron/simulation.ts';
 import { MAIN } from '../support/servers/holdfast.ts';
 
 // A busy machine may give this process little time.

@@ -8,19 +8,19 @@ import { promisify } from 'node:util';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { systemClock } from '../../src/base/node/system.ts';
-import { openFileKv } from '../../src/kv/file/kv.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { fetchSealKeys } from '../../src/guard/seals/fetched-seal-keys.ts';
 import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../../src/guard/seals/seal.ts';
+import { openFileKv } from '../../src/kv/file/kv.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import type { SealedToken } from '../../src/model/seal.ts';
 import { writeSealKeys } from '../../src/model/seal-keys.ts';
 import { serve } from '../../src/server/serve.ts';
+import { openLog, witnessGroup } from '../../src/witness/index.ts';
 import { parseVerifierKey } from '../../src/witness/note.ts';
 import { witnessServer } from '../../src/witness/server.ts';
 import { Witness } from '../../src/witness/witness.ts';
-import { openLog, witnessGroup } from '../../src/witness/index.ts';
-import { MAIN } from '../support/servers/holdfast.ts';
 import { listening } from '../support/listening.ts';
+import { MAIN } from '../support/servers/holdfast.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });

@@ -5,9 +5,9 @@ import { utf8 } from '../../src/base/bytes.ts';
 import type { Command } from '../../src/cli/command.ts';
 import { exitCodeOf } from '../../src/cli/exit-codes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
+import { openEngine } from '../../src/engine/open.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
-import { openEngine } from '../../src/engine/open.ts';
 import { serve } from '../../src/server/serve.ts';
 
 export interface Output {

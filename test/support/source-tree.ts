@@ -5,9 +5,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
-const FOLDERS = [
-  ...['src', 'lab', 'test', 'scripts', 'bench', 'examples', 'console'],
-] as const;
+const FOLDERS = [...['src', 'lab', 'test', 'scripts', 'bench', 'examples', 'console']] as const;
 
 export interface SourceFile {
   readonly path: string;

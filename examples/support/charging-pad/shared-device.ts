@@ -1,9 +1,9 @@
 /** The pad or the printer of `robots-in-a-partition.ts`, and a user of it on each host. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Device, guardDevice, startDevice } from '../../../examples/support/device.ts';
+import type { Context } from '../../../scripts/experiment.ts';
 import { HostWorker } from '../../../test/experiments/support/host-worker.ts';
 import type { HostCluster } from '../../../test/experiments/support/hosts.ts';
-import type { Context } from '../../../scripts/experiment.ts';
 import type { Message, Order, UserOptions } from './user.ts';
 
 const TTL_MS = 3_000;

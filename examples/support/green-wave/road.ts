@@ -1,10 +1,14 @@
 /** The five traffic lights of `green-wave.ts`, each on its own host. */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import type { Context } from '../../../scripts/experiment.ts';
 import { Members } from '../../../test/experiments/etcd/members.ts';
 import { HostWorker } from '../../../test/experiments/support/host-worker.ts';
-import { endProcess, type HostCluster, startHosts } from '../../../test/experiments/support/hosts.ts';
-import type { Context } from '../../../scripts/experiment.ts';
+import {
+  endProcess,
+  type HostCluster,
+  startHosts,
+} from '../../../test/experiments/support/hosts.ts';
 import type { ControllerOptions, Message, Order } from './controller.ts';
 
 const LIGHTS = 5;

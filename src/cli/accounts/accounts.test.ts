@@ -2,10 +2,10 @@
 import { spawn } from 'node:child_process';
 import { text } from 'node:stream/consumers';
 import { expect, test, vi } from 'vitest';
+import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../../test/support/servers/etcd.ts';
 import { MAIN, serving } from '../../../test/support/servers/holdfast.ts';
-import { failed, printed, runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as role } from './role.ts';
 import { command as tenant } from './tenant.ts';

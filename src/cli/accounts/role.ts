@@ -1,7 +1,7 @@
 /** `holdfast role`: roles, and the keys that they may read and write. */
 import { text, utf8 } from '../../base/bytes.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import { prefixRange } from '../../kv/model/range.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { accountCommand, READ, type Verb, WRITE } from './accounts.ts';
 

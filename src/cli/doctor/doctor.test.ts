@@ -4,9 +4,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import { postgresCommands, startPgBouncer, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { runCommand, serveMemory } from '../../../test/support/commands.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import {
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from '../../../test/support/servers/postgres.ts';
 import { connect } from '../../client/client.ts';
 import { guardFiles } from '../../guard/file/index.ts';
 import { EXIT } from '../exit-codes.ts';

@@ -2,9 +2,9 @@
 import { existsSync } from 'node:fs';
 import { systemClock } from '../../base/node/system.ts';
 import type { Client } from '../../client/client.ts';
-import { pathOf } from '../../storage/directory-url.ts';
 import { VERSION } from '../../kv/embedded-options.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { pathOf } from '../../storage/directory-url.ts';
 import { openToRead, urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';

@@ -1,11 +1,11 @@
 /** Acquires a lock of the kind that the options of `holdfast run` and `holdfast take` choose. */
 import { utf8 } from '../../base/bytes.ts';
+import type { AcquireOptions } from '../../client/acquire.ts';
 import type { Client } from '../../client/client.ts';
+import type { Grant } from '../../client/grant.ts';
+import { prefixRange } from '../../kv/model/range.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { parseGrant } from '../../model/grant.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { Grant } from '../../client/grant.ts';
-import type { AcquireOptions } from '../../client/acquire.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION, wholeNumber } from '../options.ts';
 import { enclosingGrants } from '../run/environment.ts';

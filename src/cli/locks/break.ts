@@ -1,10 +1,10 @@
 /** `holdfast break`: takes a lock from its holders. */
 import { utf8 } from '../../base/bytes.ts';
 import type { Client } from '../../client/client.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { Claim } from '../../engine/etcd/find-lines.ts';
 import { releaseRequest, sendRelease } from '../../client/recipes/line/inspect.ts';
+import type { Claim } from '../../engine/etcd/find-lines.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';

@@ -2,8 +2,8 @@
 import { hostname } from 'node:os';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { failed, type MemoryServer, printed, serveMemory } from '../../../test/support/commands.ts';
-import { utf8 } from '../../base/bytes.ts';
 import { eventually } from '../../../test/support/waiting.ts';
+import { utf8 } from '../../base/bytes.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { refuseOwnLock } from './acquire.ts';

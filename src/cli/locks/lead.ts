@@ -1,7 +1,7 @@
 /** `holdfast lead`: runs a command and keeps IP addresses while leading an election. */
 
-import { invalidArgument } from '../../model/errors.ts';
 import type { Leadership } from '../../client/recipes/election.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import {
   exportUrlToChildren,
   openClient,

@@ -1,11 +1,11 @@
 /** Reads and prints the locks of an authority, for `holdfast ls` and `holdfast who`. */
 import { utf8 } from '../../base/bytes.ts';
-import type { Kv } from '../../kv/contract.ts';
-import { keyAfter, prefixRange } from '../../kv/model/range.ts';
-import type { Token } from '../../model/token.ts';
-import type { Header, RangeResult } from '../../kv/model/transaction.ts';
 import { recordedToken } from '../../engine/etcd/claim.ts';
 import { type Claim, Claims, claimantName, type Line } from '../../engine/etcd/find-lines.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { keyAfter, prefixRange } from '../../kv/model/range.ts';
+import type { Header, RangeResult } from '../../kv/model/transaction.ts';
+import type { Token } from '../../model/token.ts';
 
 const PAGE = 1_000;
 /** Keys that begin with a zero byte belong to the store itself. */

@@ -9,9 +9,9 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { MAIN, serving } from '../../../test/support/servers/holdfast.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { EXIT, exitCodeOf } from '../exit-codes.ts';
 
 // Processes start slowly on a busy machine.

@@ -1,7 +1,7 @@
 /** `holdfast run`: runs a command while holding a lock. */
 
-import { invalidArgument } from '../../model/errors.ts';
 import type { Grant } from '../../client/grant.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { exportUrlToChildren, openClient, TTL_OPTION } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { acquire, lockCommand } from './acquire.ts';

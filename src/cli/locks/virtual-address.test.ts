@@ -6,10 +6,10 @@ import { delimiter, join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { isStopped } from '../../../test/support/servers/daemon.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { Client } from '../../client/client.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { command as lead } from './lead.ts';
 import { parseVirtualAddress, runBefore, runWithAddresses } from './virtual-address.ts';
 

@@ -6,8 +6,8 @@
 import { execFile } from 'node:child_process';
 import { isIP } from 'node:net';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Grant } from '../../client/grant.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
 export interface VirtualAddress {
   /** With its prefix length: `10.0.0.1/24`. */

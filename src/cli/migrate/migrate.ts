@@ -1,7 +1,7 @@
 /** `holdfast migrate`: runs a migration tool under a lock, so that a paused migrator cannot run another statement. */
 import { abortable } from '../../base/abort.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import type { Grant } from '../../client/grant.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { openClient, TTL_OPTION } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';

@@ -1,8 +1,8 @@
 /** `holdfast cron`: runs commands on schedules, and shows and controls the schedules of running programs. */
 import type { Client } from '../../client/client.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import { describeAttempts, type ScheduleStatus } from '../../client/schedule/records.ts';
 import type { TickReport } from '../../client/schedule/state.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';

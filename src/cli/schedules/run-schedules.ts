@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { Registry } from 'prom-client';
 import { systemClock } from '../../base/node/system.ts';
-import { holdfastMetrics } from '../../integrations/metrics.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { firstTickAfter } from '../../client/schedule/expression.ts';
 import { parseSettings, type ScheduleOptions } from '../../client/schedule/scheduler.ts';
 import type { Job } from '../../client/schedule/tick.ts';
+import { holdfastMetrics } from '../../integrations/metrics.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
   exportUrlToChildren,
   openClient,

@@ -6,11 +6,11 @@ import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { WatchRecorder } from '../../../test/suites/kv/watch-recorder.ts';
 import { freePort, installed } from '../../../test/support/servers/daemon.ts';
 import * as processes from '../../../test/support/servers/holdfast.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { openEngine } from '../../engine/open.ts';
-import { WatchRecorder } from '../../../test/suites/kv/watch-recorder.ts';
 import { KVService, MaintenanceService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 

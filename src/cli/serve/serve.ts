@@ -2,15 +2,15 @@
 
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
+import { openEngine } from '../../engine/open.ts';
 import type { Kv } from '../../kv/contract.ts';
+import { parseDuration } from '../../model/duration.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { ownerOf, ownerText } from '../../storage/file/owner.ts';
 import { isServer, storeInUse } from '../../storage/file/take-directory.ts';
-import { parseDuration } from '../../model/duration.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
-import { openEngine } from '../../engine/open.ts';
-import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
 import { hostAndPort } from '../address.ts';
 import { Command } from '../command.ts';
 import { LEVELS, type Logger, logger, type Threshold } from '../log/log.ts';

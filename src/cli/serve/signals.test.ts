@@ -11,9 +11,14 @@ import { connect as connectTls } from 'node:tls';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
 import { freePort, installed } from '../../../test/support/servers/daemon.ts';
-import { holdfast, type Serving, serving, waitForOutput } from '../../../test/support/servers/holdfast.ts';
-import { utf8 } from '../../base/bytes.ts';
+import {
+  holdfast,
+  type Serving,
+  serving,
+  waitForOutput,
+} from '../../../test/support/servers/holdfast.ts';
 import { eventually, within } from '../../../test/support/waiting.ts';
+import { utf8 } from '../../base/bytes.ts';
 import { KVService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 

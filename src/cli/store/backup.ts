@@ -1,10 +1,10 @@
 /** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
 import { createReadStream } from 'node:fs';
-import { pathOf } from '../../storage/directory-url.ts';
+import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
 import { parseEtcdUrl } from '../../kv/etcd/config.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
-import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
 import { readBackup } from '../../kv/mvcc/backup.ts';
+import { pathOf } from '../../storage/directory-url.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { saveFile } from '../save-file.ts';

@@ -1,8 +1,8 @@
 /** `holdfast restore`: replaces or creates a store by a backup. */
 import { open } from 'node:fs/promises';
+import { HoldfastError } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { restore } from '../../storage/file/restore.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult } from '../options.ts';
 

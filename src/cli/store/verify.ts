@@ -1,8 +1,8 @@
 /** `holdfast verify`: checks every record of a store, or a proof file. */
 import { statSync } from 'node:fs';
+import { invalidArgument } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { verifyStore } from '../../storage/file/verify.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import { verifyProof } from '../../witness/verify.ts';
 import { Command } from '../command.ts';
 import { checkOptionDependencies, printResult } from '../options.ts';

@@ -2,10 +2,10 @@
 import { inspect } from 'node:util';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { text, utf8 } from '../../base/bytes.ts';
-import { Client, type ClientOptions, connect } from '../client.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { parsePresented } from '../../guard/grants/presented-grant.ts';
 import { reservedKey } from '../../engine/etcd/keys.ts';
+import { parsePresented } from '../../guard/grants/presented-grant.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { Client, type ClientOptions, connect } from '../client.ts';
 
 let hf: Client;
 beforeEach(async () => {

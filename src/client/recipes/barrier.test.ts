@@ -1,16 +1,21 @@
 /** Barriers that are open for one revision only, and waiting during an outage. */
 import { expect, it, onTestFinished } from 'vitest';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import {
+  delayAnswer,
+  failWith,
+  type KvMethod,
+  onMethod,
+} from '../../../test/suites/kv/verdicts.ts';
+import { advanceManualClock } from '../../../test/suites/recipes/manual-time.ts';
+import { trackSettlement } from '../../../test/suites/recipes/world.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { Client } from '../client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import type { Watch, WatchBatch } from '../../kv/model/watch/watch.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
-import { advanceManualClock } from '../../../test/suites/recipes/manual-time.ts';
-import { trackSettlement } from '../../../test/suites/recipes/world.ts';
-import { delayAnswer, type KvMethod, failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
-import { eventually, turn, within } from '../../../test/support/waiting.ts';
+import { Client } from '../client.ts';
 
 /** Delivers two revisions in one batch, as the PostgreSQL engine does when it polls late. */
 class PairingEngine extends KvWrapper {

@@ -1,16 +1,16 @@
 /** Recipes that many callers use at the same moment. */
 import { expect, it, onTestFinished } from 'vitest';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { dropAnswer, dropRequest } from '../../../test/suites/kv/verdicts.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { seededRandom } from '../../base/random.ts';
-import { Client } from '../client.ts';
+import { reservedKey, sharedLockPrefix } from '../../engine/etcd/keys.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { prefixRange } from '../../kv/model/range.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
-import { dropAnswer, dropRequest } from '../../../test/suites/kv/verdicts.ts';
-import { eventually } from '../../../test/support/waiting.ts';
-import { reservedKey, sharedLockPrefix } from '../../engine/etcd/keys.ts';
+import { Client } from '../client.ts';
 
 /** Runs `rival` before the first transaction, and after each one before its answer. */
 class ObservedEngine extends KvWrapper {

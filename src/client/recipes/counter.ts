@@ -1,31 +1,35 @@
 /** A shared counter. Each change is applied once, even if its response is lost. */
-import { type Bytes, text } from '../../base/bytes.ts';
-import { deferred } from '../../base/deferred.ts';
-import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
-import { checkName, reservedKey } from '../../engine/etcd/keys.ts';
-import { type ClientContext, readWithRetry, withWaitOptions } from '../context.ts';
-import type { Interruption, WaitOptions } from '../limits.ts';
-import { type Transaction, transactWithin } from './transact.ts';
+import type { StoredRecord } from '../../engine/contract.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { ClientContext } from '../context.ts';
+import { type WaitOptions, withLimits } from '../limits.ts';
+import { checkName, reservedKey } from '../names.ts';
+import { commit, type Transaction } from './transact.ts';
+
+/** The changes of one client to one counter run in sequence, so that they do not conflict with each other. */
+const TURNS = new WeakMap<ClientContext, Map<string, ConcurrencyLimit>>();
 
 export class Counter {
   readonly name: string;
   readonly #context: ClientContext;
   /** Relative to the namespace. */
-  readonly #key: Bytes;
+  readonly #key: string;
 
   /** @internal */
   constructor(name: string, context: ClientContext) {
-    this.name = checkName(name, context.authority.namespace);
+    this.name = checkName(name, context.namespace);
     this.#context = context;
-    this.#key = reservedKey('', 'counter', name);
+    this.#key = reservedKey('counter', name);
   }
 
-  async get(options?: WaitOptions): Promise<bigint> {
-    const { engine, namespace } = this.#context.authority;
-    const key = reservedKey(namespace, 'counter', this.name);
-    const { kvs } = await readWithRetry(this.#context, () => engine.range({ key }), options);
-    return parseNumber(kvs[0]);
+  async get(options: WaitOptions = {}): Promise<bigint> {
+    const { reader, namespace } = this.#context;
+    return parseNumber(
+      await withLimits(this.#context, options, (signal) =>
+        reader.record(namespace + this.#key, signal),
+      ),
+    );
   }
 
   /** Adds `amount` and returns the new value. */
@@ -46,11 +50,16 @@ export class Counter {
       transaction.put(this.#key, String(value));
       return value;
     };
-    return withWaitOptions(context, options, (interruption) =>
-      serialize(context, this.name, interruption, () =>
-        transactWithin(context, write, interruption),
-      ),
-    );
+    return withLimits(context, options, async (signal) => {
+      const turns = TURNS.get(context) ?? new Map<string, ConcurrencyLimit>();
+      const turn = turns.get(this.name) ?? new ConcurrencyLimit(1);
+      TURNS.set(context, turns.set(this.name, turn));
+      try {
+        return (await turn.run(() => commit(context, write, signal), signal)).result;
+      } finally {
+        if (turn.isIdle) turns.delete(this.name);
+      }
+    });
   }
 }
 
@@ -60,42 +69,11 @@ function toBigInt(value: bigint | number): bigint {
   throw invalidArgument(`a counter counts in whole numbers, not in the ${typeof value} ${value}`);
 }
 
-function parseNumber(kv: KeyValue | undefined): bigint {
-  if (!kv) return 0n;
-  const stored = text(kv.value);
+function parseNumber(record: StoredRecord | undefined): bigint {
+  const stored = record?.value ?? '0';
   if (/^-?[0-9]+$/.test(stored)) return BigInt(stored);
   throw new HoldfastError(
     'corrupt',
     'the key of this counter contains a value that is not a number',
   );
-}
-
-function throwAsRejected(error: unknown): never {
-  throw withOutcome(error, 'rejected');
-}
-
-const QUEUES = new WeakMap<ClientContext, Map<string, Promise<unknown>>>();
-
-/** Runs the changes of one client to one counter in sequence, so that they do not conflict with each other. */
-async function serialize<T>(
-  context: ClientContext,
-  name: string,
-  interruption: Interruption,
-  work: () => Promise<T>,
-): Promise<T> {
-  const queues = QUEUES.get(context) ?? new Map<string, Promise<unknown>>();
-  QUEUES.set(context, queues);
-  const before = queues.get(name);
-  const over = deferred<void>();
-  // Without `then`, each promise would keep the results of all earlier calls in memory.
-  const own = Promise.all([before, over.promise]).then(() => {});
-  queues.set(name, own);
-  try {
-    if (before) await interruption.race(before).catch(throwAsRejected);
-    return await work();
-  } finally {
-    over.resolve();
-    // An earlier change may still run, if this one was interrupted.
-    void own.then(() => queues.get(name) === own && queues.delete(name));
-  }
 }

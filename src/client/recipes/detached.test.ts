@@ -1,7 +1,9 @@
 /** Grants that are detached while the authority cannot be reached. */
 import { beforeEach, describe, expect, it } from 'vitest';
+import { trackSettlement } from '../../../test/suites/recipes/world.ts';
+import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
+import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
 import { text } from '../../base/bytes.ts';
-import type { Client } from '../client.ts';
 import type { TxnRequest } from '../../kv/model/transaction.ts';
 import {
   dropAnswer,
@@ -11,9 +13,7 @@ import {
   type InstalledFault,
   type Verdict,
 } from '../../testing/index.ts';
-import { trackSettlement } from '../../../test/suites/recipes/world.ts';
-import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
-import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
+import type { Client } from '../client.ts';
 
 const TTL_MS = 10_000;
 

@@ -1,68 +1,42 @@
-/**
- * Leader election: candidates wait in a line, and the first one leads. The keys have etcd's layout, so that
- * `etcdctl elect` and Go's `concurrency.Election` can take part. The value of the key is the proclamation of
- * the leader.
- *
- * The token of a leader contains its create revision, so tokens rise with each term. `observe` never yields
- * an older term after a newer one.
- */
+/** Leader election: a lock whose holder shows a value to observers. Tokens rise with each term. */
 import { linkAbort } from '../../base/abort.ts';
-import { type Bytes, EMPTY, equalBytes, text } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
+import type { Claim } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import { prefixRange } from '../../kv/model/range.ts';
 import type { Token } from '../../model/token.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
-import { retryUntilAnswered } from './authority/authority.ts';
-import { checkName, linePrefix, toBytes } from '../../engine/etcd/keys.ts';
-import {
-  type ClientContext,
-  type FollowOptions,
-  followWhileOpen,
-  instrumented,
-  withSession,
-  withWaitOptions,
-} from '../context.ts';
-import { applyUpdate } from '../follow.ts';
+import type { AcquireOptions } from '../acquire.ts';
+import type { ClientContext } from '../context.ts';
+import { Grant, type GrantInit } from '../grant.ts';
 import {
   checkSignal,
-  Interruption,
-  TRY_TIMEOUT_MS,
+  type FollowOptions,
   WAIT_OPTIONS,
   type WaitOptions,
+  whileOpen,
+  withLimits,
 } from '../limits.ts';
-import { jsonable } from '../jsonable.ts';
-import { rewrite } from '../rewrite.ts';
-import { Grant } from '../grant.ts';
-import { readCandidate } from './line/candidate.ts';
-import { claimToken, isClaim } from '../../engine/etcd/claim.ts';
-import { readLine } from './line/inspect.ts';
-import { lineOf } from './line/line.ts';
-import { LockClaim } from '../acquire.ts';
-import type { TtlOptions } from './lockable.ts';
+import { checkName, checkText } from '../names.ts';
 import { checkWork, type FenceOptions, runWithGrant } from '../run-with-grant.ts';
-import { acquireWithin, type WithinOptions } from './line/within.ts';
-import type { Session } from '../session/session.ts';
+import { type TtlOptions, takeLock } from './lockable.ts';
 
-export interface CampaignOptions extends WaitOptions, WithinOptions {
+export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'within'> {
   /** The value that observers see. `proclaim` changes it. */
-  readonly value?: string | Bytes | undefined;
+  readonly value?: string | undefined;
 }
 
 export interface LeadOptions extends CampaignOptions, FenceOptions {}
 
 const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
   ...WAIT_OPTIONS,
-  value: true,
+  value: 'string',
   within: true,
 };
 
 export interface Leader {
-  readonly key: Bytes;
-  readonly value: Bytes;
-  /** The value as text. */
-  readonly text: string;
+  readonly value: string;
+  /** Absent for the candidates of etcd's own clients. */
+  readonly holder: string | undefined;
   /** The token of the leader. It is higher in each term. */
   readonly token: Token;
 }
@@ -82,35 +56,23 @@ export class Election {
   /** @internal */
   constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
     this.#options = options;
-    this.name = checkName(name, context.authority.namespace);
+    this.name = checkName(name, context.namespace);
     this.#context = context;
   }
 
   /** Waits until this candidate leads. */
-  campaign(options: CampaignOptions = {}): Promise<Leadership> {
-    const context = this.#context;
-    const prefix = linePrefix(context.authority.namespace, this.name);
-    const lead = async (session: Session, interruption: Interruption): Promise<Leadership> => {
-      const proclamation = toBytes(options.value ?? EMPTY);
-      const target = {
-        kind: 'election',
-        name: this.name,
-        proclamation,
-        within: options.within,
-      } as const;
-      const line = lineOf(session, prefix, { marksHolds: false });
-      const init = await new LockClaim(target, [line]).take(interruption);
-      // A claim that may wait ends in a grant or an error.
-      return new Leadership(init!);
-    };
-    const campaign = (interruption: Interruption): Promise<Leadership> =>
-      acquireWithin(options.within, interruption, () =>
-        withSession(context, this.#options, interruption, (session) => lead(session, interruption)),
-      );
-    const event = { recipe: 'election', name: this.name } as const;
-    return instrumented(context, event, () =>
-      withWaitOptions(context, options, campaign, CAMPAIGN_OPTIONS),
-    );
+  async campaign(options: CampaignOptions = {}): Promise<Leadership> {
+    checkOptions(options, CAMPAIGN_OPTIONS);
+    const { value = '', ...rest } = options;
+    const terms = {
+      kind: 'election',
+      names: [this.name],
+      mode: 'exclusive',
+      value: checkText(value, 'value'),
+      ttl: this.#options.ttl,
+      toGrant: (init: GrantInit) => new Leadership(init),
+    } as const;
+    return (await takeLock(this.#context, terms, rest, false))!;
   }
 
   /** Leads while `work` runs; see `Lock.run`. */
@@ -207,16 +169,16 @@ export class Election {
   /** If all candidates gave up while a resource restarts, there would be no leader. Returns false for a lasting error. */
   async #pauseAfterFence(error: unknown, { signal }: LeadOptions): Promise<boolean> {
     if (!HoldfastError.is(error) || !PASSING_FENCE_CODES.includes(error.code)) return false;
-    const { authority, log } = this.#context;
+    const { clock, log } = this.#context;
     const text = `"${this.name}": cannot raise the mark of a guard, campaigning again: ${error}`;
     log('error', text, { election: this.name, error });
-    await sleep(authority.clock, FENCE_RETRY_MS, signal).catch(() => {});
+    await sleep(clock, FENCE_RETRY_MS, signal).catch(() => {});
     return true;
   }
 
   /** This process does not campaign again until the work ends. Returns a function that cancels the warning. */
   #warnIfWorkGoesOn(leadership: Leadership): () => void {
-    const { authority, log } = this.#context;
+    const { clock, log } = this.#context;
     const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
     const warn = (): void => log('error', text, { election: this.name });
     let isCancelled = false;
@@ -224,7 +186,7 @@ export class Election {
     leadership.onEnd(() => {
       if (isCancelled || leadership.lossReason === 'released' || leadership.lossReason === 'closed')
         return;
-      cancelTimer = authority.clock.wakeAt(authority.clock.now() + LATE_WORK_MS, warn, true);
+      cancelTimer = clock.wakeAt(clock.now() + LATE_WORK_MS, warn, true);
     });
     return () => {
       isCancelled = true;
@@ -241,102 +203,60 @@ export class Election {
   }
 
   async leader(options: WaitOptions = {}): Promise<Leader | undefined> {
-    const { authority } = this.#context;
-    const prefix = linePrefix(authority.namespace, this.name);
-    return await withWaitOptions(this.#context, options, async (interruption) => {
-      for (;;) {
-        const read = () => readLine(authority, prefix);
-        const { kvs } = await retryUntilAnswered(authority, read, interruption);
-        const first = kvs.find((kv) => isClaim(prefix, kv));
-        if (!first) return undefined;
-        const leader = await this.#leader(first, interruption);
-        if (leader) return leader;
-      }
-    });
+    const { reader, namespace } = this.#context;
+    const { holders } = await withLimits(this.#context, options, (signal) =>
+      reader.queue(namespace + this.name, signal),
+    );
+    return leaderOf(holders);
   }
 
   /**
-   * Yields the current leader, then each new leader or proclamation, and `undefined` while there is no
-   * leader. May skip a proclamation that is replaced quickly. Ends when `signal` aborts or the client closes.
+   * Yields the current leader, then each new leader or proclamation, and `undefined` while there is no leader. It may
+   * skip what is replaced quickly, and never yields an older term after a newer one. Ends when `signal` aborts or the
+   * client closes.
    */
   async *observe(options: FollowOptions = {}): AsyncGenerator<Leader | undefined, void, undefined> {
-    const context = this.#context;
-    const prefix = linePrefix(context.authority.namespace, this.name);
-    const keys = new Map<string, KeyValue>();
+    const { reader, namespace } = this.#context;
+    const follow = (signal: AbortSignal) => reader.followHolders(namespace + this.name, signal);
     let newest: Token = 0;
     let last: Leader | undefined | null = null;
-    for await (const change of followWhileOpen(context, prefixRange(prefix), options)) {
-      applyUpdate(keys, change);
-      const claims = [...keys.values()].filter((kv) => isClaim(prefix, kv));
-      const [first] = claims.sort((a, b) => a.createRevision - b.createRevision);
-      let leader: Leader | undefined;
-      // Skips a leader whose claim is gone by now. The next update shows its successor.
-      try {
-        leader = await withWaitOptions(
-          context,
-          { signal: options.signal },
-          async (interruption) => first && (await this.#leader(first, interruption)),
-        );
-      } catch (error) {
-        if (options.signal?.aborted || context.closing()) return;
-        throw error;
-      }
-      const isOutdated = first && (!leader || leader.token < newest);
-      if (isOutdated) continue;
-      if (leader) newest = leader.token;
-      if (last !== null && isSameLeader(last, leader)) continue;
+    for await (const holders of whileOpen(this.#context, options, follow)) {
+      const leader = leaderOf(holders);
+      // A restore can bring an earlier leader back.
+      if (leader && leader.token < newest) continue;
+      if (last !== null && last?.token === leader?.token && last?.value === leader?.value) continue;
+      newest = leader?.token ?? newest;
       last = leader;
       yield leader;
     }
   }
-
-  /** `undefined` if the claim is gone. */
-  async #leader(claim: KeyValue, interruption: Interruption): Promise<Leader | undefined> {
-    const { authority } = this.#context;
-    const read = () => readCandidate(authority, this.name, claim);
-    const { record, header } = await retryUntilAnswered(authority, read, interruption);
-    if (!record) return undefined;
-    const { key, value } = claim;
-    return jsonable({
-      key,
-      value,
-      text: text(value),
-      token: claimToken(record, header),
-    });
-  }
 }
 
-function isSameLeader(a: Leader | undefined, b: Leader | undefined): boolean {
-  if (!a || !b) return a === b;
-  return a.token === b.token && equalBytes(a.value, b.value);
+function leaderOf([first]: readonly Claim[]): Leader | undefined {
+  return first && { value: first.value ?? '', holder: first.holder, token: first.token };
 }
 
 /** The grant of a leader, which can also proclaim a value. */
 export class Leadership extends Grant {
   /** Changes the value that observers see. */
-  readonly proclaim = async (value: string | Bytes, options: WaitOptions = {}): Promise<void> => {
-    this.ensureHeld();
-    if (await rewrite(this, toBytes(value), options)) return;
-    throw new HoldfastError('grant-lost', `"${this.name}": no longer the leader`);
-  };
+  readonly proclaim = (value: string, options: WaitOptions = {}): Promise<void> =>
+    this.setValue(value, options);
 
-  /** Ends the leadership. The next candidate in the line leads. Idempotent. */
+  /** Ends the leadership. The next candidate in the queue leads. Idempotent. */
   readonly resign = (): Promise<void> => this.release();
 }
 
 /**
- * Whether the leadership was lost. If it still seems to be held, this asks the authority, because a guard may refuse
+ * Whether the leadership was lost. If it still seems to be held, this asks the engine, because a guard may refuse
  * the work before the session notices that an operator has deleted the claim.
  */
 async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
   if (leadership.held) {
-    const { session } = leadership;
-    const { engine, clock } = session.authority;
-    const limit = new Interruption().limit(clock, { wait: TRY_TIMEOUT_MS, signal });
-    const check = () => engine.txn({ compare: leadership.ownerships() });
-    const answer = await session.call(check, limit).catch(() => undefined);
-    limit.dispose();
-    if (leadership.held) return answer?.succeeded === false;
+    const { context, session, claim } = leadership;
+    const check = (limit: AbortSignal) =>
+      session.send({ type: 'write', expect: [], holds: claim.holds, changes: [] }, limit);
+    const answer = await withLimits(context, { wait: 0, signal }, check).catch(() => undefined);
+    if (leadership.held) return answer?.type === 'not-held';
   }
   return leadership.lossReason !== 'released';
 }

@@ -1,22 +1,22 @@
 /** Releases and cancellations that fail. No lock stays taken, and the error contains the right outcome. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { delay, delayAnswer, dropAnswer } from '../../../test/suites/kv/verdicts.ts';
+import { advanceManualClock } from '../../../test/suites/recipes/manual-time.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { Client, type ClientOptions } from '../client.ts';
+import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
 import type { Kv } from '../../kv/contract.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
-import { advanceManualClock } from '../../../test/suites/recipes/manual-time.ts';
-import { delay, delayAnswer, dropAnswer } from '../../../test/suites/kv/verdicts.ts';
-import { eventually, turn, within } from '../../../test/support/waiting.ts';
-import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
+import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
+import { Client, type ClientOptions } from '../client.ts';
 
 let engine: EmbeddedKv;
 beforeEach(async () => {

@@ -1,14 +1,14 @@
 /** Locks while the store is full: they can be released, and late requests do not restore their claims. */
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { fillAtNextWrite } from '../../../test/suites/kv/full-store.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { binaryString } from '../../base/bytes.ts';
-import { Client } from '../client.ts';
 import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { fillAtNextWrite } from '../../../test/suites/kv/full-store.ts';
-import { eventually } from '../../../test/support/waiting.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { Client } from '../client.ts';
 
 /** Records the transactions, and can refuse them. */
 class RecordingEngine extends KvWrapper {

@@ -1,7 +1,7 @@
 /** The events of a group for a reader that has to read the members again. */
 import { expect, it } from 'vitest';
-import { connect } from '../client.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { connect } from '../client.ts';
 
 it('after a compaction, a reader gets only the differences to what it has seen', async () => {
   await using engine = await openMemoryKv();

@@ -1,16 +1,16 @@
 /** Requests that time out, are sent again, and then arrive late. */
 import { expect, it, onTestFinished } from 'vitest';
-import { type Client, connect } from '../client.ts';
-import type { CallOptions, Kv, TxnOptions } from '../../kv/contract.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
-import type { Duration } from '../../model/duration.ts';
-import { HoldfastError } from '../../model/errors.ts';
-import type { LeaseGrant, LeaseGrantRequest } from '../../kv/model/lease.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { KeyValue, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { eventually } from '../../../test/support/waiting.ts';
 import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
+import type { CallOptions, Kv, TxnOptions } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import type { LeaseGrant, LeaseGrantRequest } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { KeyValue, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
+import type { Duration } from '../../model/duration.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type Client, connect } from '../client.ts';
 import type { Grant } from '../grant.ts';
 
 /** Fails the first transaction as if it had timed out. `arrive` applies it later. */

@@ -1,35 +1,16 @@
-/**
- * A fair lock: first come, first served. One transaction acquires a free lock, and one releases it.
- *
- * Each acquire is a separate claim, so tasks of one process and one session exclude each other as well.
- */
-
+/** A fair lock: first come, first served. Each acquire is a separate claim, so tasks of one process exclude each other too. */
+import type { Claim } from '../../engine/contract.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { LeaseId } from '../../kv/model/transaction.ts';
-import { ANSWER_MS_MAX } from './authority/authority.ts';
-import { linePrefix } from '../../engine/etcd/keys.ts';
-import { type ClientContext, withSession, withWaitOptions } from '../context.ts';
-import type { Interruption, WaitOptions } from '../limits.ts';
+import type { TryOptions } from '../acquire.ts';
+import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
-import type { RecipeEvent } from '../instrumentation.ts';
-import {
-  type ForceReleaseOptions,
-  forceRelease,
-  inspectLine,
-  type LineReport,
-} from './line/inspect.ts';
-import { type Line, lineOf } from './line/line.ts';
-import {
-  type AcquireOptions,
-  LockClaim,
-  sessionRetry,
-  type TryOptions,
-  withAcquireLimits,
-} from '../acquire.ts';
-import { Lockable, NO_OPTIONS, type TtlOptions } from './lockable.ts';
-import type { Session } from '../session/session.ts';
+import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
+import { checkName, checkText } from '../names.ts';
+import { ANSWER_MS_MAX } from '../session/requests.ts';
+import { sendOnce } from '../write.ts';
+import { Lockable, type TtlOptions } from './lockable.ts';
 
 export interface LockOptions extends TtlOptions {
   /**
@@ -39,7 +20,28 @@ export interface LockOptions extends TtlOptions {
   readonly lockDelay?: Duration | undefined;
 }
 
+export interface QueueReport {
+  /** The oldest holder. */
+  readonly holder: Claim | undefined;
+  /** More than one if the name is used as a semaphore, or by readers. */
+  readonly holders: readonly Claim[];
+  readonly waiters: readonly Claim[];
+}
+
+export interface ForceReleaseOptions extends WaitOptions {
+  /** The error of the former holder contains this text. */
+  readonly reason: string;
+  /** The operator, for the same error. Default: the holder name of this client. */
+  readonly by?: string | undefined;
+}
+
 const LOCK_OPTIONS: OptionNames<LockOptions> = { ttl: true, lockDelay: true };
+const FORCE_RELEASE_OPTIONS: OptionNames<ForceReleaseOptions> = {
+  ...WAIT_OPTIONS,
+  reason: 'string',
+  by: 'string',
+};
+const NOTE_LENGTH_MAX = 500;
 
 export class Lock extends Lockable<Grant> {
   readonly name: string;
@@ -49,10 +51,19 @@ export class Lock extends Lockable<Grant> {
   /** @internal */
   constructor(name: string, context: ClientContext, options: LockOptions = {}) {
     checkOptions(options, LOCK_OPTIONS);
-    super(context, options);
+    const delayMs = parseDurationStrict(options.lockDelay ?? 0, 'lockDelay');
+    const names = [checkName(name, context.namespace)];
+    super(context, {
+      kind: 'lock',
+      names,
+      mode: 'exclusive',
+      ttl: options.ttl,
+      delayMs,
+      toGrant: (init) => new Grant(init),
+    });
     this.name = name;
     this.#context = context;
-    this.#delayMs = parseDurationStrict(options.lockDelay ?? 0, 'lockDelay');
+    this.#delayMs = delayMs;
   }
 
   /**
@@ -68,111 +79,52 @@ export class Lock extends Lockable<Grant> {
       const message = `"${this.name}": call \`cooldown\` on a lock without the option \`lockDelay\``;
       throw new HoldfastError('unsupported', message);
     }
+    const { clock } = this.#context;
     const grant = await this.tryAcquire(options);
     if (!grant) return false;
-    // This takes several requests, so it has more time than `tryAcquire`.
-    const limits = { signal: options.signal, wait: ANSWER_MS_MAX };
+    const untilMs = clock.now() + ttlMs;
     try {
-      await withWaitOptions(this.#context, {}, () =>
-        grant.detach({ ttl: `${ttlMs}ms`, ...limits }),
-      );
+      await grant.detach({ ttl: `${ttlMs}ms`, signal: options.signal, wait: ANSWER_MS_MAX });
     } catch (error) {
       // Some errors of `detach` leave the grant held, and the caller cannot release it.
-      if (grant.held) void grant.release().catch(() => {});
-      // A very short time may be over before the authority has stored it.
-      if (!HoldfastError.is(error, 'lease-not-found')) throw error;
+      void grant.release();
+      // A very short time may be over before the engine has stored it.
+      const isOver =
+        HoldfastError.is(error, 'session-lost') && grant.session.alive && clock.now() >= untilMs;
+      if (!isOver) throw error;
     }
     return true;
   }
 
-  /** Returns the holder and the waiters, in order. */
-  inspect(options?: WaitOptions): Promise<LineReport> {
-    return inspectLine(this.#context, this.#prefix, options);
+  /** Returns the holders and the waiters, in order. */
+  inspect(options: WaitOptions = {}): Promise<QueueReport> {
+    const { reader, namespace } = this.#context;
+    return withLimits(this.#context, options, async (signal) => {
+      const { holders, waiters } = await reader.queue(namespace + this.name, signal);
+      return { holder: holders[0], holders, waiters };
+    });
   }
 
-  /**
-   * Takes the lock from its holder, whose signal aborts with `broken`. Returns false if there is no holder.
-   */
-  forceRelease(breaking: ForceReleaseOptions): Promise<boolean> {
-    return forceRelease(this.#context, this.#prefix, breaking);
-  }
-
-  /** @internal */
-  protected get event(): RecipeEvent {
-    return { recipe: 'lock', name: this.name };
-  }
-
-  get #prefix(): Uint8Array {
-    return linePrefix(this.#context.authority.namespace, this.name);
-  }
-
-  /** @internal */
-  protected take(options: AcquireOptions, mayWait: boolean): Promise<Grant | undefined> {
-    const context = this.#context;
-    const take = (interruption?: Interruption): Promise<Grant | undefined> =>
-      withSession(context, sessionRetry(options), interruption, (session) =>
-        this.#acquireOn(session, options, mayWait, interruption),
+  /** Takes the lock from its holders, whose signals abort with `broken`. Returns false if there is none. */
+  async forceRelease(options: ForceReleaseOptions): Promise<boolean> {
+    if (typeof options?.reason !== 'string') {
+      throw invalidArgument(
+        'forceRelease({ reason }): give the reason, which the holder gets with its error',
       );
-    // Calls without options need no interruption. They end with their session, and so with the client.
-    if (mayWait && options === NO_OPTIONS) return take();
-    return withAcquireLimits(context, options, mayWait, take);
-  }
-
-  /** Not `async`, because it would add two promises to every acquire. */
-  #acquireOn(
-    session: Session,
-    options: AcquireOptions,
-    mayWait: boolean,
-    interruption: Interruption | undefined,
-  ): Promise<Grant | undefined> {
-    const line = lineOfLock(session, this.name);
-    const take = (delayLease?: LeaseId): Promise<Grant | undefined> => {
-      const target = { kind: 'lock', name: this.name, delayLease, within: options.within } as const;
-      const claim = new LockClaim(target, [line], mayWait, options.onWait);
-      return claim
-        .take(interruption)
-        .then((init) => init && new Grant(delayLease ? { ...init, delayLease } : init));
-    };
-    return this.#delayMs > 0 ? this.#takeWithDelay(session, interruption, take) : take();
-  }
-
-  async #takeWithDelay(
-    session: Session,
-    interruption: Interruption | undefined,
-    take: (delayLease: LeaseId) => Promise<Grant | undefined>,
-  ): Promise<Grant | undefined> {
-    const findDelayLease = (): Promise<LeaseId> => {
-      const opening = session.delayLease(this.#delayMs);
-      return interruption ? interruption.race(opening) : opening;
-    };
-    for (;;) {
-      const delayLease = await findDelayLease();
-      try {
-        return await take(delayLease);
-      } catch (error) {
-        if (!HoldfastError.is(error, 'lease-not-found')) throw error;
-        // If the lease of the lock-delay was revoked, the session has noticed it and grants another one.
-        if ((await findDelayLease()) === delayLease) throw error;
-      }
     }
+    const context = this.#context;
+    const { by = context.identity.holder, reason } = options;
+    const note = checkText(
+      `forced release by ${by}: ${reason}`.slice(0, NOTE_LENGTH_MAX).toWellFormed(),
+      'reason',
+    );
+    const release = async (signal: AbortSignal): Promise<boolean> => {
+      const { name, holders } = await context.reader.queue(context.namespace + this.name, signal);
+      const breaks = holders.map(({ token, generation }) =>
+        sendOnce(context, { type: 'break', hold: { name, token, generation }, note }, signal),
+      );
+      return (await Promise.all(breaks)).some(({ type }) => type === 'done');
+    };
+    return await withLimits(context, options, release, { names: FORCE_RELEASE_OPTIONS });
   }
-}
-
-/** The number of cached lines for each session. */
-const LINES_MAX = 1_000;
-const LINES = new WeakMap<Session, Map<string, Line>>();
-
-function lineOfLock(session: Session, name: string): Line {
-  let lines = LINES.get(session);
-  if (!lines) {
-    lines = new Map();
-    LINES.set(session, lines);
-  }
-  let line = lines.get(name);
-  if (!line) {
-    line = lineOf(session, linePrefix(session.authority.namespace, name));
-    if (lines.size >= LINES_MAX) lines.clear();
-    lines.set(name, line);
-  }
-  return line;
 }

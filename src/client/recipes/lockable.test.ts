@@ -1,8 +1,8 @@
 import { expect, test, vi } from 'vitest';
 import { deferred } from '../../base/deferred.ts';
-import { type Client, connect } from '../client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
+import { type Client, connect } from '../client.ts';
 import type { Grant } from '../grant.ts';
 import type { Lockable, TtlOptions } from './lockable.ts';
 

@@ -1,15 +1,21 @@
 /** The four ways to take a lock, which all kinds of locks share. */
+import { waitAtMost } from '../../base/clock.ts';
+import type { Mode } from '../../engine/contract.ts';
 import type { Duration } from '../../model/duration.ts';
-import { type ClientContext, instrumented } from '../context.ts';
-import type { Grant } from '../grant.ts';
-import type { RecipeEvent } from '../instrumentation.ts';
-import type { AcquireOptions, TryOptions } from '../acquire.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { OptionNames } from '../../model/options.ts';
+import { type AcquireOptions, acquire, type TryOptions } from '../acquire.ts';
+import type { ClientContext } from '../context.ts';
+import { Grant, type GrantInit } from '../grant.ts';
+import type { RecipeKind } from '../instrumentation.ts';
+import { mayWait, TRY_TIMEOUT_MS, WAIT_OPTIONS, withLimits } from '../limits.ts';
 import {
   type FenceOptions,
   runWithGrant,
   type TryResult,
   tryRunWithGrant,
 } from '../run-with-grant.ts';
+import { findPosition, notAcquiredError } from '../waiting.ts';
 
 export interface TtlOptions {
   /** How long the lock stays taken after its holder crashes or loses its connection. Default: that of the client. */
@@ -18,27 +24,48 @@ export interface TtlOptions {
 
 export interface RunOptions extends AcquireOptions, FenceOptions {}
 
-export const NO_OPTIONS: AcquireOptions = {};
+/** What makes one kind of lock differ from another. @internal */
+export interface LockTerms<G extends Grant> extends TtlOptions {
+  readonly kind: RecipeKind;
+  /** Without the namespace. */
+  readonly names: readonly string[];
+  readonly mode: Mode;
+  readonly value?: string;
+  readonly delayMs?: number;
+  readonly toGrant: (init: GrantInit) => G;
+}
 
-export abstract class Lockable<G extends Grant> {
+const ACQUIRE_OPTIONS: OptionNames<AcquireOptions> = {
+  ...WAIT_OPTIONS,
+  ttl: true,
+  within: true,
+  onWait: 'function',
+};
+
+export class Lockable<G extends Grant> {
   readonly #context: ClientContext;
-  readonly #ttl: Duration | undefined;
+  readonly #terms: LockTerms<G>;
 
   /** @internal */
-  constructor(context: ClientContext, { ttl }: TtlOptions) {
+  constructor(context: ClientContext, terms: LockTerms<G>) {
     this.#context = context;
-    this.#ttl = ttl;
+    this.#terms = terms;
   }
 
   /** Waits until the lock is free. */
-  acquire(options: AcquireOptions = NO_OPTIONS): Promise<G> {
-    // A claim that may wait ends in a grant or an error.
-    return this.#acquire(options, true) as Promise<G>;
+  acquire(options: AcquireOptions = {}): Promise<G> {
+    // Only a try ends without a grant or an error.
+    return this.#acquire(options, false) as Promise<G>;
   }
 
   /** Returns `undefined` if the lock is not free. */
-  tryAcquire(options: TryOptions = NO_OPTIONS): Promise<G | undefined> {
-    return this.#acquire(options, false);
+  async tryAcquire(options: TryOptions = {}): Promise<G | undefined> {
+    if ((options as AcquireOptions)?.wait !== undefined) {
+      throw invalidArgument(
+        'wait: this call never waits for the lock; use acquire({ wait }) to wait for a time',
+      );
+    }
+    return await this.#acquire({ ...options, wait: 0 }, true);
   }
 
   /**
@@ -46,39 +73,86 @@ export abstract class Lockable<G extends Grant> {
    * before the work ended, because another holder may have run at the same time. `signal` ends the wait.
    * While the work runs, it aborts the signal of the grant.
    */
-  run<T>(work: (grant: G) => T | Promise<T>, options: RunOptions = NO_OPTIONS): Promise<T> {
+  run<T>(work: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
     return runWithGrant(this.#context, (rest) => this.acquire(rest), work, options);
   }
 
   /** Like `run`, but does nothing if the lock is not free. */
   tryRun<T>(
     work: (grant: G) => T | Promise<T>,
-    options: TryOptions & FenceOptions = NO_OPTIONS,
+    options: TryOptions & FenceOptions = {},
   ): Promise<TryResult<T>> {
     return tryRunWithGrant(this.#context, (rest) => this.tryAcquire(rest), work, options);
   }
 
-  async #acquire(given: AcquireOptions, mayWait: boolean): Promise<G | undefined> {
-    const options = withTtl(given, this.#ttl);
-    const end = this.#context.drain.beginWork();
+  /** A client that drains waits for the call and for its grant. */
+  async #acquire(options: AcquireOptions, isTry: boolean): Promise<G | undefined> {
+    const endWork = this.#context.drain.beginWork();
     let grant: G | undefined;
     try {
-      grant = await instrumented(this.#context, this.event, () => this.take(options, mayWait));
+      grant = await takeLock(this.#context, this.#terms, options, isTry);
       return grant;
     } finally {
-      if (grant) grant.onEnd(end);
-      else end();
+      if (grant) grant.onEnd(endWork);
+      else endWork();
     }
   }
-
-  /** @internal */
-  protected abstract get event(): RecipeEvent;
-  /** @internal */
-  protected abstract take(options: AcquireOptions, mayWait: boolean): Promise<G | undefined>;
 }
 
-/** The TTL of a call takes precedence. Invalid options stay as they are, for the check that follows. */
-function withTtl(options: AcquireOptions, ttl: Duration | undefined): AcquireOptions {
-  if (ttl === undefined || typeof options !== 'object') return options;
-  return { ...options, ttl: options?.ttl ?? ttl };
+/** Acquires a lock within the limits of a call, and reports that to the observer and the tracer. @internal */
+export async function takeLock<G extends Grant>(
+  context: ClientContext,
+  terms: LockTerms<G>,
+  options: AcquireOptions,
+  isTry: boolean,
+): Promise<G | undefined> {
+  const { kind, mode, value, delayMs } = terms;
+  const name = terms.names.join('", "');
+  const names = terms.names.map((one) => context.namespace + one);
+  const within = checkWithin(options?.within);
+  const take = async (signal: AbortSignal): Promise<G | undefined> => {
+    const { ttl = terms.ttl, onWait } = options;
+    const request = {
+      name,
+      names,
+      mode,
+      value,
+      delayMs,
+      ttl,
+      within,
+      onWait,
+      wait: mayWait(options),
+    };
+    const claim = await acquire(context, request, signal);
+    if (!claim) {
+      if (isTry) return undefined;
+      const position = await waitAtMost(
+        context.clock,
+        TRY_TIMEOUT_MS / 4,
+        findPosition(context, { names, token: 0 }),
+      );
+      throw notAcquiredError(name, position?.holder);
+    }
+    const canDetach = kind !== 'multi-lock' && kind !== 'election' && !delayMs;
+    return terms.toGrant({ context, claim, kind, name, canDetach, within });
+  };
+  const call = () =>
+    withLimits(context, options, take, { names: ACQUIRE_OPTIONS, until: within?.endSignal });
+  try {
+    return await (context.instrumentation?.acquire(
+      { recipe: kind, name: terms.names.join(' ') },
+      call,
+    ) ?? call());
+  } catch (error) {
+    if (!HoldfastError.is(error, 'closed')) throw error;
+    throw new HoldfastError('closed', `"${name}": ${error.message}`, { outcome: error.outcome });
+  }
+}
+
+function checkWithin(within: Grant | undefined): Grant | undefined {
+  if (within !== undefined && !(within instanceof Grant)) {
+    throw invalidArgument('within: expected a grant; for a tick, pass `tick.grant`');
+  }
+  within?.ensureHeld();
+  return within;
 }

@@ -3,13 +3,13 @@
  * to a replica that lagged. Released claims may exist again, and new claims may be missing.
  */
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
+import { eventually } from '../../../test/support/waiting.ts';
 import { text, utf8 } from '../../base/bytes.ts';
-import { Client } from '../client.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { prefixRange } from '../../kv/model/range.ts';
-import { eventually } from '../../../test/support/waiting.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { Client } from '../client.ts';
 
 let engine: EmbeddedKv;
 beforeEach(async () => {

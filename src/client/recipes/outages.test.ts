@@ -1,19 +1,19 @@
 /** Calls that lose the authority after their first requests. */
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { delayAnswer, failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
+import { trackSettlement } from '../../../test/suites/recipes/world.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { Client } from '../client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { RangeRequest, TxnRequest } from '../../kv/model/transaction.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
-import { trackSettlement } from '../../../test/suites/recipes/world.ts';
-import { delayAnswer, failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
-import { eventually, turn, within } from '../../../test/support/waiting.ts';
-import type { WaitOptions } from '../limits.ts';
-import type { Grant } from '../grant.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { AcquireOptions } from '../acquire.ts';
+import { Client } from '../client.ts';
+import type { Grant } from '../grant.ts';
+import type { WaitOptions } from '../limits.ts';
 
 /** `silence`: the request is lost. */
 type Fault = HoldfastError | 'silence' | undefined;

@@ -1,14 +1,14 @@
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { text } from '../../base/bytes.ts';
 import { ManualClock, sleep } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { Client } from '../client.ts';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { Client } from '../client.ts';
 import type { Leadership } from './election.ts';
 
 let engine: Kv;

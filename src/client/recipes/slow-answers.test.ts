@@ -1,15 +1,15 @@
 /** Calls whose answers from the authority are slow, lost or out of date. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, it } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { text } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
-import { Client } from '../client.ts';
+import { reservedKey } from '../../engine/etcd/keys.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { eventually } from '../../../test/support/waiting.ts';
-import { reservedKey } from '../../engine/etcd/keys.ts';
+import { Client } from '../client.ts';
 
 let inner: Kv;
 let engine: KvWrapper;

@@ -3,13 +3,13 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
+import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
 import { utf8 } from '../../base/bytes.ts';
-import { Client } from '../client.ts';
+import { type FileGuard, guardFiles } from '../../guard/file/index.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { type FileGuard, guardFiles } from '../../guard/file/index.ts';
 import { prefixRange } from '../../kv/model/range.ts';
-import { Share } from '../offline/share.ts';
 import {
   type Call,
   dropAnswer,
@@ -20,8 +20,8 @@ import {
   onCall,
   onMethod,
 } from '../../testing/index.ts';
-import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
-import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
+import { Client } from '../client.ts';
+import { Share } from '../offline/share.ts';
 import type { Stock } from './stock.ts';
 
 let engine: Kv;

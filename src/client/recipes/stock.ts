@@ -1,25 +1,24 @@
 /**
  * A stock: a counter that never falls below zero. It hands out its units in shares, and a process takes from its own share
- * without asking the authority, also offline.
+ * without asking the engine, also offline.
  *
- * The authority stores the number of free units and the size of each share. It does not know how many units of a share
+ * The engine stores the number of free units and the size of each share. It does not know how many units of a share
  * are used. So a share of a lost process is taken back in two steps: first a newer token fences the process off from
  * the resource that records used units, and then the units are counted there.
  */
+import { abortable } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
-import { type Bytes, text, toHex } from '../../base/bytes.ts';
+import { toHex } from '../../base/bytes.ts';
+import { parseObject } from '../../base/text.ts';
+import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import { tokenAt } from '../../model/token.ts';
-import type { KeyValue, Operation, Revision } from '../../kv/model/transaction.ts';
+import type { ClientContext } from '../context.ts';
+import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
+import { checkName, reservedKey } from '../names.ts';
 import { checkAmount, Share } from '../offline/share.ts';
-import { parseRecord } from './authority/authority.ts';
-import { checkName, reservedKey } from '../../engine/etcd/keys.ts';
-import { type ClientContext, readWithRetry, withSession, withWaitOptions } from '../context.ts';
-import type { Interruption, WaitOptions } from '../limits.ts';
-import { type Commit, commitWithin, type Transaction, transactWithin } from './transact.ts';
+import { type Commit, commit, type Transaction, transact } from './transact.ts';
 
-/** A share, as the authority stores it. */
+/** A share, as the engine stores it. */
 export interface ShareRecord {
   readonly size: number;
   readonly holder: string;
@@ -42,7 +41,7 @@ export class Stock {
 
   /** @internal */
   constructor(name: string, context: ClientContext) {
-    this.name = checkName(name, context.authority.namespace);
+    this.name = checkName(name, context.namespace);
     this.#context = context;
   }
 
@@ -66,22 +65,22 @@ export class Stock {
   /**
    * Hands out a share with `size` units, or with all free ones if there are fewer. It stays with this process until it is
    * released or reclaimed, however long the process is paused, offline or ended. Errors: `not-acquired` if no unit is free.
-   * With the outcome `unknown`, the units are returned when the authority answers again, unless this client closes before.
+   * With the outcome `unknown`, the units are returned when the engine answers again, unless this client closes before.
    */
   async share(size: number, options: WaitOptions = {}): Promise<Share> {
     checkAmount(size);
-    const id = toHex(this.#context.authority.random.bytes(8));
-    return await withWaitOptions(this.#context, options, async (interruption) => {
-      const authorityName = await this.#authorityName(interruption);
+    const id = toHex(this.#context.random.bytes(8));
+    return await withLimits(this.#context, options, async (signal) => {
+      const authorityName = await this.#authorityName(signal);
       try {
-        const opening = commitWithin(
+        const opening = commit(
           this.#context,
           (transaction) => this.#open(transaction, id, size),
-          interruption,
+          signal,
         );
         return this.#describe(id, await opening, authorityName);
       } catch (error) {
-        if (interruption.hasUnknownWrite) this.#returnLater(id).catch(() => {});
+        if (HoldfastError.from(error).outcome === 'unknown') this.#returnLater(id).catch(() => {});
         throw error;
       }
     });
@@ -93,8 +92,8 @@ export class Stock {
    */
   async refill(share: Share, amount: number, options: WaitOptions = {}): Promise<number> {
     checkAmount(amount);
-    return await withWaitOptions(this.#context, options, (interruption) =>
-      this.#refill(share, amount, interruption),
+    return await withLimits(this.#context, options, (signal) =>
+      this.#refill(share, amount, signal),
     );
   }
 
@@ -120,57 +119,53 @@ export class Stock {
     countUsed: (fence: Share) => number | Promise<number>,
     options: WaitOptions = {},
   ): Promise<number> {
-    return await withWaitOptions(this.#context, options, async (interruption) => {
-      const fence = await this.#fence(id, interruption);
+    return await withLimits(this.#context, options, async (signal) => {
+      const fence = await this.#fence(id, signal);
       if (!fence) return 0;
-      const counting = interruption.race((async () => countUsed(fence.share))());
+      const counting = abortable((async () => countUsed(fence))(), signal);
       const used = await counting.catch((error) => {
         // The share is fenced already.
-        if (!interruption.timedOut) throw withOutcome(error, 'unknown');
+        if (!hasTimedOut(signal)) throw withOutcome(error, 'unknown');
         const text = 'counting the used units took too long: call `reclaim` again';
         throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
       });
-      checkUsed(used, fence.share.size);
+      checkUsed(used, fence.size);
       const end = async (transaction: Transaction): Promise<number> => {
-        const kv = await transaction.get(this.#key(id));
-        if (kv?.modRevision === fence.revision) return await this.#end(transaction, id, used);
+        const stored = await transaction.get(this.#key(id));
+        if (stored?.version === fence.token) return await this.#end(transaction, id, used);
         const text = `another process takes back the share ${id}, or has done so`;
         throw new HoldfastError('grant-lost', text);
       };
-      return await transactWithin(this.#context, end, interruption).catch((error) => {
+      const { result } = await commit(this.#context, end, signal).catch((error) => {
         throw withOutcome(error, 'unknown');
       });
+      return result;
     });
   }
 
   /** Reads the free units and all shares. */
-  async inspect(options?: WaitOptions): Promise<StockReport> {
-    const { engine, namespace } = this.#context.authority;
-    const prefix = reservedKey(namespace, 'stock', this.name, '');
-    const success: Operation[] = [
-      { type: 'range', key: reservedKey(namespace, 'stock', this.name) },
-      { type: 'range', ...prefixRange(prefix) },
-    ];
-    const { results } = await readWithRetry(this.#context, () => engine.txn({ success }), options);
-    const [free = [], shares = []] = results.map((one) => (one.type === 'range' ? one.kvs : []));
+  async inspect(options: WaitOptions = {}): Promise<StockReport> {
+    const { reader, namespace } = this.#context;
+    const prefix = namespace + reservedKey('stock', this.name, '');
+    const records = await withLimits(this.#context, options, (signal) =>
+      reader.list(prefix, signal),
+    );
+    const ofShares = namespace + this.#key('');
     return {
-      free: parseFree(free[0]),
-      shares: shares.map((kv) => ({
-        id: text(kv.key.subarray(prefix.length)),
-        ...parseShare(kv)!,
-      })),
+      free: parseFree(records.find(({ key }) => key === namespace + this.#key())),
+      shares: records
+        .filter(({ key }) => key.startsWith(ofShares))
+        .map((stored) => ({ id: stored.key.slice(ofShares.length), ...parseShare(stored)! })),
     };
   }
 
   /** Relative to the namespace: the key of the free units, or of a share. */
-  #key(id?: string): Bytes {
-    return reservedKey('', 'stock', this.name, id);
+  #key(id?: string): string {
+    return reservedKey('stock', this.name, id === undefined ? 'free' : `share/${id}`);
   }
 
   #transact<T>(options: WaitOptions, work: (transaction: Transaction) => Promise<T>): Promise<T> {
-    return withWaitOptions(this.#context, options, (interruption) =>
-      transactWithin(this.#context, work, interruption),
-    );
+    return transact(this.#context, work, options);
   }
 
   /** Stores a new share, and returns its record. */
@@ -178,9 +173,9 @@ export class Stock {
     const free = parseFree(await transaction.get(this.#key()));
     const size = Math.min(free, sizeMax);
     if (size === 0 && sizeMax > 0) throw this.#tooFewError(free);
-    const { authority, identity } = this.#context;
+    const { clock, identity } = this.#context;
     const { holder, host } = identity;
-    const record: ShareRecord = { size, holder, host, sinceMs: authority.clock.wall() };
+    const record: ShareRecord = { size, holder, host, sinceMs: clock.wall() };
     transaction.put(this.#key(), String(free - size));
     transaction.put(this.#key(id), JSON.stringify(record));
     return record;
@@ -193,36 +188,32 @@ export class Stock {
    */
   async #returnLater(id: string): Promise<void> {
     const work = (transaction: Transaction): Promise<void> => this.#return(transaction, id, 0);
-    await withWaitOptions(this.#context, {}, async (interruption) => {
+    await withLimits(this.#context, {}, async (signal) => {
       for (let attempt = 0; ; attempt++) {
         try {
-          return await transactWithin(this.#context, work, interruption);
+          return await commit(this.#context, work, signal);
         } catch {
-          await interruption.race(backOff(this.#context.authority, attempt));
+          await backOff(this.#context, attempt, undefined, signal);
         }
       }
     });
   }
 
-  #authorityName(interruption: Interruption): Promise<string | undefined> {
-    return withSession(this.#context, { runsWhileUnhealthy: true }, interruption, (session) =>
-      Promise.resolve(session.authorityName),
-    );
+  async #authorityName(signal: AbortSignal): Promise<string | undefined> {
+    return (await this.#context.sessions.forWrite(signal)).authority;
   }
 
   #describe(
     id: string,
-    { result: { size }, applied }: Commit<ShareRecord>,
+    { result: { size }, version: token }: Commit<ShareRecord>,
     authorityName: string | undefined,
   ): Share {
-    const { authority, identity } = this.#context;
-    const { header, revision } = applied!;
-    const token = tokenAt(header, revision);
-    const lock = `${authority.namespace}${this.name}/${id}`;
+    const { namespace, identity } = this.#context;
+    const lock = `${namespace}${this.name}/${id}`;
     return new Share({ lock, token, authorityName, holder: identity.holder, size });
   }
 
-  async #refill(share: Share, amount: number, interruption: Interruption): Promise<number> {
+  async #refill(share: Share, amount: number, signal: AbortSignal): Promise<number> {
     const key = this.#key(this.#idOf(share));
     share.ensureHeld();
     const grow = async (transaction: Transaction): Promise<number> => {
@@ -238,26 +229,23 @@ export class Stock {
       transaction.put(key, JSON.stringify({ ...record, size }));
       return size;
     };
-    share.confirmSize(await transactWithin(this.#context, grow, interruption));
+    share.confirmSize((await commit(this.#context, grow, signal)).result);
     return share.left;
   }
 
   /** Marks the share as reclaimed, which freezes its size, and creates a newer token for its lock. */
-  async #fence(
-    id: string,
-    interruption: Interruption,
-  ): Promise<{ readonly share: Share; readonly revision: Revision } | undefined> {
+  async #fence(id: string, signal: AbortSignal): Promise<Share | undefined> {
     const mark = async (transaction: Transaction): Promise<ShareRecord | undefined> => {
       const record = parseShare(await transaction.get(this.#key(id)));
       if (record) transaction.put(this.#key(id), JSON.stringify({ ...record, reclaimed: true }));
       return record;
     };
-    const authorityName = await this.#authorityName(interruption);
-    const { result, applied } = await commitWithin(this.#context, mark, interruption);
+    const authorityName = await this.#authorityName(signal);
+    const { result, version } = await commit(this.#context, mark, signal);
     if (!result) return undefined;
-    const share = this.#describe(id, { result, applied }, authorityName);
+    const share = this.#describe(id, { result, version }, authorityName);
     share.take(share.size);
-    return { share, revision: applied!.revision };
+    return share;
   }
 
   /** Skips a share that was or is being reclaimed, because `reclaim` counts its used units at the resource. */
@@ -270,14 +258,14 @@ export class Stock {
   async #end(transaction: Transaction, id: string, used: number): Promise<number> {
     const { size } = parseShare(await transaction.get(this.#key(id)))!;
     const free = parseFree(await transaction.get(this.#key()));
-    // An authority that was restored from a backup may have lost a refill, and count used units as free.
+    // An engine that was restored from a backup may have lost a refill, and count used units as free.
     transaction.put(this.#key(), String(Math.max(0, free + size - used)));
     transaction.delete(this.#key(id));
     return size - used;
   }
 
   #idOf(share: Share): string {
-    const { namespace } = this.#context.authority;
+    const { namespace } = this.#context;
     if (share instanceof Share && share.lock === `${namespace}${this.name}/${share.id}`) {
       return share.id;
     }
@@ -290,21 +278,21 @@ export class Stock {
   }
 }
 
-function parseFree(kv: KeyValue | undefined): number {
-  const free = kv ? Number(text(kv.value)) : 0;
+function parseFree(stored: StoredRecord | undefined): number {
+  const free = stored ? Number(stored.value) : 0;
   if (Number.isSafeInteger(free) && free >= 0) return free;
   throw new HoldfastError('corrupt', 'the key of this stock contains no number of units');
 }
 
 function checkUsed(used: number, size: number): void {
   if (Number.isSafeInteger(used) && used >= 0 && used <= size) return;
-  const text = `expected the number of units that were recorded under this share of ${size}, got ${used}. If the authority was restored from a backup, return ${size}, and remove the others with \`add(-n)\``;
+  const text = `expected the number of units that were recorded under this share of ${size}, got ${used}. If the engine was restored from a backup, return ${size}, and remove the others with \`add(-n)\``;
   throw new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
 }
 
-function parseShare(kv: KeyValue | undefined): ShareRecord | undefined {
-  if (!kv) return undefined;
-  const record = parseRecord(kv.value);
+function parseShare(stored: StoredRecord | undefined): ShareRecord | undefined {
+  if (!stored) return undefined;
+  const record = parseObject(stored.value);
   if (Number.isSafeInteger(record?.size)) return record as unknown as ShareRecord;
   throw new HoldfastError('corrupt', 'the key of this share contains no record of it');
 }

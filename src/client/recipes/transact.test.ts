@@ -1,11 +1,11 @@
 /** Transactions with concurrent writers. */
 import { expect, it, vi } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { Client } from '../client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { Client } from '../client.ts';
 import type { Grant } from '../grant.ts';
 import type { Transaction } from './transact.ts';
 

@@ -1,17 +1,17 @@
 /** A view after the authority was restored from a backup, and the limit of `refresh`. */
 import { expect, it } from 'vitest';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { delay, delayAnswer, failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
+import { advanceManualClock } from '../../../test/suites/recipes/manual-time.ts';
+import { trackSettlement } from '../../../test/suites/recipes/world.ts';
+import { turn, within } from '../../../test/support/waiting.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { connect } from '../client.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
-import { advanceManualClock } from '../../../test/suites/recipes/manual-time.ts';
-import { trackSettlement } from '../../../test/suites/recipes/world.ts';
-import { delay, delayAnswer, failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
-import { turn, within } from '../../../test/support/waiting.ts';
+import { connect } from '../client.ts';
 
 it('a view reads the keys again when the era was raised after a restore', async () => {
   const inner = await openMemoryKv();

@@ -1,185 +1,133 @@
-/**
- * A local copy of the keys below a prefix, kept up to date by a watch. Callers can wait for a revision. The
- * revision of the copy goes back only in a new era, as after a restore from a backup.
- */
-import { linkAbort, onAbort } from '../../base/abort.ts';
-import { type Bytes, binaryString, concatBytes, utf8 } from '../../base/bytes.ts';
-import { sleep } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { Header, KeyValue, RangeResult, Revision } from '../../kv/model/transaction.ts';
-import type { Watch } from '../../kv/model/watch/watch.ts';
-import { retryUntilAnswered } from './authority/authority.ts';
-import { toBytes } from '../../engine/etcd/keys.ts';
-import {
-  type ClientContext,
-  checkFollowOptions,
-  type FollowOptions,
-  withWaitOptions,
-} from '../context.ts';
-import { applyUpdate, follow, isOlder } from '../follow.ts';
-import type { Interruption, WaitOptions } from '../limits.ts';
-
-const PROGRESS_EVERY_MS = 50;
-
-interface Waiter {
-  readonly isReached: () => boolean;
-  readonly resolve: () => void;
-  readonly reject: (error: unknown) => void;
-}
+/** A local copy of the records below a prefix, kept up to date. Its keys are relative to the namespace. */
+import { abortable, type LinkedAbort, linkAbort } from '../../base/abort.ts';
+import { compareText } from '../../base/text.ts';
+import type { RecordUpdate, StoredRecord } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { ClientContext } from '../context.ts';
+import { type FollowOptions, type WaitOptions, whileOpen, withLimits } from '../limits.ts';
+import { checkText } from '../names.ts';
 
 export class View implements AsyncDisposable {
   readonly #context: ClientContext;
-  readonly #prefix: Bytes;
-  readonly #stop = linkAbort();
-  readonly #keys = new Map<string, KeyValue>();
-  readonly #waiters = new Set<Waiter>();
+  readonly #prefix: string;
+  readonly #records = new Map<string, StoredRecord>();
   readonly #listeners = new Set<() => void>();
-  readonly #running: Promise<void>;
-  #header: Header = { revision: 0, era: 0 };
-  #failed: unknown;
-  #watch: Watch | undefined;
+  readonly #open: LinkedAbort;
+  #feed: LinkedAbort | undefined;
+  /** The number of feeds that were started, and the last one that has delivered. */
+  #started = 0;
+  #delivered = 0;
+  #updates = 0;
+  #failure: unknown;
 
   /** @internal */
-  constructor(prefix: string | Bytes, context: ClientContext) {
+  constructor(prefix: string, context: ClientContext) {
     this.#context = context;
-    this.#prefix = this.#fullKey(prefix);
-    this.#running = this.#run();
-  }
-
-  /** The copy contains all changes up to this revision. 0 before the first read. */
-  get revision(): Revision {
-    return this.#header.revision;
+    this.#prefix = context.namespace + checkText(prefix, 'prefix');
+    this.#open = linkAbort(context.closed);
+    void this.#follow();
   }
 
   get size(): number {
     return this.#copy.size;
   }
 
-  /** `key` contains the prefix of the view, but not the namespace. */
-  get(key: string | Bytes): KeyValue | undefined {
-    return this.#copy.get(binaryString(this.#fullKey(key)));
+  get(key: string): StoredRecord | undefined {
+    return this.#copy.get(key);
   }
 
-  /** Throws the error that has ended the updates, so that old data is not taken for current. A closed view keeps its data. */
-  get #copy(): ReadonlyMap<string, KeyValue> {
-    const isClosed = this.#stop.signal.aborted || this.#context.closing();
-    if (this.#failed !== undefined && !isClosed) throw this.#failed;
-    return this.#keys;
+  /** In the order of their keys. */
+  entries(): readonly StoredRecord[] {
+    return [...this.#copy.values()].sort((a, b) => compareText(a.key, b.key));
   }
 
-  #fullKey(key: string | Bytes): Bytes {
-    const { namespace } = this.#context.authority;
-    return concatBytes(utf8(namespace), toBytes(key));
-  }
-
-  /** All keys in byte order. */
-  entries(): readonly KeyValue[] {
-    return [...this.#copy.entries()].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, kv]) => kv);
-  }
-
-  /** Resolves when the copy has reached `revision`. Default: when it has been read once. */
-  async waitFor(revision: Revision = 1, options: WaitOptions = {}): Promise<void> {
-    await withWaitOptions(this.#context, options, (interruption) =>
-      this.#waitUntil(() => this.revision >= revision, interruption),
+  /** Resolves when the records have been read once. */
+  ready(options: WaitOptions = {}): Promise<void> {
+    return withLimits(this.#context, options, (signal) =>
+      this.#until(() => this.#delivered > 0, signal),
     );
   }
 
-  async #waitUntil(isReached: () => boolean, interruption: Interruption): Promise<void> {
-    if (isReached()) return;
-    if (this.#failed !== undefined) throw this.#failed;
-    const { promise, resolve, reject } = deferred<void>();
-    const waiter: Waiter = { isReached, resolve: () => resolve(undefined), reject };
-    this.#waiters.add(waiter);
-    try {
-      await interruption.race(Promise.race([promise, this.#requestProgress(waiter)]));
-    } finally {
-      this.#waiters.delete(waiter);
-    }
-  }
-
-  /** Waits until the copy contains everything that was committed before this call. */
-  async refresh(options: WaitOptions = {}): Promise<void> {
-    const { authority } = this.#context;
-    const range = { ...prefixRange(this.#prefix), countOnly: true };
-    const read = (): Promise<RangeResult> => authority.engine.range(range);
-    await withWaitOptions(this.#context, options, async (interruption) => {
-      const { header } = await retryUntilAnswered(authority, read, interruption);
-      await this.#waitUntil(() => !isOlder(this.#header, header), interruption);
+  /** Reads all records again. The copy then contains everything that was committed before this call. */
+  refresh(options: WaitOptions = {}): Promise<void> {
+    return withLimits(this.#context, options, async (signal) => {
+      const present = this.#started;
+      // Otherwise frequent calls would keep every feed from delivering.
+      await this.#until(() => this.#delivered >= present, signal);
+      if (this.#started === present) void this.#follow();
+      await this.#until(() => this.#delivered > present, signal);
     });
   }
 
-  /** Yields the revision after each change, until the view or the client closes. Quick changes may be combined. */
-  async *changes(options: FollowOptions = {}): AsyncGenerator<Revision, void, undefined> {
-    checkFollowOptions(options);
-    let reported: Header = { revision: 0, era: 0 };
-    const { beginCall, closing } = this.#context;
-    while (!options.signal?.aborted && !this.#stop.signal.aborted && !closing()) {
-      if (this.#failed !== undefined) throw this.#failed;
-      if (isOlder(reported, this.#header)) {
-        reported = this.#header;
-        yield reported.revision;
-        continue;
-      }
-      const { promise, resolve } = deferred<void>();
-      const wake = (): void => resolve(undefined);
-      this.#listeners.add(wake);
-      const forget = options.signal && onAbort(options.signal, wake);
-      const end = beginCall(wake);
-      await promise;
-      end();
-      this.#listeners.delete(wake);
-      forget?.();
-    }
-  }
-
-  /**
-   * Changes of other keys raise the revision without an event here, so this requests the progress of the
-   * watch.
-   */
-  async #requestProgress(waiter: Waiter): Promise<void> {
-    while (this.#waiters.has(waiter) && !waiter.isReached()) {
-      this.#watch?.requestProgress();
-      await sleep(this.#context.authority.clock, PROGRESS_EVERY_MS);
-    }
+  /** Yields the view after each change, until it or the client closes. Quick changes may be combined. */
+  changes(options: FollowOptions = {}): AsyncGenerator<this, void, undefined> {
+    return whileOpen(this.#context, options, (signal) => this.#changes(signal));
   }
 
   async close(): Promise<void> {
-    this.#stop.controller.abort(new HoldfastError('closed', 'the view has been closed'));
-    await this.#running;
+    this.#open.unlink();
+    this.#open.controller.abort(new HoldfastError('closed', 'the view has been closed'));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  async #run(): Promise<void> {
-    const { signal } = this.#stop;
-    try {
-      const onWatch = (watch: Watch): void => {
-        this.#watch = watch;
-      };
-      const range = prefixRange(this.#prefix);
-      for await (const change of follow(this.#context.authority, range, signal, onWatch)) {
-        applyUpdate(this.#keys, change);
-        this.#header = change.header;
-        this.#notify();
-      }
-      this.#fail(abortError(signal, 'rejected'));
-    } catch (error) {
-      this.#fail(error);
+  /** Throws the error that has ended the updates, so that old data is not taken for current. A closed view keeps its data. */
+  get #copy(): ReadonlyMap<string, StoredRecord> {
+    if (this.#failure && !this.#open.signal.aborted) throw this.#failure;
+    return this.#records;
+  }
+
+  async *#changes(signal: AbortSignal): AsyncIterable<this> {
+    const { signal: closed } = this.#open;
+    for (let seen = 0; ; ) {
+      await this.#until(() => this.#updates > seen || closed.aborted, signal);
+      if (closed.aborted) return;
+      seen = this.#updates;
+      yield this;
     }
   }
 
-  #notify(): void {
-    for (const waiter of this.#waiters) if (waiter.isReached()) waiter.resolve();
-    for (const wake of this.#listeners) wake();
+  async #until(isReached: () => boolean, signal: AbortSignal): Promise<void> {
+    while (!isReached()) {
+      if (this.#failure) throw this.#failure;
+      let wake = (): void => {};
+      const woken = new Promise<void>((resolve) => {
+        wake = resolve;
+      });
+      this.#listeners.add(wake);
+      await abortable(woken, signal).finally(() => this.#listeners.delete(wake));
+    }
   }
 
-  #fail(error: unknown): void {
-    this.#failed = error;
-    for (const waiter of this.#waiters) waiter.reject(error);
-    for (const wake of this.#listeners) wake();
+  async #follow(): Promise<void> {
+    const number = ++this.#started;
+    const feed = linkAbort(this.#open.signal);
+    this.#feed?.controller.abort();
+    this.#feed = feed;
+    try {
+      for await (const update of this.#context.reader.followRecords(this.#prefix, feed.signal)) {
+        this.#apply(update);
+        this.#delivered = number;
+        for (const wake of this.#listeners) wake();
+      }
+    } catch (error) {
+      if (this.#feed === feed) this.#failure = error;
+      for (const wake of this.#listeners) wake();
+    } finally {
+      feed.unlink();
+    }
+  }
+
+  #apply({ isWhole, records, deleted }: RecordUpdate): void {
+    const { length } = this.#context.namespace;
+    if (isWhole) this.#records.clear();
+    for (const key of deleted) this.#records.delete(key.slice(length));
+    for (const record of records) {
+      const key = record.key.slice(length);
+      this.#records.set(key, { ...record, key });
+    }
+    this.#updates++;
   }
 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
-import { Client } from '../client.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { Client } from '../client.ts';
 import type { Tick } from './tick.ts';
 
 test.each([

@@ -45,7 +45,7 @@ export async function storeExpression(
   expression: Expression & Pick<Rules, 'delayMs'>,
   { earlier, ended, ...options }: WaitOptions & { earlier?: Definition; ended?: string },
 ): Promise<{ readonly definition: Definition | undefined; readonly state?: ScheduleState }> {
-  const { clock } = context.authority;
+  const { clock } = context;
   let definition = earlier;
   let droppedMs: number | undefined;
   const step = (stored: ScheduleState | undefined): Change => {

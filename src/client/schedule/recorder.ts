@@ -98,7 +98,7 @@ export class AttemptRecorder {
       } catch (error) {
         if (!isUseful()) throw error;
         reporter.onError(error, 'cannot store a change, trying again');
-        await sleep(context.authority.clock, RETRY_MS);
+        await sleep(context.clock, RETRY_MS);
       }
     }
   }

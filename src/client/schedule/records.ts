@@ -1,49 +1,37 @@
 /**
- * The records of schedules as the authority stores them, below `.holdfast/` in the namespace. The console reads them, too.
+ * The records of schedules as the engine stores them, below `.holdfast/` in the namespace. The console reads them, too.
  *
  *   schedule/billing                  the state
- *   schedule/billing/1767229200000    exists while an attempt of this tick runs; it ends with the lease of its process
+ *   schedule/billing/1767229200000    exists while an attempt of this tick runs; it ends with the session of its process
  *   tick/billing/001767229200000      the report on a tick
  *   tick/billing/001767229200000-…    the report on the ticks of a period, which were all skipped; keyed by its end
  */
-import { type Bytes, binaryString, text } from '../../base/bytes.ts';
+import { parseObject } from '../../base/text.ts';
 import { decodeComponent } from '../../base/url.ts';
+import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
-import { parseRecord } from '../recipes/authority/authority.ts';
-import { reservedKey } from '../../engine/etcd/keys.ts';
-import { LATE_MS_MAX, type Period, type ScheduleState, type TickReport } from './state.ts';
+import { reservedKey } from '../names.ts';
+import { LATE_MS_MAX, type ScheduleState, type TickReport } from './state.ts';
 
 /** The group of the processes that have schedules. The prefix keeps it apart from the groups of an application. */
 export const SCHEDULERS = 'holdfast.schedulers';
 
 /** All states, and the keys of running ticks. */
-export function schedulesPrefix(namespace: string): Bytes {
-  return reservedKey(namespace, 'schedule', '');
+export function schedulesPrefix(namespace: string): string {
+  return namespace + reservedKey('schedule', '');
 }
 
-export function stateKey(namespace: string, name: string): Bytes {
-  return reservedKey(namespace, 'schedule', name);
+export function stateKey(namespace: string, name: string): string {
+  return namespace + reservedKey('schedule', name);
 }
 
 /** All reports on the ticks of a schedule, in the order of their moments. */
-export function reportsRange(namespace: string, name: string): KeyRange {
-  return prefixRange(reservedKey(namespace, 'tick', name, ''));
+export function reportsPrefix(namespace: string, name: string): string {
+  return namespace + reservedKey('tick', name, '');
 }
 
 /** A moment as the keys of reports contain it, so that their order is that of the moments. */
 export const paddedMs = (atMs: number): string => String(Math.floor(atMs)).padStart(15, '0');
-
-/** The reports on the ticks of a period. */
-export function reportsOfPeriod(
-  namespace: string,
-  name: string,
-  { fromMs, untilMs }: Period,
-): KeyRange {
-  const keyOf = (atMs: number): Bytes => reservedKey(namespace, 'tick', name, paddedMs(atMs));
-  return { key: keyOf(fromMs), end: keyOf(untilMs + 1) };
-}
 
 /** Splits the rest of a key after `schedulesPrefix`. `atMs` is set for a running tick. */
 export function parseScheduleKey(rest: string): { readonly name: string; readonly atMs?: number } {
@@ -52,13 +40,10 @@ export function parseScheduleKey(rest: string): { readonly name: string; readonl
   return at === undefined ? { name: decoded } : { name: decoded, atMs: Number(at) };
 }
 
-export function parseState({ value }: Pick<KeyValue, 'value'>): ScheduleState {
-  const state = parseRecord(value) as ScheduleState | undefined;
+export function parseState({ value }: Pick<StoredRecord, 'value'>): ScheduleState {
+  const state = parseObject(value) as ScheduleState | undefined;
   if (Array.isArray(state?.open) && typeof state.cron === 'string') return state;
-  throw new HoldfastError(
-    'corrupt',
-    `this is not the state of a schedule: ${text(value).slice(0, 80)}`,
-  );
+  throw new HoldfastError('corrupt', `this is not the state of a schedule: ${value.slice(0, 80)}`);
 }
 
 export interface StoredSchedule {
@@ -68,14 +53,17 @@ export interface StoredSchedule {
   readonly runningMs: readonly number[];
 }
 
-/** `kvs` are the keys below `schedulesPrefix`, in their order. */
-export function parseSchedules(kvs: readonly KeyValue[], namespace: string): StoredSchedule[] {
+/** `records` are the keys below `schedulesPrefix`, in their order. */
+export function parseSchedules(
+  records: readonly StoredRecord[],
+  namespace: string,
+): StoredSchedule[] {
   const { length } = schedulesPrefix(namespace);
   const found = new Map<string, { state: ScheduleState; runningMs: number[] }>();
   // A state comes before the keys of its running ticks.
-  for (const kv of kvs) {
-    const { name, atMs } = parseScheduleKey(binaryString(kv.key.subarray(length)));
-    if (atMs === undefined) found.set(name, { state: parseState(kv), runningMs: [] });
+  for (const record of records) {
+    const { name, atMs } = parseScheduleKey(record.key.slice(length));
+    if (atMs === undefined) found.set(name, { state: parseState(record), runningMs: [] });
     else found.get(name)?.runningMs.push(atMs);
   }
   return [...found].map(([name, about]) => ({ name, ...about }));
@@ -88,7 +76,7 @@ export interface ScheduleStatus {
   /** Absent if the expression has no further moment. */
   readonly next: Date | undefined;
   /**
-   * `late`: a tick should have started or continued, so no process with this schedule runs, or none reaches the authority.
+   * `late`: a tick should have started or continued, so no process with this schedule runs, or none reaches the engine.
    */
   readonly state: 'waiting' | 'running' | 'paused' | 'late';
   /** The ticks that run now, or wait for a process or a retry. */

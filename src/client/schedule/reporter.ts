@@ -1,10 +1,11 @@
 /** Reports what happens to the ticks of one schedule, to the observer and the log of the client. */
+
+import { isTransient } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { isTransient } from '../recipes/authority/authority.ts';
 import type { ClientContext } from '../context.ts';
-import type { LogLevel } from '../log.ts';
 import type { Grant } from '../grant.ts';
 import type { TickEnd } from '../instrumentation.ts';
+import type { LogLevel } from '../log.ts';
 import { describeError } from './run-job.ts';
 import { LATE_MS_MAX, MISSED, type OpenTick, type ScheduleState } from './state.ts';
 import type { Change } from './store.ts';
@@ -28,13 +29,13 @@ export class ScheduleReporter {
     this.#schedule = schedule;
     this.#delayMs = delayMs;
     this.#context = context;
-    this.#createdMs = Math.floor(context.authority.clock.wall());
+    this.#createdMs = Math.floor(context.clock.wall());
   }
 
   onChange({ started, reports = [] }: Change): void {
-    const { authority, instrumentation } = this.#context;
+    const { clock, instrumentation } = this.#context;
     if (started) {
-      const lateMs = authority.clock.wall() - started.atMs - this.#delayMs;
+      const lateMs = clock.wall() - started.atMs - this.#delayMs;
       this.#explainEarlierTick(started);
       const isTakeover = started.attempts > started.failures + 1;
       const event = { schedule: this.#schedule, attempt: started.attempts, isTakeover, lateMs };
@@ -55,7 +56,7 @@ export class ScheduleReporter {
    * without explanation.
    */
   onDecided({ decidedMs, by }: ScheduleState): void {
-    if (decidedMs <= this.#context.authority.clock.wall() + LATE_MS_MAX) return;
+    if (decidedMs <= this.#context.clock.wall() + LATE_MS_MAX) return;
     const schedule = this.#schedule;
     const untilText = new Date(decidedMs).toISOString();
     const text = `schedule "${schedule}" does not run until ${untilText}: the clock of ${by} was ahead, or that of this machine is behind. Correct it, and then remove the schedule: holdfast cron rm ${schedule}`;

@@ -1,17 +1,13 @@
 /** Runs a schedule now, and waits for the end of the tick, in whichever process it runs. */
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
-import {
-  type ClientContext,
-  followWhileOpen,
-  readWithRetry,
-  withWaitOptions,
-} from '../context.ts';
+import type { ClientContext } from '../context.ts';
 import type { WaitOptions } from '../limits.ts';
-import { describeClaim } from '../../engine/etcd/claim.ts';
+import { hasTimedOut, withLimits } from '../limits.ts';
 import { Lock } from '../recipes/lock.ts';
-import { parseState, reportsOfPeriod, type StoredSchedule, stateKey } from './records.ts';
+import { describeClaim } from '../waiting.ts';
+import { parseState, type StoredSchedule, stateKey } from './records.ts';
 import { mayStart, type ScheduleState, type TickReport } from './state.ts';
-import { addTick, parseReport, readSchedules } from './store.ts';
+import { addTick, parseReport, readSchedules, reportKey } from './store.ts';
 import { tickId } from './tick.ts';
 
 /** Normally, a tick starts within a second or two. */
@@ -34,9 +30,8 @@ export function runNow(
   options: WaitOptions = {},
   hooks?: RunHooks,
 ): Promise<TickReport> {
-  return withWaitOptions(context, options, async (interruption) => {
-    const { clock } = context.authority;
-    const signal = interruption.toSignal();
+  return withLimits(context, options, async (signal) => {
+    const { clock } = context;
     await hooks?.prepare({ signal });
     const { atMs, state } = await addTick(context, name, { signal });
     hooks?.onAdded(atMs, state);
@@ -52,7 +47,7 @@ export function runNow(
       const outcome = report.attempts ? 'unknown' : 'rejected';
       throw new HoldfastError('job-failed', `${id} ${report.state}: ${report.why}`, { outcome });
     }
-    if (!interruption.timedOut) throw withOutcome(interruption.error, 'unknown');
+    if (!hasTimedOut(signal)) throw withOutcome(signal.reason, 'unknown');
     const text = `${id} has not ended in time, and goes on`;
     throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
   });
@@ -65,23 +60,22 @@ async function waitForReport(
   atMs: number,
   signal: AbortSignal,
 ): Promise<TickReport | undefined> {
-  const { engine, namespace } = context.authority;
-  const range = reportsOfPeriod(namespace, name, { fromMs: atMs, untilMs: atMs });
+  const { reader, namespace } = context;
   const key = stateKey(namespace, name);
-  for await (const update of followWhileOpen(context, { key }, { signal })) {
-    const stored =
-      update.type === 'state'
-        ? [update.kvs[0]]
-        : update.events.map(({ type, kv }) => (type === 'put' ? kv : undefined));
-    if (stored.every((kv) => kv && parseState(kv).open.some((tick) => tick.atMs === atMs)))
-      continue;
-    const read = await readWithRetry(context, () => engine.range(range), { signal }).catch(
-      (error) => (signal.aborted ? undefined : Promise.reject(error)),
-    );
-    if (!read) break;
-    if (read.kvs[0]) return parseReport(read.kvs[0]);
-    const text = `the schedule was removed, its historyMax is too small, or the authority has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
-    throw new HoldfastError('job-failed', text);
+  try {
+    for await (const { isWhole, records, deleted } of reader.followRecords(key, signal)) {
+      const stored = records.find((record) => record.key === key);
+      const isOpen = stored
+        ? parseState(stored).open.some((tick) => tick.atMs === atMs)
+        : !isWhole && !deleted.includes(key);
+      if (isOpen) continue;
+      const report = await reader.record(namespace + reportKey(name, { atMs }), signal);
+      if (report) return parseReport(report);
+      const text = `the schedule was removed, its historyMax is too small, or the engine has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
+      throw new HoldfastError('job-failed', text);
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error;
   }
   return undefined;
 }

@@ -10,12 +10,13 @@ import { sleep } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type ClientContext, withWaitOptions } from '../context.ts';
-import type { WaitOptions } from '../limits.ts';
+import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
-import { runWithGrant } from '../run-with-grant.ts';
+import type { WaitOptions } from '../limits.ts';
+import { withLimits } from '../limits.ts';
 import { Lock } from '../recipes/lock.ts';
 import type { Transaction } from '../recipes/transact.ts';
+import { runWithGrant } from '../run-with-grant.ts';
 import { type Definition, storeExpression, wasClockSet } from './definition.ts';
 import type { Expression } from './expression.ts';
 import { AttemptRecorder, RETRY_MS } from './recorder.ts';
@@ -144,9 +145,11 @@ export class ScheduleRunner implements Schedule {
   /** Waits until the requested ticks have started. During an outage, they are left to the next process. */
   async #waitForRequestedTicks(): Promise<void> {
     try {
-      const { signal } = await this.#context.session();
+      const { signal } = await withLimits(this.#context, { wait: 0 }, (limit) =>
+        this.#context.sessions.forWrite(limit),
+      );
       while (!this.#requests.areStarted(this.#state))
-        await sleep(this.#context.authority.clock, REQUESTS_CHECK_MS, signal);
+        await sleep(this.#context.clock, REQUESTS_CHECK_MS, signal);
     } catch (error) {
       this.#reporter.onError(error, 'does not wait for its ticks');
     }
@@ -182,8 +185,8 @@ export class ScheduleRunner implements Schedule {
   }
 
   async backfill(from: Date, until: Date, options: WaitOptions = {}): Promise<Date[]> {
-    return await withWaitOptions(this.#context, options, async (interruption) => {
-      const limits = { signal: interruption.toSignal() };
+    return await withLimits(this.#context, options, async (signal) => {
+      const limits = { signal };
       await this.#store(limits);
       return await addBackfillTicks(this.#context, this.name, { from, until }, limits);
     });
@@ -226,7 +229,7 @@ export class ScheduleRunner implements Schedule {
 
   /** The schedule has to be defined again, because the clock was set. */
   get wasClockSet(): boolean {
-    return wasClockSet(this.#definition, this.#state, this.#context.authority.clock);
+    return wasClockSet(this.#definition, this.#state, this.#context.clock);
   }
 
   /** The process that stored the current expression, if it differs from the expression of this process. */
@@ -236,7 +239,7 @@ export class ScheduleRunner implements Schedule {
     return isSame ? undefined : this.#state?.definedBy;
   }
 
-  /** This schedule as the authority stores it. */
+  /** This schedule as the engine stores it. */
   get stored(): StoredSchedule | undefined {
     const state = this.#state;
     if (!state) return undefined;
@@ -271,7 +274,7 @@ export class ScheduleRunner implements Schedule {
     this.setTimer();
   }
 
-  /** Forgets what is known, before the authority reports everything again. */
+  /** Forgets what is known, before the engine reports everything again. */
   reset(): void {
     this.#running.clear();
     this.#state = undefined;
@@ -281,7 +284,7 @@ export class ScheduleRunner implements Schedule {
   setTimer(): void {
     this.#cancelTimer();
     if (this.#isStarting) return;
-    const { clock } = this.#context.authority;
+    const { clock } = this.#context;
     const inMs = Math.max(this.#dueMs() - clock.wall(), 0);
     // Keeps the earliest due time, so that changes of the state do not restart the standby delay again and again.
     this.#dueSinceMs = inMs > 0 ? clock.now() + inMs : Math.min(this.#dueSinceMs, clock.now());
@@ -331,7 +334,7 @@ export class ScheduleRunner implements Schedule {
 
   async #onDue(): Promise<void> {
     // The wall clock may differ a little from the clock of the timers, or may have been set.
-    if (this.#dueMs() > this.#context.authority.clock.wall()) {
+    if (this.#dueMs() > this.#context.clock.wall()) {
       this.setTimer();
       return;
     }
@@ -355,18 +358,18 @@ export class ScheduleRunner implements Schedule {
 
   /** Another process may have started the tick while this one waited for its turn. */
   async #startIfDue(): Promise<void> {
-    if (this.isStopped || this.#dueMs() > this.#context.authority.clock.wall()) return;
+    if (this.isStopped || this.#dueMs() > this.#context.clock.wall()) return;
     if (!(await this.#start())) this.#pause();
   }
 
   #pause(ms = RETRY_MS): void {
-    this.#pausedUntilMs = this.#context.authority.clock.now() + ms;
+    this.#pausedUntilMs = this.#context.clock.now() + ms;
   }
 
   /** Returns false if another process runs the tick. */
   async #start(): Promise<boolean> {
     const context = this.#context;
-    const { clock } = context.authority;
+    const { clock } = context;
     if (this.wasClockSet) await this.#store({ wait: 0 });
     const lock = this.#lockOf(this.#nextTickMs(clock.wall()));
     const grant = await new Lock(lock, context).tryAcquire();
@@ -431,6 +434,8 @@ export class ScheduleRunner implements Schedule {
     const stop = new AbortController();
     const { promise: ended, resolve } = deferred<void>();
     this.#attempts.set(tick.atMs, { grant, stop, ended, isBackfill: tick.isBackfill === true });
+    // The record of the running tick ends with the session, which has no claim left after a forced release.
+    const letSessionEnd = grant.session.keep();
     let hasBegun = false;
     const work = (): Promise<void> => {
       hasBegun = true;
@@ -440,6 +445,7 @@ export class ScheduleRunner implements Schedule {
     const onFailure = (): unknown => hasBegun || this.#recorder.handOver(grant, tick.atMs);
     const end = (): void => {
       this.#attempts.delete(tick.atMs);
+      letSessionEnd();
       resolve();
       this.setTimer();
     };
@@ -449,7 +455,7 @@ export class ScheduleRunner implements Schedule {
 
   async #attempt(grant: Grant, tick: OpenTick, stop: AbortController): Promise<void> {
     const { atMs } = tick;
-    const { clock } = this.#context.authority;
+    const { clock } = this.#context;
     const startedMs = clock.wall();
     const outcome = await this.#work(grant, tick, stop);
     // A job that saw its signal may have returned early.
@@ -473,7 +479,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   async #work(grant: Grant, open: OpenTick, stop: AbortController): Promise<Outcome> {
-    const { clock } = this.#context.authority;
+    const { clock } = this.#context;
     const { timeLimitMs } = this.#settings;
     const unlink = grant.abortWith(stop.signal);
     const tick = new Tick(this.name, open, grant);

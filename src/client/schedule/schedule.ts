@@ -1,7 +1,9 @@
 /** What `client.schedule` returns. `runner.ts` implements it. */
+import { abortable } from '../../base/abort.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
-import { type ClientContext, withWaitOptions } from '../context.ts';
+import type { ClientContext } from '../context.ts';
 import type { WaitOptions } from '../limits.ts';
+import { hasTimedOut, withLimits } from '../limits.ts';
 import type { TickReport } from './state.ts';
 
 /** A schedule of this process. */
@@ -30,11 +32,11 @@ export function waitForStop(
   options: WaitOptions | undefined,
 ): Promise<void> {
   if (options === undefined || context.closing()) return stopping;
-  return withWaitOptions(context, options, async (interruption) => {
+  return withLimits(context, options, async (signal) => {
     try {
-      await interruption.race(stopping);
+      await abortable(stopping, signal);
     } catch (error) {
-      if (!interruption.timedOut) throw withOutcome(error, 'unknown');
+      if (!hasTimedOut(signal)) throw withOutcome(error, 'unknown');
       const text = `"${name}" is stopped, but some of its ticks still run, or are not recorded`;
       throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
     }

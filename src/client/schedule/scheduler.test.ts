@@ -1,11 +1,11 @@
 /** Tests many schedules of one client, and calls that have to store them first. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { ManualClock, sleep } from '../../base/clock.ts';
-import { Client } from '../client.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { Client } from '../client.ts';
 
 async function advanceUntil(
   clock: ManualClock,

@@ -2,20 +2,21 @@
  * All schedules of one client. One watch follows the schedules of the namespace. Membership in the group `SCHEDULERS`
  * shows that this process is alive, even while nothing is due.
  */
-import { binaryString, utf8 } from '../../base/bytes.ts';
+
+import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { sleep } from '../../base/clock.ts';
+import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
-import { checkName } from '../../engine/etcd/keys.ts';
-import { type ClientContext, followWhileOpen, withWaitOptions } from '../context.ts';
-import type { WaitOptions } from '../limits.ts';
-import { Group, type Membership } from '../recipes/group.ts';
+import type { ClientContext } from '../context.ts';
 import type { SchedulerStatus } from '../instrumentation.ts';
+import type { WaitOptions } from '../limits.ts';
+import { withLimits } from '../limits.ts';
+import { checkName } from '../names.ts';
+import { Group, type Membership } from '../recipes/group.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
 import { processName } from './definition.ts';
 import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';
@@ -78,7 +79,7 @@ const OVERLAP: readonly string[] = [
 const DEFINED_AT_ONCE = 50;
 /** Thousands of ticks may be due at midnight. If all started at once, each try would time out in the queue. */
 const STARTED_AT_ONCE = 50;
-/** Each tick reads the keys of the history, and one transaction must be able to delete all of it. */
+/** Each tick reads the history. */
 const HISTORY_MAX = 1_000;
 
 export class Scheduler {
@@ -103,10 +104,10 @@ export class Scheduler {
 
   /** Errors: `invalid-argument`. */
   add(name: string, when: Recurrence, job: Job, options: ScheduleOptions): Schedule {
-    const { authority, closing, drain } = this.#context;
+    const { namespace, closing, drain } = this.#context;
     if (closing() || drain.signal.aborted)
       throw new HoldfastError('closed', 'the client has been closed');
-    checkName(name, authority.namespace);
+    checkName(name, namespace);
     if (typeof job !== 'function')
       throw invalidSchedule(
         'expected schedule(name, when, job, options), with a function as the job',
@@ -122,7 +123,7 @@ export class Scheduler {
       );
     }
     // Each of these ticks has its own lock, whose name is longer.
-    if (settings.overlap === 'allow') checkName(tickId(name, 0), authority.namespace);
+    if (settings.overlap === 'allow') checkName(tickId(name, 0), namespace);
     this.#checkMoments(name, settings);
     const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
     void schedule.startWhenDue();
@@ -142,13 +143,12 @@ export class Scheduler {
    * with the time that is left for the rest of the call.
    */
   async ensureStored(name: string | undefined, options: WaitOptions = {}): Promise<WaitOptions> {
-    const { clock } = this.#context.authority;
+    const { clock } = this.#context;
     const own = name === undefined ? [...this.#schedules.values()] : [this.#schedules.get(name)];
     const unstored = own.filter((schedule) => schedule?.mustBeStored);
     if (unstored.length === 0) return options;
     const startMs = clock.now();
-    await withWaitOptions(this.#context, options, async (interruption) => {
-      const signal = interruption.toSignal();
+    await withLimits(this.#context, options, async (signal) => {
       for (const schedule of unstored) await schedule!.ensureStored({ signal });
     });
     const waitMs = parseDuration(options.wait ?? 0, 'wait');
@@ -162,8 +162,8 @@ export class Scheduler {
   }
 
   #checkMoments(name: string, settings: Settings): void {
-    const { authority, log } = this.#context;
-    const nowMs = authority.clock.wall();
+    const { clock, log } = this.#context;
+    const nowMs = clock.wall();
     firstTickAfter(settings, nowMs);
     const day = findDayWithoutRun(settings, nowMs);
     if (!day) return;
@@ -172,34 +172,33 @@ export class Scheduler {
   }
 
   async #run(): Promise<void> {
-    const end = new AbortController();
-    const { signal } = end;
-    const endCall = this.#context.beginCall(() => end.abort());
+    const signal = this.#context.closed;
+    refProcess();
     const read = (): SchedulerStatus => this.#status();
     this.#context.instrumentation?.notify((observer) => observer.onScheduler?.({ read, signal }));
     void this.#repeat(() => this.#joinGroup(signal), signal);
     void this.#repeat(() => this.#setTimers(signal), signal);
     void this.#repeat(() => this.#maintain(signal), signal);
     await this.#repeat(() => this.#follow(), signal);
-    endCall();
+    unrefProcess();
   }
 
   /** Repeats the work until the client closes. */
   async #repeat(work: () => Promise<void>, signal: AbortSignal): Promise<void> {
-    const { authority, log, closing } = this.#context;
+    const { clock, log, closing } = this.#context;
     while (!signal.aborted && !closing()) {
       try {
         await work();
       } catch (error) {
         if (signal.aborted || closing()) return;
         log('error', `schedules: trying again: ${error}`, { schedule: '', error });
-        await sleep(authority.clock, ROUND_MS, signal).catch(() => {});
+        await sleep(clock, ROUND_MS, signal).catch(() => {});
       }
     }
   }
 
   #status(): SchedulerStatus {
-    const wallMs = this.#context.authority.clock.wall();
+    const wallMs = this.#context.clock.wall();
     const stored = [...this.#schedules.values()].flatMap((schedule) => schedule.stored ?? []);
     return {
       isUp: this.#isFollowing && this.#member?.held === true,
@@ -218,7 +217,7 @@ export class Scheduler {
 
   /** Awaits nothing but the sleep, because a delayed round could miss a tick. */
   async #setTimers(signal: AbortSignal): Promise<void> {
-    await sleep(this.#context.authority.clock, ROUND_MS, signal);
+    await sleep(this.#context.clock, ROUND_MS, signal);
     for (const schedule of this.#replaced) {
       if (schedule.hasEnded) this.#replaced.delete(schedule);
       schedule.setTimer();
@@ -227,13 +226,13 @@ export class Scheduler {
       if (schedule.hasEnded) this.#schedules.delete(name);
       schedule.setTimer();
       if (schedule.isStopped) continue;
-      // It was deleted, or the authority was restored from a backup without it.
+      // It was deleted, or the engine was restored from a backup without it.
       if (!schedule.stored || schedule.wasClockSet) this.#define([schedule]);
     }
   }
 
   async #maintain(signal: AbortSignal): Promise<void> {
-    const { clock } = this.#context.authority;
+    const { clock } = this.#context;
     await sleep(clock, ROUND_MS, signal);
     await this.#replaceExpressions();
   }
@@ -255,15 +254,15 @@ export class Scheduler {
   }
 
   async #follow(): Promise<void> {
-    const prefix = schedulesPrefix(this.#context.authority.namespace);
-    for await (const update of followWhileOpen(this.#context, prefixRange(prefix), {})) {
-      if (update.type === 'events') {
-        for (const { type, kv } of update.events) this.#apply(kv, type === 'delete', prefix.length);
-        continue;
+    const { reader, namespace, closed } = this.#context;
+    const prefix = schedulesPrefix(namespace);
+    for await (const { isWhole, records, deleted } of reader.followRecords(prefix, closed)) {
+      if (isWhole) {
+        this.#runningKeys.clear();
+        for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
       }
-      this.#runningKeys.clear();
-      for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
-      for (const kv of update.kvs) this.#apply(kv, false, prefix.length);
+      for (const { key, value } of records) this.#apply(key.slice(prefix.length), value);
+      for (const key of deleted) this.#apply(key.slice(prefix.length), undefined);
       if (this.#isFollowing) continue;
       this.#isFollowing = true;
       this.#define([]);
@@ -283,7 +282,7 @@ export class Scheduler {
         if (!(await schedule.define())) failed.push(schedule);
       }
     };
-    const { authority, closing } = this.#context;
+    const { clock, closing } = this.#context;
     const retry = (): void => {
       if (!closing()) this.#define(failed.filter(({ isStopped }) => !isStopped));
     };
@@ -291,19 +290,19 @@ export class Scheduler {
       this.#isDefining = false;
       if (this.#unstored.size > 0) this.#define([]);
       if (failed.length === 0) return;
-      authority.clock.wakeAt(authority.clock.now() + RETRY_MS, retry, true);
+      clock.wakeAt(clock.now() + RETRY_MS, retry, true);
     });
   }
 
-  #apply(kv: KeyValue, isDeleted: boolean, prefixLength: number): void {
-    const key = binaryString(kv.key.subarray(prefixLength));
+  #apply(key: string, value: string | undefined): void {
+    const isDeleted = value === undefined;
     const { name, atMs } = parseScheduleKey(key);
     if (isDeleted) this.#runningKeys.delete(key);
     else if (atMs !== undefined) this.#runningKeys.add(key);
     for (const schedule of [this.#schedules.get(name), ...this.#replaced]) {
       if (schedule?.name !== name) continue;
       if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
-      else schedule.update(isDeleted ? undefined : parseState(kv));
+      else schedule.update(isDeleted ? undefined : parseState({ value }));
     }
   }
 }

@@ -34,7 +34,7 @@ export class Schedules {
 
   async list(options?: WaitOptions): Promise<ScheduleStatus[]> {
     const limits = await this.#scheduler.ensureStored(undefined, options);
-    const wallMs = this.#context.authority.clock.wall();
+    const wallMs = this.#context.clock.wall();
     const found = await readSchedules(this.#context, limits);
     return found.map((schedule) => statusOf(schedule, wallMs));
   }

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { deferred } from '../../base/deferred.ts';
-import { connect } from '../client.ts';
 import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { turn } from '../../../test/support/waiting.ts';
+import { deferred } from '../../base/deferred.ts';
+import { connect } from '../client.ts';
 
 const QUIET = { log: () => {} };
 const YEARLY = '0 0 1 1 *';

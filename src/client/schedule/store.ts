@@ -1,21 +1,18 @@
-/** Reads and changes the records of schedules on the authority. */
-import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
+/** Reads and changes the records of schedules on the engine. */
+import { parseObject } from '../../base/text.ts';
+import { LIMITS, type StoredRecord } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
-import { parseRecord } from '../recipes/authority/authority.ts';
-import { reservedKey } from '../../engine/etcd/keys.ts';
-import { applyOnce } from '../apply-once.ts';
-import { type ClientContext, readWithRetry } from '../context.ts';
-import type { WaitOptions } from '../limits.ts';
+import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
-import { type Transaction, transact } from '../recipes/transact.ts';
+import type { WaitOptions } from '../limits.ts';
+import { withLimits } from '../limits.ts';
+import { reservedKey } from '../names.ts';
+import { commit, type Transaction, transact } from '../recipes/transact.ts';
 import {
   paddedMs,
   parseSchedules,
   parseState,
-  reportsOfPeriod,
-  reportsRange,
+  reportsPrefix,
   type StoredSchedule,
   schedulesPrefix,
   stateKey,
@@ -34,17 +31,15 @@ import {
 const TRIMMED_MAX = 20;
 
 /** The keys of a transaction are relative to the namespace. */
-const runningKey = (name: string, atMs: number): Bytes =>
-  reservedKey('', 'schedule', name, String(atMs));
+const runningKey = (name: string, atMs: number): string =>
+  reservedKey('schedule', name, String(atMs));
 /** Periods and ticks have different keys, so a back-filled tick does not overwrite the report of its period. */
-function reportKey(name: string, { atMs, untilMs }: Pick<TickReport, 'atMs' | 'untilMs'>): Bytes {
+export function reportKey(
+  name: string,
+  { atMs, untilMs }: Pick<TickReport, 'atMs' | 'untilMs'>,
+): string {
   const first = paddedMs(atMs);
-  return reservedKey(
-    '',
-    'tick',
-    name,
-    untilMs === undefined ? first : `${paddedMs(untilMs)}-${first}`,
-  );
+  return reservedKey('tick', name, untilMs === undefined ? first : `${paddedMs(untilMs)}-${first}`);
 }
 
 async function readState(at: Transaction, name: string): Promise<ScheduleState | undefined> {
@@ -68,7 +63,7 @@ interface ChangeOptions extends WaitOptions {
 /**
  * Changes the state and adds the reports in one transaction. `step` may run again after a conflict. Returns its
  * result with the stored state. With a grant, the error is `grant-lost` if it is no longer held. The loss of its session
- * ends the call, also while the authority does not answer.
+ * ends the call, also while the engine does not answer.
  */
 export function changeState(
   context: ClientContext,
@@ -90,7 +85,7 @@ export function changeState(
       forgottenMs = Math.max(forgottenMs ?? 0, await deleteReports(at, surplus)) || undefined;
     }
     // Versions begin at the clock, so that they go on rising when a removed schedule is defined again.
-    const version = (present?.version ?? Math.floor(context.authority.clock.wall())) + 1;
+    const version = (present?.version ?? Math.floor(context.clock.wall())) + 1;
     const state = { ...change.state, forgottenMs, version };
     at.put(stateKey('', name), JSON.stringify(state));
     return { ...change, state };
@@ -110,25 +105,22 @@ async function findSurplus(
     historyMax,
     ...options
   }: WaitOptions & { readonly reports: readonly TickReport[]; readonly historyMax: number },
-): Promise<Bytes[]> {
-  const { engine, namespace } = context.authority;
-  const range = { ...reportsRange(namespace, name), keysOnly: true };
-  const { kvs } = await readWithRetry(context, () => engine.range(range), options);
+): Promise<string[]> {
+  const stored = await list(context, reportsPrefix('', name), options);
   const added = reports.map((report) => reportKey(name, report));
-  const { length } = utf8(namespace);
-  const older = kvs
-    .toSorted((a, b) => a.modRevision - b.modRevision)
-    .map(({ key }) => key.subarray(length))
-    .filter((key) => !added.some((one) => equalBytes(one, key)));
+  const older = stored
+    .toSorted((a, b) => a.version - b.version)
+    .map(({ key }) => key)
+    .filter((key) => !added.includes(key));
   const count = Math.max(older.length + added.length - historyMax, 0);
   return older.slice(0, Math.min(count, TRIMMED_MAX));
 }
 
 /** Returns the newest of these ticks that has started, or 0. Skipped ticks can still be back-filled. */
-async function deleteReports(at: Transaction, keys: readonly Bytes[]): Promise<number> {
+async function deleteReports(at: Transaction, keys: readonly string[]): Promise<number> {
   const stored = await Promise.all(keys.map((key) => at.get(key)));
   for (const key of keys) at.delete(key);
-  const reports = stored.flatMap((kv) => (kv ? [parseReport(kv)] : []));
+  const reports = stored.flatMap((record) => (record ? [parseReport(record)] : []));
   return Math.max(0, ...reports.filter(({ state }) => state !== 'skipped').map(({ atMs }) => atMs));
 }
 
@@ -152,7 +144,7 @@ export async function addTick(
   let atMs = 0;
   const add = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
     const state = ensureExists(present, name);
-    let added = openTickNow(state, context.authority.clock.wall());
+    let added = openTickNow(state, context.clock.wall());
     // A tick that has ended may have this moment, if the clock is behind that of another process.
     while (await at.get(reportKey(name, added))) added = openTickNow(state, added.atMs + 1);
     atMs = added.atMs;
@@ -173,14 +165,15 @@ export async function addBackfillTicks(
   dates: { readonly from: Date; readonly until: Date },
   options?: WaitOptions,
 ): Promise<Date[]> {
-  const { clock, engine, namespace } = context.authority;
+  const { clock } = context;
   const period = periodOf(dates);
-  const range = reportsOfPeriod(namespace, name, period);
   let added: readonly number[] = [];
   const add = async (present: ScheduleState | undefined): Promise<Change> => {
     const state = ensureExists(present, name);
-    const { kvs } = await readWithRetry(context, () => engine.range(range), options);
-    const change = backfill(state, period, { nowMs: clock.wall(), reports: kvs.map(parseReport) });
+    const reports = (await list(context, reportsPrefix('', name), options))
+      .map(parseReport)
+      .filter(({ atMs, untilMs = atMs }) => untilMs >= period.fromMs && untilMs <= period.untilMs);
+    const change = backfill(state, period, { nowMs: clock.wall(), reports });
     added = change.added;
     return change;
   };
@@ -218,7 +211,7 @@ export async function isReported(
 
 /** Records that a tick runs, until the session of the grant ends or `deleteRunning` is called. */
 export function storeRunning(at: Transaction, name: string, atMs: number, grant: Grant): void {
-  at.put(runningKey(name, atMs), String(grant.token), grant.session.id);
+  at.putEphemeral(runningKey(name, atMs), String(grant.token), grant.session);
 }
 
 /**
@@ -242,28 +235,34 @@ export async function deleteRunning(
 ): Promise<boolean> {
   const key = runningKey(name, atMs);
   const present = await at.get(key);
-  const isOwn = present !== undefined && text(present.value) === String(grant.token);
+  const isOwn = present !== undefined && present.value === String(grant.token);
   if (isOwn) at.delete(key);
   return isOwn;
 }
 
-/** Deletes the state and the history. Errors: `invalid-argument`. */
-export async function deleteSchedule(
+/**
+ * Deletes the state, and then the history, which may need several transactions. So a call that was cut off can be
+ * repeated. Errors: `invalid-argument`.
+ */
+export function deleteSchedule(
   context: ClientContext,
   name: string,
-  options?: WaitOptions,
+  options: WaitOptions = {},
 ): Promise<void> {
-  const { namespace } = context.authority;
-  const key = stateKey(namespace, name);
-  const request = {
-    compare: [{ key, target: 'create', result: '>', value: 0 }],
-    success: [
-      { type: 'delete', key },
-      { type: 'delete', ...reportsRange(namespace, name) },
-    ],
-  } as const;
-  const { applied } = await applyOnce(context, request, options);
-  if (!applied) throw noScheduleError(name);
+  return withLimits(context, options, async (signal) => {
+    const deleteAll =
+      (keys: readonly string[]) =>
+      async (at: Transaction): Promise<boolean> => {
+        const found = await Promise.all(keys.map((key) => at.get(key)));
+        for (const record of found) if (record) at.delete(record.key);
+        return found.some(Boolean);
+      };
+    const { result: hadState } = await commit(context, deleteAll([stateKey('', name)]), signal);
+    const keys = (await list(context, reportsPrefix('', name), { signal })).map(({ key }) => key);
+    if (!hadState && keys.length === 0) throw noScheduleError(name);
+    while (keys.length > 0)
+      await commit(context, deleteAll(keys.splice(0, LIMITS.items / 2)), signal);
+  });
 }
 
 /** Returns the newest reports first. */
@@ -272,23 +271,30 @@ export async function readReports(
   name: string,
   { limit, ...options }: WaitOptions & { readonly limit: number },
 ): Promise<TickReport[]> {
-  const { engine, namespace } = context.authority;
-  const range = reportsRange(namespace, name);
-  const order = { sortTarget: 'key', sortOrder: 'descend', limit } as const;
-  const { kvs } = await readWithRetry(context, () => engine.range({ ...range, ...order }), options);
-  return kvs.map(parseReport);
+  const stored = await list(context, reportsPrefix('', name), options);
+  return stored.slice(-limit).reverse().map(parseReport);
 }
 
-export function parseReport({ value }: Pick<KeyValue, 'value'>): TickReport {
-  return parseRecord(value) as unknown as TickReport;
+export function parseReport({ value }: Pick<StoredRecord, 'value'>): TickReport {
+  return parseObject(value) as unknown as TickReport;
 }
 
 export async function readSchedules(
   context: ClientContext,
   options?: WaitOptions,
 ): Promise<StoredSchedule[]> {
-  const { engine, namespace } = context.authority;
-  const prefix = schedulesPrefix(namespace);
-  const { kvs } = await readWithRetry(context, () => engine.range(prefixRange(prefix)), options);
-  return parseSchedules(kvs, namespace);
+  return parseSchedules(await list(context, schedulesPrefix(''), options), '');
+}
+
+/** The prefix and the keys are relative to the namespace. */
+async function list(
+  context: ClientContext,
+  prefix: string,
+  options: WaitOptions = {},
+): Promise<StoredRecord[]> {
+  const { reader, namespace } = context;
+  const records = await withLimits(context, options, (signal) =>
+    reader.list(namespace + prefix, signal),
+  );
+  return records.map((record) => ({ ...record, key: record.key.slice(namespace.length) }));
 }

@@ -1,117 +1,134 @@
-/** The requests of a session that are in flight. Each can be failed before its response arrives. */
-import type { Clock } from '../../base/clock.ts';
-import { IN_ORDER, RoundRobin } from '../../base/collections/round-robin.ts';
-import { type Indexed, UnorderedSet } from '../../base/collections/unordered-set.ts';
-import { HoldfastError } from '../../model/errors.ts';
-import type { Interruption } from '../limits.ts';
+/** Repeats requests to the engine until they are answered. The contract makes every request safe to repeat. */
+import { abortable, linkAbort, onAbort } from '../../base/abort.ts';
+import { backOff } from '../../base/backoff.ts';
+import { type Clock, inBackground } from '../../base/clock.ts';
+import type { Random } from '../../base/random.ts';
+import { isTransient } from '../../engine/contract.ts';
+import { errorMessage, HoldfastError } from '../../model/errors.ts';
+import { type Log, retryLogger } from '../log.ts';
 
-interface Request extends Indexed {
-  readonly startedAtMs: number;
-  readonly fail: (error: unknown) => void;
+/** A request without an answer is sent again after this time. */
+export const ANSWER_MS_MAX = 5_000;
+
+type Send<T> = (signal: AbortSignal) => Promise<T>;
+
+interface RetryOptions {
+  /** The TTL of the session. With a short one, requests are repeated sooner. */
+  readonly ttlMs?: number;
+  /** Called for each attempt that has failed. Throws to give up. */
+  readonly onFailure?: (error: unknown) => void;
 }
-
-/** Above this number of requests in flight, slow answers may be caused by queueing. */
-const FEW_REQUESTS = 32;
-
-/**
- * The most calls in flight; others wait in this process. Thousands of them would time out in the queues of the
- * authority, and delay the renewals until the session is lost.
- */
-export const IN_FLIGHT_MAX = 1_024;
 
 export class Requests {
-  readonly #clock: Clock;
-  readonly #pending = new UnorderedSet<Request>();
-  /** Calls that wait for room. */
-  readonly #waiting = new RoundRobin<() => void>();
-  /** The longest time that an answer took since `failOverdue`, while many requests were in flight. */
-  #slowestMs = 0;
+  /** Why the engine does not answer, for the errors of calls that time out. */
+  lastFailure: unknown;
+  readonly #time: { readonly clock: Clock; readonly random: Random };
+  readonly #log: Log;
+  /** That of the last request that was answered. A new one for each request would be slow. */
+  #spareController: AbortController | undefined;
 
-  constructor(clock: Clock) {
-    this.#clock = clock;
+  constructor(clock: Clock, random: Random, log: Log) {
+    this.#time = { clock: inBackground(clock), random };
+    this.#log = log;
   }
 
-  /** Calls `begin` when fewer than `IN_FLIGHT_MAX` requests are in flight, after the calls that came before. */
-  runWithinLimit<T>(begin: () => Promise<T>, interruption?: Interruption): Promise<T> {
-    if (this.#pending.size < IN_FLIGHT_MAX) return begin();
-    const turn = new Promise<T>((resolve) => this.#waiting.add(IN_ORDER, () => resolve(begin())));
-    return interruption ? interruption.race(turn) : turn;
-  }
-
-  #beginWaiting(): void {
-    while (!this.#waiting.isEmpty && this.#pending.size < IN_FLIGHT_MAX) this.#waiting.next()!();
-  }
-
-  /**
-   * Settles like `send`, or fails when `failStartedBefore` is called first. With `retry`, a failed request
-   * settles like `retry` instead.
-   */
-  send<T>(
-    send: () => Promise<T>,
-    startedAtMs: number,
-    retry?: (error: unknown) => Promise<T>,
+  async retry<T>(
+    send: Send<T>,
+    signal: AbortSignal,
+    { ttlMs = Number.POSITIVE_INFINITY, onFailure }: RetryOptions = {},
   ): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const fail = retry ? (error: unknown): void => resolve(retry(error)) : reject;
-      const request: Request = { startedAtMs, fail, index: undefined };
-      this.#pending.add(request);
-      callAsync(send).then(
-        (value) => {
-          if (this.#pending.size > FEW_REQUESTS) {
-            this.#slowestMs = Math.max(this.#slowestMs, this.#clock.now() - startedAtMs);
-          }
-          this.#pending.delete(request);
-          resolve(value);
-          this.#beginWaiting();
-        },
-        (error: unknown) => {
-          // `failStartedBefore` has failed it already.
-          if (!this.#pending.has(request)) return;
-          this.#pending.delete(request);
-          fail(error);
-          this.#beginWaiting();
-        },
-      );
+    const { clock } = this.#time;
+    const firstLimitMs = Math.min(ANSWER_MS_MAX, ttlMs / 4);
+    const beganMs = clock.now();
+    let logRetry: ReturnType<typeof retryLogger> | undefined;
+    for (let attempt = 0; ; attempt++) {
+      signal.throwIfAborted();
+      try {
+        // The limit grows for an engine that is only slow, but not so far that a lost request delays the recovery.
+        return await this.once(send, firstLimitMs * Math.min(1 + attempt / 2, 2), signal);
+      } catch (error) {
+        onFailure?.(error);
+        if (signal.aborted || !mayPass(error)) throw error;
+        logRetry ??= retryLogger(
+          clock,
+          this.#log,
+          'the engine does not answer, trying again',
+          beganMs,
+        );
+        logRetry(error);
+      }
+      await backOff(this.#time, attempt, Math.min(1_000, ttlMs / 10), signal);
+    }
+  }
+
+  /** One attempt. It ends on time even if the engine ignores its signal. */
+  async once<T>(send: Send<T>, limitMs: number, signal: AbortSignal): Promise<T> {
+    const { clock } = this.#time;
+    const controller = this.#spareController ?? new AbortController();
+    this.#spareController = undefined;
+    let giveUp = (_error: unknown): void => {};
+    const cancelTimer = clock.wakeAt(clock.now() + limitMs, () => giveUp(noAnswerError()));
+    const forget = onAbort(signal, () => giveUp(signal.reason));
+    try {
+      const answer = await new Promise<T>((resolve, reject) => {
+        giveUp = reject;
+        send(controller.signal).then(resolve, reject);
+      });
+      this.#spareController = controller;
+      this.lastFailure = undefined;
+      return answer;
+    } catch (error) {
+      controller.abort(error);
+      if (!signal.aborted && mayPass(error)) this.lastFailure = error;
+      throw error;
+    } finally {
+      cancelTimer();
+      forget();
+    }
+  }
+
+  /** Yields the items of a stream, and opens it again after failures. Throws the reason of `signal` when that aborts. */
+  async *follow<T>(
+    open: (signal: AbortSignal) => AsyncIterable<T>,
+    signal: AbortSignal,
+  ): AsyncGenerator<T, never, undefined> {
+    for (let attempt = 0; ; attempt++) {
+      signal.throwIfAborted();
+      const stream = linkAbort(signal);
+      const items = open(stream.signal)[Symbol.asyncIterator]();
+      try {
+        for (;;) {
+          const step = await abortable(items.next(), signal);
+          if (step.done) break;
+          attempt = 0;
+          yield step.value;
+        }
+      } catch (error) {
+        if (signal.aborted || !mayPass(error)) throw error;
+        this.lastFailure = error;
+      } finally {
+        stream.unlink();
+        stream.controller.abort(signal.reason);
+        items.return?.().catch(() => {});
+      }
+      await backOff(this.#time, attempt, undefined, signal);
+    }
+  }
+
+  timeoutError(waitMs: number): HoldfastError {
+    const cause = this.lastFailure;
+    const why = cause ? `: ${errorMessage(cause)}` : '';
+    return new HoldfastError('unavailable', `no answer from the engine in ${waitMs} ms${why}`, {
+      cause,
     });
   }
-
-  /**
-   * Fails the requests that have had no answer for `limitMs`. While the authority works through a long queue, the limit
-   * rises to twice the time of its slowest answer. Otherwise retries would fill that queue until the authority answers
-   * only abandoned requests.
-   */
-  failOverdue(limitMs: number, error: () => unknown): void {
-    const untilMs = this.#clock.now() - Math.max(limitMs, 2 * this.#slowestMs);
-    this.#slowestMs = 0;
-    this.failStartedBefore(untilMs, error);
-  }
-
-  /** Fails the requests that started at `untilMs` or earlier. */
-  failStartedBefore(untilMs: number, error: () => unknown): void {
-    for (const request of this.#pending) {
-      if (request.startedAtMs > untilMs) continue;
-      this.#pending.delete(request);
-      request.fail(error());
-    }
-    this.#beginWaiting();
-  }
 }
 
-/** The error for a request that was in flight when the session was lost. It may have been applied. */
-export function lostInFlight(error: unknown): unknown {
-  if (!HoldfastError.is(error, 'session-lost') || error.outcome === 'unknown') return error;
-  const { message, details } = error;
-  return new HoldfastError('session-lost', `${message}; a request was in flight`, {
-    ...details,
-    outcome: 'unknown',
-  });
+/** `era-regressed` counts, because an operator can end it with `holdfast advance`. */
+function mayPass(error: unknown): boolean {
+  return isTransient(error) || HoldfastError.is(error, 'era-regressed');
 }
 
-/** Converts a synchronous error into a rejection. */
-function callAsync<T>(send: () => Promise<T>): Promise<T> {
-  try {
-    return send();
-  } catch (error) {
-    return Promise.reject(error);
-  }
+function noAnswerError(): HoldfastError {
+  return new HoldfastError('unavailable', 'no answer in time', { outcome: 'unknown' });
 }

@@ -3,11 +3,17 @@ import { backOff } from '../../base/backoff.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { seededRandom } from '../../base/random.ts';
+import { decodeClaim, encodeClaim } from '../../engine/etcd/claim.ts';
+import {
+  checkName,
+  claimKey,
+  leaseOfClaim,
+  linePrefix,
+  reservedKey,
+} from '../../engine/etcd/keys.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { parseDuration } from '../../model/duration.ts';
-import { checkName, claimKey, leaseOfClaim, linePrefix, reservedKey } from '../../engine/etcd/keys.ts';
 import { Interruption } from '../limits.ts';
-import { decodeClaim, encodeClaim } from '../../engine/etcd/claim.ts';
 
 describe('names and keys', () => {
   test('names that would collide with other keys are refused', () => {

@@ -16,17 +16,12 @@ import { socketAddress } from '../../base/node/local-socket.ts';
 import { backgroundClock, systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
-import {
-  type FileKv,
-  fileLimits,
-  type InternalFileOptions,
-  openFileKv,
-} from '../../kv/file/kv.ts';
+import { type FileKv, fileLimits, type InternalFileOptions, openFileKv } from '../../kv/file/kv.ts';
+import type { RangeRequest } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { serve } from '../../server/serve.ts';
 import { openingFailed, ownedElsewhere } from '../../storage/file/errors.ts';
 import { type Owner, ownerOf } from '../../storage/file/owner.ts';
-import { HoldfastError } from '../../model/errors.ts';
-import type { RangeRequest } from '../../kv/model/transaction.ts';
-import { serve } from '../../server/serve.ts';
 import { BUSY_FACTOR, type HeartbeatOptions, startHeartbeat } from './heartbeat.ts';
 import { isStopped, processorWaitMs } from './owner-process.ts';
 

@@ -22,10 +22,12 @@ import type {
 import { detachLease } from '../../kv/embedded.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
 import { type FileOptions, fileLimits, type InternalFileOptions } from '../../kv/file/kv.ts';
-import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
-import { type Duration, parseDuration } from '../../model/duration.ts';
-import { abortError, engineClosed, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../../kv/model/lease.ts';
+import type {
+  LeaseGrant,
+  LeaseGrantRequest,
+  LeaseInfo,
+  LeaseRenewal,
+} from '../../kv/model/lease.ts';
 import type {
   Header,
   LeaseId,
@@ -37,6 +39,9 @@ import type {
 } from '../../kv/model/transaction.ts';
 import { mayWrite } from '../../kv/model/txn-contents.ts';
 import type { Watch, WatchRequest } from '../../kv/model/watch/watch.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
+import { abortError, engineClosed, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type JoinOptions, joinDirectory, type Loss, type Membership } from './membership.ts';
 import { ProcessLeases } from './process-leases.ts';
 import { openResumingWatch } from './resuming-watch.ts';

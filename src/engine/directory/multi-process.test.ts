@@ -19,13 +19,13 @@ import { probeSocket } from '../../base/node/local-socket.ts';
 import { connect } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
-import { SPARE_JOURNAL } from '../../storage/file/files.ts';
-import { ownerOf } from '../../storage/file/owner.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { readBackup } from '../../kv/mvcc/backup.ts';
 import { LocalKv } from '../../kv/mvcc/local-kv.ts';
 import { Writer } from '../../kv/mvcc/write/writer.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { SPARE_JOURNAL } from '../../storage/file/files.ts';
+import { ownerOf } from '../../storage/file/owner.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 import { open } from './open.ts';
 
@@ -376,10 +376,7 @@ test('a guest keeps a burst of calls back, so that its renewals do not wait behi
   await member();
   const guest = await member();
   const { id } = await guest.grantLease({ ttlMs: 10_000 });
-  const [ranges, txns] = [
-    vi.spyOn(EtcdKv.prototype, 'range'),
-    vi.spyOn(EtcdKv.prototype, 'txn'),
-  ];
+  const [ranges, txns] = [vi.spyOn(EtcdKv.prototype, 'range'), vi.spyOn(EtcdKv.prototype, 'txn')];
   try {
     const burst = Array.from({ length: 1_000 }, (_, i) => [
       put(guest, `k${i}`),

@@ -1,8 +1,8 @@
 import type { Kv } from '../../kv/contract.ts';
-import { pathOf } from '../../storage/directory-url.ts';
 import { EMBEDDED_OPTIONS } from '../../kv/embedded-options.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
 import type { OptionNames } from '../../model/options.ts';
+import { pathOf } from '../../storage/directory-url.ts';
 import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
 
 export interface FileUrlOptions extends MultiProcessOptions {

@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process';
 import { hostname } from 'node:os';
 import { expect, onTestFinished, test } from 'vitest';
-import type { Owner } from '../../storage/file/owner.ts';
 import { eventually } from '../../../test/support/waiting.ts';
+import type { Owner } from '../../storage/file/owner.ts';
 import { isStopped } from './owner-process.ts';
 
 test.runIf(process.platform === 'linux')(

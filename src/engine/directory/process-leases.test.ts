@@ -7,15 +7,15 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock, sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { type Client, connect } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
-import { openEngine } from '../open.ts';
 import { serve } from '../../server/serve.ts';
-import { eventually } from '../../../test/support/waiting.ts';
+import { openEngine } from '../open.ts';
 import { MultiProcessEngine } from './multi-process-engine.ts';
 import { mayHaveChildren } from './process-leases.ts';
 

@@ -3,9 +3,9 @@
  * empty value, so only the lease of their claims is known.
  */
 import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
-import type { Token } from '../../model/token.ts';
-import type { Header, KeyValue, LeaseId } from '../../kv/model/transaction.ts';
 import { type Identity, parseRecord } from '../../client/recipes/authority/authority.ts';
+import type { Header, KeyValue, LeaseId } from '../../kv/model/transaction.ts';
+import type { Token } from '../../model/token.ts';
 import { isReservedName, leaseOfClaim } from './keys.ts';
 
 export interface ClaimRecord {

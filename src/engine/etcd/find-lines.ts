@@ -14,8 +14,8 @@ import { type Bytes, text } from '../../base/bytes.ts';
 import { decodeComponent } from '../../base/url.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import type { KeyValue, LeaseId } from '../../kv/model/transaction.ts';
-import { isReservedName, parseClaimName } from './keys.ts';
 import { type ClaimRecord, decodeClaim } from './claim.ts';
+import { isReservedName, parseClaimName } from './keys.ts';
 
 export const KINDS = ['lock', 'election', 'read-write lock', 'semaphore', 'group'] as const;
 export type Kind = (typeof KINDS)[number];

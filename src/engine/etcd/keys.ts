@@ -10,10 +10,10 @@
  */
 import { allocate } from '../../base/allocate.ts';
 import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
-import { invalidArgument } from '../../model/errors.ts';
 import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
-import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 
 const RESERVED = '.holdfast/';
 

@@ -1,11 +1,11 @@
 /** Locks whose name is also the beginning of the keys of other data. */
 import { expect, it, onTestFinished } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { Client } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import type { KeyValue, OperationResult } from '../../kv/model/transaction.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 
 /** Counts the bytes of the values that it returns. */
 class CountingEngine extends KvWrapper {

@@ -1,14 +1,14 @@
 /** The recipe suite on real etcd: every case on one member, those of the core on three. */
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import { startEtcd, startEtcdCluster } from '../../../test/support/servers/etcd.ts';
-import { systemClock } from '../../base/node/system.ts';
 import { recipeCases } from '../../../test/suites/recipes/cases.ts';
 import { advanceRealTime } from '../../../test/suites/recipes/real-time.ts';
 import { runRecipeCase } from '../../../test/suites/recipes/run.ts';
 import type { OpenFixture, RecipeCase } from '../../../test/suites/recipes/world.ts';
-import { open } from './open.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { startEtcd, startEtcdCluster } from '../../../test/support/servers/etcd.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { RECIPE_SKIPS } from '../../kv/etcd/skips.ts';
+import { open } from './open.ts';
 
 /** The shortest TTL that etcd grants is two seconds. */
 const TTL_MS = 3_000;

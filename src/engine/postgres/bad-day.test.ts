@@ -2,14 +2,20 @@
 
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { WatchRecorder } from '../../../test/suites/kv/watch-recorder.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../../test/support/servers/postgres.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { type Random, seededRandom } from '../../base/random.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Operation as StoreOperation, TxnRequest } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import {
   checkLinearizable,
   dropAnswer,
@@ -24,8 +30,6 @@ import {
   sometimes,
   validateWatch,
 } from '../../testing/index.ts';
-import { WatchRecorder } from '../../../test/suites/kv/watch-recorder.ts';
-import type { Kv } from '../../kv/contract.ts';
 import { openPostgresEngine } from './open.ts';
 
 type Done = Operation<RegisterInput, RegisterOutput>;

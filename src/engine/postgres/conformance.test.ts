@@ -4,6 +4,10 @@
  */
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
+import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
+import type { OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
+import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
@@ -14,13 +18,9 @@ import {
 } from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import type { PutOperation } from '../../kv/model/transaction.ts';
-import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
-import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
-import type { OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
-import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
+import type { PutOperation } from '../../kv/model/transaction.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';
 

@@ -19,7 +19,6 @@
  */
 
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { interval, type KeyRange } from '../../kv/model/range.ts';
 import type {
   Compare,
@@ -30,6 +29,7 @@ import type {
   TxnRequest,
 } from '../../kv/model/transaction.ts';
 import { mayPut } from '../../kv/model/txn-contents.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { BEYOND_KEYS, KEY_BYTES_MAX } from './sql/schema.ts';
 import { mayBeTooLarge } from './weigh.ts';
 

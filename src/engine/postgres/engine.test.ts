@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { compareWithModel, describeComparison } from '../../../test/suites/kv/random-histories.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   PLANT_OPERATORS,
@@ -14,11 +15,10 @@ import { type Bytes, text, utf8 } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client/client.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { PutOperation } from '../../kv/model/transaction.ts';
-import { compareWithModel, describeComparison } from '../../../test/suites/kv/random-histories.ts';
-import type { Kv } from '../../kv/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { PgClient, PgPool } from './driver.ts';
 import { openPostgresEngine, open as openUrl, type PostgresOptions } from './open.ts';
 

@@ -8,7 +8,14 @@
 import { abortable } from '../../base/abort.ts';
 import { type Clock, inBackground, sleep, waitAtMost } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
-import { abortError, engineClosed, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type {
+  CallOptions,
+  Capabilities,
+  Kv,
+  Operator,
+  RaiseOptions,
+  Status,
+} from '../../kv/contract.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -17,7 +24,6 @@ import {
   type LeaseInfo,
   type LeaseRenewal,
 } from '../../kv/model/lease.ts';
-import { checkRaise } from '../../model/new-history.ts';
 import { keyAfter } from '../../kv/model/range.ts';
 import { ALARM_NAMES } from '../../kv/model/status.ts';
 import type {
@@ -34,14 +40,8 @@ import { refusedWatch } from '../../kv/model/watch/queue.ts';
 import { refusalOfWatch, type Watch, type WatchRequest } from '../../kv/model/watch/watch.ts';
 import { checkRange, checkTxn } from '../../kv/mvcc/check.ts';
 import { addToHash, HASH_OF_NOTHING } from '../../kv/mvcc/layout.ts';
-import type {
-  CallOptions,
-  Capabilities,
-  Kv,
-  Operator,
-  RaiseOptions,
-  Status,
-} from '../../kv/contract.ts';
+import { abortError, engineClosed, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkRaise } from '../../model/new-history.ts';
 import type { Driver } from './driver.ts';
 import { decodeRange, decodeResults, encodeRange, encodeTxn, type Json, unhex } from './encode.ts';
 import type { Answer, Exchange } from './exchange.ts';

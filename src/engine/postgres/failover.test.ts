@@ -13,10 +13,10 @@ import { text, utf8 } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client/client.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import { type Token, tokenAt } from '../../model/token.ts';
 import type { View } from '../../client/recipes/view.ts';
 import type { Kv } from '../../kv/contract.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import { type Token, tokenAt } from '../../model/token.ts';
 import { openPostgresEngine, open as openUrl } from './open.ts';
 
 /** Creates keys and returns the tokens that locks on them would have. */

@@ -12,11 +12,11 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { Interval } from '../../kv/model/range.ts';
 import type { Header, KeyValue, Revision } from '../../kv/model/transaction.ts';
 import { QueueMemory } from '../../kv/model/watch/queue.ts';
 import type { Event, WatchRequest } from '../../kv/model/watch/watch.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { boundToHex, decodeKv, type Json, type KvJson, unhex } from './encode.ts';
 import { EventIndex } from './event-index.ts';
 import type { Answer, Exchange } from './exchange.ts';

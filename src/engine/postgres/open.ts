@@ -5,10 +5,10 @@ import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
+import type { Kv, OnRetry } from '../../kv/contract.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { abortError, errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { Kv, OnRetry } from '../../kv/contract.ts';
 import { type Driver, type PgPool, pgDriver } from './driver.ts';
 import { PostgresEngine } from './engine.ts';
 import { Exchange } from './exchange.ts';
@@ -174,11 +174,7 @@ function requireConnectionTimeout(pool: PgPool): void {
   );
 }
 
-async function openOn(
-  driver: Driver,
-  options: PostgresOptions,
-  onRetry?: OnRetry,
-): Promise<Kv> {
+async function openOn(driver: Driver, options: PostgresOptions, onRetry?: OnRetry): Promise<Kv> {
   const { clock = systemClock, random = systemRandom, signal } = options;
   const callTimeoutMs = parseDuration(options.callTimeout ?? 10_000, 'callTimeout');
   const schema = checkSchema(options.schema ?? 'holdfast');

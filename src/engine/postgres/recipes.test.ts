@@ -1,5 +1,9 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, it } from 'vitest';
+import { recipeCases } from '../../../test/suites/recipes/cases.ts';
+import { advanceRealTime } from '../../../test/suites/recipes/real-time.ts';
+import { runRecipeCase } from '../../../test/suites/recipes/run.ts';
+import type { Fixture, OpenFixture } from '../../../test/suites/recipes/world.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
@@ -9,10 +13,6 @@ import {
   startPostgres,
 } from '../../../test/support/servers/postgres.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { recipeCases } from '../../../test/suites/recipes/cases.ts';
-import { advanceRealTime } from '../../../test/suites/recipes/real-time.ts';
-import { runRecipeCase } from '../../../test/suites/recipes/run.ts';
-import type { Fixture, OpenFixture } from '../../../test/suites/recipes/world.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openPostgresEngine, type PostgresConnection } from './open.ts';
 

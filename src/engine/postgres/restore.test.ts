@@ -4,14 +4,18 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
 import { installed } from '../../../test/support/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { type Client, connect } from '../../client/client.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { openEngine } from '../open.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 
 const run = promisify(execFile);
 

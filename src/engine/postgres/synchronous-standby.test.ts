@@ -2,7 +2,11 @@
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../test/support/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { openPostgresEngine } from './open.ts';
 

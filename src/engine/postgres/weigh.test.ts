@@ -3,9 +3,9 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { utf8 } from '../../base/bytes.ts';
+import type { Kv } from '../../kv/contract.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Operation } from '../../kv/model/transaction.ts';
-import type { Kv } from '../../kv/contract.ts';
 import { open } from './open.ts';
 
 const DATA = prefixRange(utf8('data/'));

@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { lateKeys } from '../../../test/support/late-keys.ts';
+import { grantOfStep, RULE_CASES } from '../../../test/support/rule-cases.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type PgBouncer,
@@ -11,7 +12,6 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../test/support/servers/postgres.ts';
-import { grantOfStep, RULE_CASES } from '../../../test/support/rule-cases.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';

@@ -1,14 +1,15 @@
 /** The guard for PostgreSQL. It raises the mark of a lock first in the transaction that does the work. */
-import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import type { Fenceable } from '../../model/grant.ts';
-import { checkOptions } from '../../model/options.ts';
-import type { Grant } from '../../client/grant.ts';
+
 import type { AcquireOptions } from '../../client/acquire.ts';
+import type { Grant } from '../../client/grant.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
 import { atomicJobs, type Tick } from '../../client/schedule/tick.ts';
+import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { Fenceable } from '../../model/grant.ts';
+import { checkOptions } from '../../model/options.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';

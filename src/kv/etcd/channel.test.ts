@@ -12,7 +12,7 @@ import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { utf8 } from '../../base/bytes.ts';
 import type { Kv } from '../contract.ts';
 import type { EtcdOptions } from './config.ts';
-import { open } from '../../engine/etcd/open.ts';
+import { open } from './open.ts';
 
 async function opened(url: string, options: EtcdOptions = {}): Promise<Kv> {
   const engine = await open(url, options);

@@ -11,8 +11,6 @@ import { abortable } from '../../base/abort.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
-import { LAST_TOKEN_HEADER } from '../model/last-token.ts';
-import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import type { CallEffect } from '../../wire/messages/status.ts';
@@ -21,6 +19,8 @@ import {
   GrpcClient,
   type StreamClientCall,
 } from '../../wire/net/client/grpc-client.ts';
+import { LAST_TOKEN_HEADER } from '../model/last-token.ts';
+import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
 import type { Endpoint, EtcdConfig } from './config.ts';
 
 type RequestOf<M extends Method> = M['request'] extends MessageType<infer _T, infer I> ? I : never;

@@ -3,6 +3,11 @@
  * run on three members.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
+import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
+import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
+import type { ConformanceCase, OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
+import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type Etcd,
@@ -11,14 +16,9 @@ import {
   startEtcdCluster,
 } from '../../../test/support/servers/etcd.ts';
 import { utf8 } from '../../base/bytes.ts';
-import type { TxnRequest, TxnResult } from '../model/transaction.ts';
-import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
-import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
-import type { ConformanceCase, OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
-import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import type { Kv, TxnOptions } from '../contract.ts';
-import { open } from '../../engine/etcd/open.ts';
+import type { TxnRequest, TxnResult } from '../model/transaction.ts';
+import { open } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';
 
 let cases = 0;

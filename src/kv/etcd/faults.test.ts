@@ -1,10 +1,5 @@
 /** Recipes on a real etcd over a network that loses, duplicates and delays messages. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../../../test/support/servers/etcd.ts';
-import { systemRandom } from '../../base/node/system.ts';
-import { seededRandom } from '../../base/random.ts';
-import { Client } from '../../client/client.ts';
 import { faultyKv } from '../../../test/suites/kv/faults.ts';
 import {
   delayAnswer,
@@ -13,7 +8,12 @@ import {
   duplicate,
   sometimes,
 } from '../../../test/suites/kv/verdicts.ts';
-import { open } from '../../engine/etcd/open.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../test/support/servers/etcd.ts';
+import { systemRandom } from '../../base/node/system.ts';
+import { seededRandom } from '../../base/random.ts';
+import { Client } from '../../client/client.ts';
+import { open } from './open.ts';
 
 const seed = Date.now() % 2 ** 31;
 const CLIENTS = 4;

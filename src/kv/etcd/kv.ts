@@ -17,29 +17,7 @@ import {
   invalidArgument,
   withOutcome,
 } from '../../model/errors.ts';
-import {
-  LEASE_ID_MAX,
-  LEASE_TTL_MS_MAX,
-  type LeaseGrant,
-  type LeaseGrantRequest,
-  type LeaseInfo,
-  type LeaseRenewal,
-  leaseHex,
-} from '../model/lease.ts';
 import type { Sealer } from '../../model/seal.ts';
-import type {
-  Header,
-  LeaseId,
-  RangeRequest,
-  RangeResult,
-  Revision,
-  TxnRequest,
-  TxnResult,
-} from '../model/transaction.ts';
-import { attachesLease, mayWrite } from '../model/txn-contents.ts';
-import { QueueMemory, refusedWatch } from '../model/watch/queue.ts';
-import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/watch.ts';
-import { checkRange, checkTxn } from '../mvcc/check.ts';
 import {
   rangeResultToModel,
   rangeToWire,
@@ -65,6 +43,28 @@ import type {
   TxnOptions,
   WatchOptions,
 } from '../contract.ts';
+import {
+  LEASE_ID_MAX,
+  LEASE_TTL_MS_MAX,
+  type LeaseGrant,
+  type LeaseGrantRequest,
+  type LeaseInfo,
+  type LeaseRenewal,
+  leaseHex,
+} from '../model/lease.ts';
+import type {
+  Header,
+  LeaseId,
+  RangeRequest,
+  RangeResult,
+  Revision,
+  TxnRequest,
+  TxnResult,
+} from '../model/transaction.ts';
+import { attachesLease, mayWrite } from '../model/txn-contents.ts';
+import { QueueMemory, refusedWatch } from '../model/watch/queue.ts';
+import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/watch.ts';
+import { checkRange, checkTxn } from '../mvcc/check.ts';
 import type { Footprint } from './batch/footprint.ts';
 import { nestTxns, unnestResults } from './batch/nested-txns.ts';
 import { type SendOptions, TxnBatcher } from './batch/txn-batcher.ts';

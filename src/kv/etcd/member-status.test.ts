@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../../test/support/servers/etcd.ts';
 import { utf8 } from '../../base/bytes.ts';
-import { open } from '../../engine/etcd/open.ts';
+import { open } from './open.ts';
 
 /** Makes any etcd answer like the releases that keep the Maintenance service for root. Returns the port. */
 async function withoutMaintenance(url: string): Promise<number> {

@@ -1,8 +1,8 @@
 /** Reads what a member reports about itself. Some releases of etcd, such as 3.5.30, show that only to root. */
 import { HoldfastError } from '../../model/errors.ts';
-import type { AlarmName } from '../model/status.ts';
 import type { StatusResponse } from '../../wire/messages/gen/rpc.ts';
 import { MaintenanceService } from '../../wire/messages/methods.ts';
+import type { AlarmName } from '../model/status.ts';
 import type { Channel } from './channel.ts';
 
 const ALARMS: readonly (AlarmName | undefined)[] = [undefined, 'no-space', 'corrupt'];

@@ -4,10 +4,10 @@ import type { Clock } from '../../base/clock.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { leaseHex } from '../model/lease.ts';
-import type { LeaseId } from '../model/transaction.ts';
 import type { LeaseKeepAliveResponse } from '../../wire/messages/gen/rpc.ts';
 import { LeaseService } from '../../wire/messages/methods.ts';
+import { leaseHex } from '../model/lease.ts';
+import type { LeaseId } from '../model/transaction.ts';
 import type { Channel } from './channel.ts';
 
 /**

@@ -3,16 +3,20 @@ import { totalmem } from 'node:os';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { checkRaise, revisionByClock } from '../../model/new-history.ts';
-import type { Limits } from '../mvcc/check.ts';
-import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
-import { detachLease, type EmbeddedKv, embeddedKv } from '../embedded.ts';
-import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
-import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
 import type { DirectoryOptions } from '../../storage/file/directory.ts';
 import { NO_RECORD, readEraFile } from '../../storage/file/era-file.ts';
 import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
-import { type OpenedStore, openStore, type StoreTestOptions } from '../../storage/file/open-store.ts';
+import {
+  type OpenedStore,
+  openStore,
+  type StoreTestOptions,
+} from '../../storage/file/open-store.ts';
 import type { OwnershipOptions } from '../../storage/file/take-directory.ts';
+import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
+import { detachLease, type EmbeddedKv, embeddedKv } from '../embedded.ts';
+import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
+import type { Limits } from '../mvcc/check.ts';
+import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
 
 export interface FileOptions
   extends EmbeddedOptions,
@@ -45,10 +49,7 @@ export function fileLimits(options: FileOptions): Limits {
   return embeddedOptions(options, USER_KEY_BYTES_MAX).limits;
 }
 
-export async function openFileKv(
-  path: string,
-  options: InternalFileOptions = {},
-): Promise<FileKv> {
+export async function openFileKv(path: string, options: InternalFileOptions = {}): Promise<FileKv> {
   const { quotaBytes = defaultQuotaBytes() } = options;
   const rules = embeddedOptions({ ...options, quotaBytes }, USER_KEY_BYTES_MAX);
   const limits = { quotaBytes: rules.quotaBytes, requestBytesMax: rules.limits.requestBytesMax };

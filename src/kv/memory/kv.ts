@@ -1,8 +1,9 @@
 /** The engine in memory, for tests and simulations. Its data ends with the process. */
-import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
+
+import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
 import { type EmbeddedKv, embeddedKv } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
-import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
+import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
 import { MemoryStore } from './store.ts';
 
 export function openMemoryKv(options: EmbeddedOptions = {}): Promise<EmbeddedKv> {

@@ -1,7 +1,7 @@
 /** A store in memory. Its engine passes the same conformance suite as the others. */
 import { engineClosed } from '../../model/errors.ts';
-import type { Snapshot, Store, Table, TableReader } from '../../storage/table.ts';
 import { OrderedTable } from '../../storage/table/ordered-table.ts';
+import type { Snapshot, Store, Table, TableReader } from '../../storage/table.ts';
 
 export class MemoryStore implements Store {
   readonly #table = new OrderedTable();

@@ -2,8 +2,8 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type Bytes, concatBytes, putUint32, utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
-import { OrderedTable } from '../../storage/table/ordered-table.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { OrderedTable } from '../../storage/table/ordered-table.ts';
 import { type BackupEntry, dump, readBackup } from './backup.ts';
 import { encodeState, FRESH_STATE, STATE_KEY } from './layout.ts';
 

@@ -23,10 +23,10 @@ import {
 import { crc32c } from '../../base/checksum.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { RESTORE_GAP, REVISIONS_PER_DAY, revisionByClock } from '../../model/new-history.ts';
+import type { TableReader } from '../../storage/table.ts';
 import { PRIVATE_KEYS } from '../model/own-keys.ts';
 import { keyAfter } from '../model/range.ts';
 import { LOG_END, LOG_START, liveKey, type State } from './layout.ts';
-import type { TableReader } from '../../storage/table.ts';
 
 const MAGIC = utf8('HOLDFAST BACKUP\n');
 const FORMAT = 1;

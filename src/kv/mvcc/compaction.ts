@@ -3,9 +3,10 @@
  * before it is removed in small steps, so that no commit takes long. The remaining log shows where to
  * continue after a restart.
  */
+
+import type { Table, TableReader } from '../../storage/table.ts';
 import type { Revision } from '../model/transaction.ts';
 import { LOG_END, LOG_START, logBytes, logKey, revisionOfLog, type State } from './layout.ts';
-import type { Table, TableReader } from '../../storage/table.ts';
 import type { Committer } from './write/committer.ts';
 import type { Writer } from './write/writer.ts';
 

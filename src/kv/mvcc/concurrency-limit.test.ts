@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { type Clock, ManualClock } from '../../base/clock.ts';
+import type { OrderedTable } from '../../storage/table/ordered-table.ts';
 import { embeddedOptions } from '../embedded-options.ts';
 import { MemoryStore } from '../memory/store.ts';
-import type { OrderedTable } from '../../storage/table/ordered-table.ts';
 import { LocalKv } from './local-kv.ts';
 
 const LEASE = 7n;
@@ -52,15 +52,14 @@ async function open(clock: Clock, store = new MemoryStore()): Promise<LocalKv> {
 }
 
 const few = (revision: number) => ({ key: utf8('n'), end: utf8('o'), limit: 1, revision });
-const REQUESTS: Readonly<
-  Record<string, (engine: LocalKv, revision: number) => Promise<unknown>>
-> = {
-  'ranges at earlier revisions': (engine, revision) => engine.range(few(revision)),
-  'single keys at earlier revisions': (engine, revision) => engine.range({ ...NONE, revision }),
-  'transactions that read them': (engine, revision) =>
-    engine.txn({ success: [{ type: 'range', ...few(revision) }] }),
-  'checksums of earlier revisions': (engine, revision) => engine.hash(revision),
-};
+const REQUESTS: Readonly<Record<string, (engine: LocalKv, revision: number) => Promise<unknown>>> =
+  {
+    'ranges at earlier revisions': (engine, revision) => engine.range(few(revision)),
+    'single keys at earlier revisions': (engine, revision) => engine.range({ ...NONE, revision }),
+    'transactions that read them': (engine, revision) =>
+      engine.txn({ success: [{ type: 'range', ...few(revision) }] }),
+    'checksums of earlier revisions': (engine, revision) => engine.hash(revision),
+  };
 
 test.each(Object.keys(REQUESTS))('%s take only a few snapshots at a time', async (name) => {
   const store = new CountingStore();

@@ -27,8 +27,8 @@ import {
   putUint48,
 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
-import type { Header, KeyValue, LeaseId, Revision } from '../model/transaction.ts';
 import type { TableReader } from '../../storage/table.ts';
+import type { Header, KeyValue, LeaseId, Revision } from '../model/transaction.ts';
 
 /** The changes of one revision, in order. */
 export interface RevisionChanges {

@@ -1,20 +1,20 @@
 /** After a pause, the authority reads the waiting renewals before it ends leases. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { turn } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemRandom } from '../../base/node/system.ts';
+import type { Table } from '../../storage/table.ts';
 import type { Kv } from '../contract.ts';
 import { embeddedOptions } from '../embedded-options.ts';
 import { openMemoryKv } from '../memory/kv.ts';
 import { MemoryStore } from '../memory/store.ts';
 import type { LeaseId } from '../model/transaction.ts';
-import { turn } from '../../../test/support/waiting.ts';
 import { decodeLease, encodeLease, FRESH_STATE, leaseKey } from './layout.ts';
 import { LeaseManager } from './lease-manager.ts';
 import { LocalKv } from './local-kv.ts';
-import type { Table } from '../../storage/table.ts';
 import { Committer } from './write/committer.ts';
 
 const TTL_MS = 2_000;

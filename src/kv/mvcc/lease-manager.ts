@@ -5,8 +5,9 @@ import { crc32c } from '../../base/checksum.ts';
 import type { Clock } from '../../base/clock.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import type { Random } from '../../base/random.ts';
-import type { CallOptions } from '../contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { TableReader } from '../../storage/table.ts';
+import type { CallOptions } from '../contract.ts';
 import { LEASE_ID_MAX, LEASE_TTL_MS_MAX, randomLeaseId } from '../model/lease.ts';
 import { DETACHED_LEASES } from '../model/own-keys.ts';
 import { prefixEnd } from '../model/range.ts';
@@ -25,7 +26,6 @@ import {
   type RevisionChanges,
 } from './layout.ts';
 import { type Lease, LeaseTable } from './lease-table.ts';
-import type { TableReader } from '../../storage/table.ts';
 import type { Committer } from './write/committer.ts';
 import { leaseNotFound, type Writer } from './write/writer.ts';
 

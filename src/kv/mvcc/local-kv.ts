@@ -8,8 +8,10 @@
 import { getInt64 } from '../../base/bytes.ts';
 import { type Clock, waitAtMost } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
-import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { checkRaise, revisionByClock } from '../../model/new-history.ts';
+import type { Snapshot, Store } from '../../storage/table.ts';
+import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
@@ -17,7 +19,6 @@ import type {
   LeaseKeysRequest,
   LeaseRenewal,
 } from '../model/lease.ts';
-import { checkRaise, revisionByClock } from '../../model/new-history.ts';
 import type { AlarmName, KvMetricsSnapshot, Status } from '../model/status.ts';
 import type {
   Header,
@@ -49,7 +50,6 @@ import { Reader } from './read/reader.ts';
 import { Space } from './space.ts';
 import { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';
-import type { Snapshot, Store } from '../../storage/table.ts';
 import { WatchHub } from './watch/watch-hub.ts';
 import { Committer } from './write/committer.ts';
 import type { Writer } from './write/writer.ts';

@@ -1,8 +1,8 @@
 /** A request can name a long value thousands of times, so values are copied only if they are returned. */
 import { expect, test, vi } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
-import { openMemoryKv } from '../memory/kv.ts';
 import { RecordHeap } from '../../storage/table/record-heap.ts';
+import { openMemoryKv } from '../memory/kv.ts';
 import type { Compare, Operation, TxnRequest } from '../model/transaction.ts';
 
 const KEYS = ['a', 'b', 'c'].map(utf8);

@@ -3,9 +3,9 @@
 import { describe, expect, it, vi } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
+import { OrderedTable } from '../../storage/table/ordered-table.ts';
 import { TOO_COSTLY } from '../contract.ts';
 import { openMemoryKv } from '../memory/kv.ts';
-import { OrderedTable } from '../../storage/table/ordered-table.ts';
 import type { Compare, Operation, PutOperation, TxnRequest } from '../model/transaction.ts';
 import { checkTxn } from './check.ts';
 import { encodeLease, FRESH_STATE, leaseKey } from './layout.ts';

@@ -2,10 +2,10 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { inBackground, ManualClock } from '../../base/clock.ts';
+import { revisionByClock } from '../../model/new-history.ts';
 import { detachLease } from '../embedded.ts';
 import { embeddedOptions } from '../embedded-options.ts';
 import { MemoryStore } from '../memory/store.ts';
-import { revisionByClock } from '../../model/new-history.ts';
 import type { Revision } from '../model/transaction.ts';
 import { LocalKv } from './local-kv.ts';
 

@@ -2,13 +2,13 @@
 import { afterEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { Snapshot, Table } from '../../storage/table.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
 import { MemoryStore } from '../memory/store.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseId } from '../model/transaction.ts';
 import { logBytes } from './layout.ts';
 import { LocalKv } from './local-kv.ts';
-import type { Snapshot, Table } from '../../storage/table.ts';
 
 const MIB = 2 ** 20;
 const LINE = { key: utf8('k/'), end: utf8('k0') };

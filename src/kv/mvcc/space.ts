@@ -1,12 +1,12 @@
 /** Decides whether a store has space for more data. Old history is removed first to make space. */
 import { HoldfastError } from '../../model/errors.ts';
+import type { Store } from '../../storage/table.ts';
 import { isServerKey } from '../model/own-keys.ts';
 import type { TxnRequest } from '../model/transaction.ts';
 import { someOperation } from '../model/txn-contents.ts';
 import { removeOldest } from './compaction.ts';
 import { dataBytes, logBytes } from './layout.ts';
 import type { LeaseTable } from './lease-table.ts';
-import type { Store } from '../../storage/table.ts';
 import type { Writer } from './write/writer.ts';
 
 /** Space beyond the quota for the records of a server. */

@@ -1,12 +1,12 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
+import { trackSettlement } from '../../../test/suites/recipes/world.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { embeddedOptions } from '../embedded-options.ts';
 import { MemoryStore } from '../memory/store.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { TxnRequest } from '../model/transaction.ts';
-import { trackSettlement } from '../../../test/suites/recipes/world.ts';
 import { LocalKv } from './local-kv.ts';
 import { StepRunner } from './step-runner.ts';
 import type { Steps } from './steps.ts';

@@ -4,8 +4,8 @@
  */
 import { copyBytes } from '../../base/allocate.ts';
 import type { Bytes } from '../../base/bytes.ts';
-import { keyAfter } from '../model/range.ts';
 import type { TableReader } from '../../storage/table.ts';
+import { keyAfter } from '../model/range.ts';
 
 export type Steps<T> = Generator<undefined, T, undefined>;
 

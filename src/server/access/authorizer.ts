@@ -6,7 +6,7 @@
 
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { parseAttemptKey } from '../../engine/etcd/keys.ts';
 import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,
@@ -20,7 +20,7 @@ import {
 } from '../../kv/model/range.ts';
 import type { LeaseId, PlainOperation, TxnRequest } from '../../kv/model/transaction.ts';
 import { countLongestPath, flattenTxn } from '../../kv/model/txn-contents.ts';
-import { parseAttemptKey } from '../../engine/etcd/keys.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
 import { covers, gaps, grantedIntervals, overlaps, type Right } from './permission.ts';

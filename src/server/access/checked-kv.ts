@@ -5,10 +5,10 @@
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
-import { abortError } from '../../model/errors.ts';
 import type { Compare, NestedResult, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { countLongestPath, mayWrite } from '../../kv/model/txn-contents.ts';
 import type { Watch } from '../../kv/model/watch/watch.ts';
+import { abortError } from '../../model/errors.ts';
 import { overrideKv } from '../override-kv.ts';
 import type { AccessMonitor } from './monitor.ts';
 import type { AccessStore } from './store.ts';

@@ -5,13 +5,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Bytes, utf8 } from '../../base/bytes.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
+import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
 import type { Kv, LeaseKeys } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { type LeaseInfo, type LeaseKeysRequest, leaseHex } from '../../kv/model/lease.ts';
 import { isServerKey } from '../../kv/model/own-keys.ts';
 import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
-import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import type { Call } from '../call.ts';
 import type { Admission } from '../limits/admission.ts';

@@ -1,10 +1,10 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { eventually } from '../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
-import { eventually } from '../../../test/support/waiting.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { LeaseOwners } from './lease-owners.ts';
 
 let engine: EmbeddedKv;

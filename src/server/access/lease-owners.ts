@@ -12,10 +12,10 @@
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { keyAfter, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 
 /** The number of owners that are kept in memory. Others are read again. */
 const KNOWN_MAX = 100_000;

@@ -1,12 +1,16 @@
 import { type AddressInfo, createServer } from 'node:net';
 import { describe, expect, test } from 'vitest';
-import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/integration/security/server-fixture.ts';
+import {
+  PASSWORDS,
+  refusedCall,
+  ServerFixture,
+} from '../../../test/integration/security/server-fixture.ts';
+import { turn } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { open } from '../../engine/etcd/open.ts';
+import { open } from '../../kv/etcd/open.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { turn } from '../../../test/support/waiting.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../wire/messages/status.ts';
 import { type Attempt, FREE_FAILURES, LoginThrottle, PAUSE_MS } from './login-throttle.ts';

@@ -5,8 +5,8 @@
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock, inBackground, sleep } from '../../base/clock.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { Header } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { type Availability, ENGINE_LOST } from '../availability.ts';
 import type { Log } from '../log.ts';
 import type { AccessStore } from './store.ts';

@@ -7,7 +7,6 @@
  */
 import { type Bytes, concatBytes, equalBytes, text, toHex, utf8 } from '../../base/bytes.ts';
 import type { Kv } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import type { KeyRange } from '../../kv/model/range.ts';
 import type {
@@ -17,6 +16,7 @@ import type {
   RangeResult,
   TxnRequest,
 } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { Permission } from './permission.ts';
 import { type AccessState, NO_ACCESS_CONTROL, type Role, type User } from './users.ts';
 

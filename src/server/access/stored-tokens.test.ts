@@ -1,13 +1,17 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
-import { PASSWORDS, refusedCall, ServerFixture } from '../../../test/integration/security/server-fixture.ts';
+import {
+  PASSWORDS,
+  refusedCall,
+  ServerFixture,
+} from '../../../test/integration/security/server-fixture.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { AuthService, KVService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { serve } from '../serve.ts';

@@ -3,9 +3,9 @@ import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { expect, test } from 'vitest';
 import { ServerFixture } from '../../../test/integration/security/server-fixture.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { prefixRange } from '../../kv/model/range.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { LockService } from '../../wire/messages/methods.ts';
 
 const open = (port: number): Socket => connect({ port, host: '127.0.0.1', allowHalfOpen: true });

@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { expect, test } from 'vitest';
+import { eventually } from '../../../test/support/waiting.ts';
 import { deferred } from '../../base/deferred.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { serve } from '../serve.ts';
 import { PROBE_CONNECTIONS_MAX } from './probes.ts';
 

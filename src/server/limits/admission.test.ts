@@ -1,12 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { ServerFixture } from '../../../test/integration/security/server-fixture.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { KVService, LeaseService, LockService } from '../../wire/messages/methods.ts';
 import { Scheduler } from '../../wire/net/limits/scheduler.ts';

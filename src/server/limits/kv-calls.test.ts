@@ -1,11 +1,11 @@
 /** Tests every kind of request that can read much: its turn and its end. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { turn } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { turn } from '../../../test/support/waiting.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { CompareResult, CompareTarget } from '../../wire/messages/gen/rpc.ts';

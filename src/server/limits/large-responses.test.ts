@@ -9,11 +9,11 @@ import {
 } from 'node:http2';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { eventually } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { prefixRange } from '../../kv/model/range.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { encodeFramed } from '../../wire/messages/codec.ts';
 import { PutRequest, RangeRequest, WatchRequest } from '../../wire/messages/gen/rpc.ts';
 import { KVService, WatchService } from '../../wire/messages/methods.ts';

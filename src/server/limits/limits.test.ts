@@ -5,11 +5,11 @@ import { type ClientHttp2Stream, connect as connectHttp2 } from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { eventually } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { PREFACE } from '../../wire/http2/frame.ts';
 import { decode, encode, encodeFramed } from '../../wire/messages/codec.ts';
 import {

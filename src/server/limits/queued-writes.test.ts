@@ -1,11 +1,11 @@
 /** Tests that a write which waits for its commit is refused when its permission is withdrawn, or its call ends. */
 import { expect, test } from 'vitest';
+import { turn } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { turn } from '../../../test/support/waiting.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
 import { Backend } from '../backend.ts';

@@ -1,9 +1,9 @@
 /** Judges by the form of a request how much of the engine it takes. */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { interval, isEmptyInterval, isSingle } from '../../kv/model/range.ts';
 import type { PlainOperation, TxnRequest } from '../../kv/model/transaction.ts';
 import { countBytes, countOperations, flattenTxn } from '../../kv/model/txn-contents.ts';
+import { HoldfastError } from '../../model/errors.ts';
 
 /** Estimated memory of a decoded operation or comparison without its key and value. */
 export const OPERATION_BYTES = 300;

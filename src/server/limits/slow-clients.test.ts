@@ -1,12 +1,12 @@
 /** Tests that no client can delay changes of users and roles. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Kv } from '../../kv/contract.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import * as users from '../access/users.ts';
@@ -62,8 +62,7 @@ function callOf(user: string, parts: Partial<Call> = {}): Call {
 }
 
 /** An engine in another process does not know which transactions read much. */
-const asRemote = ({ synchronous: _synchronous, operator: _operator, ...rest }: Kv): Kv =>
-  rest;
+const asRemote = ({ synchronous: _synchronous, operator: _operator, ...rest }: Kv): Kv => rest;
 
 test.each([
   ['an embedded engine', (store: Kv) => store],

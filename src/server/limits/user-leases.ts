@@ -7,8 +7,8 @@
  */
 import { IdMap } from '../../base/collections/id-map.ts';
 import type { Kv } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 
 const USER_LEASES_MAX = 100_000;
 const CHECKS_PER_GRANT = 2;

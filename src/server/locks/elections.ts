@@ -1,10 +1,10 @@
 /** etcd's Lock and Election recipes on any engine. The server waits on behalf of the client. */
 import type { Bytes } from '../../base/bytes.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../kv/model/transaction.ts';
 import { weighEvents } from '../../kv/model/watch/watch.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { ScheduledKv } from '../limits/kv-calls.ts';
 import { type Claim, type ClaimRequest, claim, leaseOf, linePrefix } from './line.ts';
 

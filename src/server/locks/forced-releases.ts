@@ -4,8 +4,8 @@
  * the user.
  */
 import { EMPTY, printable, text } from '../../base/bytes.ts';
-import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { parseRecord } from '../../client/recipes/authority/authority.ts';
+import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 
 /** See `forcedReleaseKey`. */
 const NOTE_KEY = /\.holdfast\/attempt\/[^/]+\/broken\//;

@@ -1,13 +1,13 @@
 /** Tests what happens to the claim of a client that leaves while it waits. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { eventually, turn, within } from '../../../test/support/waiting.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { WatchQueue } from '../../kv/model/watch/queue.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { eventually, turn, within } from '../../../test/support/waiting.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { ElectionService, LeaseService, LockService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, serve } from '../serve.ts';

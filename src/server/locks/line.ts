@@ -12,7 +12,6 @@
 import { linkAbort } from '../../base/abort.ts';
 import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../base/bytes.ts';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type {
@@ -24,6 +23,7 @@ import type {
   Revision,
   TxnRequest,
 } from '../../kv/model/transaction.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 import type { ScheduledKv } from '../limits/kv-calls.ts';
 
 export interface Claim {
@@ -178,11 +178,7 @@ async function waitUntilFirst(
   }
 }
 
-async function exists(
-  engine: ScheduledKv,
-  claim: Claim,
-  signal: AbortSignal,
-): Promise<boolean> {
+async function exists(engine: ScheduledKv, claim: Claim, signal: AbortSignal): Promise<boolean> {
   const { kvs } = await engine.range({ key: claim.key, keysOnly: true }, { signal });
   return kvs[0]?.createRevision === claim.createRevision;
 }

@@ -1,12 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { connect } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { KVService, LockService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, type ServeOptions, serve } from '../serve.ts';

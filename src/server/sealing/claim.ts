@@ -6,13 +6,13 @@
  * that accepted it too early would reject the holder.
  */
 import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
-import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { leaseHex } from '../../kv/model/lease.ts';
-import { NAME_LENGTH_MAX } from '../../model/seal.ts';
-import { type Token, tokenAt } from '../../model/token.ts';
-import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { isReservedName, leaseOfClaim } from '../../engine/etcd/keys.ts';
 import { readOneClaim } from '../../engine/etcd/read-claims.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
+import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { NAME_LENGTH_MAX } from '../../model/seal.ts';
+import { type Token, tokenAt } from '../../model/token.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 

@@ -1,13 +1,13 @@
 import { createPublicKey, verify } from 'node:crypto';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { SealKeys } from './keys.ts';
 
 const DAY_MS = 86_400_000;

@@ -10,10 +10,10 @@ import { type Bytes, equalBytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { generateEd25519 } from '../../base/node/ed25519.ts';
 import type { Kv } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
-import type { PublicSealKey } from '../../model/seal-keys.ts';
 import type { Header } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { PublicSealKey } from '../../model/seal-keys.ts';
 import {
   decodeKeyring,
   encodeKeyring,

@@ -1,12 +1,12 @@
 /** Events between the steps of sealing: a raised era, a paused server, an expired lease. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { equalBytes, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { SEAL_LIFE_MS_MAX } from '../../model/seal.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';

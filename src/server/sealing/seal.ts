@@ -7,10 +7,11 @@
  *   2. Check the claim.
  *   3. Read the key, so that the key is not one that was retired before step 1.
  */
-import { HoldfastError } from '../../model/errors.ts';
+
 import { leaseHex } from '../../kv/model/lease.ts';
-import { SEAL_LIFE_MS_MAX, type SealClaims, writeSeal } from '../../model/seal.ts';
 import type { Header, LeaseId } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { SEAL_LIFE_MS_MAX, type SealClaims, writeSeal } from '../../model/seal.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { type ClaimRequest, heldClaim } from './claim.ts';

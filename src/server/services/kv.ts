@@ -1,5 +1,5 @@
 /** The KV service. */
-import { HoldfastError } from '../../model/errors.ts';
+
 import type {
   DeleteOperation,
   KeyValue,
@@ -7,6 +7,7 @@ import type {
   RangeRequest,
   RangeResult,
 } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import {
   deleteToModel,
   putToModel,

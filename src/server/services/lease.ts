@@ -1,7 +1,7 @@
 /** The Lease service. TTLs are milliseconds in the engine and whole seconds on the wire. */
 
-import { HoldfastError } from '../../model/errors.ts';
 import type { LeaseRenewal } from '../../kv/model/lease.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { ttlToWire } from '../../wire/messages/convert.ts';
 import type {
   LeaseGrantRequest,

@@ -1,7 +1,8 @@
 /** The Lock and Election services. */
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+
 import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import type { LeaderKey as WireLeaderKey } from '../../wire/messages/gen/election.ts';
 import { ElectionService, LockService } from '../../wire/messages/methods.ts';

@@ -1,8 +1,8 @@
 /** The Maintenance service: status, alarms, checksums and snapshots. */
 import { createHash } from 'node:crypto';
 import type { Operator } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { ALARM_NAMES, type AlarmName } from '../../kv/model/status.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import {
   AlarmAction,
   type AlarmMemberInit,

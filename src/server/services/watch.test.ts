@@ -1,8 +1,8 @@
 /** Tests etcd's protocol for the watches of one stream, over gRPC. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ServerFixture } from '../../../test/integration/security/server-fixture.ts';
-import { utf8 } from '../../base/bytes.ts';
 import { within } from '../../../test/support/waiting.ts';
+import { utf8 } from '../../base/bytes.ts';
 import type { WatchRequestInit, WatchResponse } from '../../wire/messages/gen/rpc.ts';
 import { WatchService } from '../../wire/messages/methods.ts';
 

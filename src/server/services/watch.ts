@@ -10,7 +10,6 @@
 import { abortable, endOf } from '../../base/abort.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { KeyRange } from '../../kv/model/range.ts';
 import type { Header, Revision } from '../../kv/model/transaction.ts';
 import { supportListener } from '../../kv/model/watch/relay.ts';
@@ -20,6 +19,7 @@ import type {
   WatchListener,
   WatchRequest as WatchRange,
 } from '../../kv/model/watch/watch.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { watchToModel } from '../../wire/messages/convert.ts';
 import type {
   WatchCreateRequest,
@@ -250,10 +250,7 @@ class WatchStream {
     this.#askForProgress(running);
   }
 
-  #open(
-    view: ServiceKv,
-    range: WatchRange,
-  ): Promise<{ watch: ListenableWatch; header: Header }> {
+  #open(view: ServiceKv, range: WatchRange): Promise<{ watch: ListenableWatch; header: Header }> {
     const { signal, queueKey } = this.#call;
     return this.#backend.admission.cheap(this.#call, async () => {
       this.#authorize(view, range);

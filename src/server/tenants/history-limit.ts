@@ -8,8 +8,6 @@
 
 import { SharedReads } from '../../base/shared-reads.ts';
 import type { Kv, TxnOptions } from '../../kv/contract.ts';
-import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type {
   Header,
   NestedResult,
@@ -20,6 +18,8 @@ import type {
   TxnResult,
 } from '../../kv/model/transaction.ts';
 import { flattenTxn } from '../../kv/model/txn-contents.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { tenantFullError } from '../../wire/messages/status.ts';
 import { overrideKv } from '../override-kv.ts';
 

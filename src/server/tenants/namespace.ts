@@ -6,7 +6,6 @@
  */
 import { type Bytes, concatBytes, escapedLength, startsWith } from '../../base/bytes.ts';
 import type { CallOptions, Kv, LeaseKeys } from '../../kv/contract.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../../kv/model/lease.ts';
 import { type KeyRange, prefixEnd } from '../../kv/model/range.ts';
 import type {
@@ -22,6 +21,7 @@ import type {
 import { someCompare, someOperation } from '../../kv/model/txn-contents.ts';
 import { relayWatch } from '../../kv/model/watch/relay.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { joinDeletes, keepPermanentKeys } from './permanent-keys.ts';
 import type { WritesInProgress } from './writes-in-progress.ts';
 

@@ -5,8 +5,6 @@
  * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
  */
 import { equalBytes } from '../../base/bytes.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
 import { AUTHORITY_KEY, ERA_KEY } from '../../kv/model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';
 import type {
@@ -19,6 +17,8 @@ import type {
   TxnRequest,
 } from '../../kv/model/transaction.ts';
 import { someOperation } from '../../kv/model/txn-contents.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
 
 /** In byte order. */
 const PERMANENT_KEYS = [AUTHORITY_KEY, ERA_KEY] as const;

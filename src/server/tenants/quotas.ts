@@ -4,10 +4,10 @@ import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { TokenBucket } from '../../base/token-bucket.ts';
 import { type Kv, TOO_COSTLY } from '../../kv/contract.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { Header, RangeResult, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { relayWatch } from '../../kv/model/watch/relay.ts';
 import type { Watch } from '../../kv/model/watch/watch.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { tenantFullError } from '../../wire/messages/status.ts';
 import { growthOf, Usage } from './usage.ts';
 

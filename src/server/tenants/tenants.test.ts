@@ -1,17 +1,17 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { faultyKv } from '../../../test/suites/kv/faults.ts';
+import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
+import { failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { PutOperation, TxnRequest } from '../../kv/model/transaction.ts';
 import type { Watch } from '../../kv/model/watch/watch.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
-import { failWith, onMethod } from '../../../test/suites/kv/verdicts.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { TenantLimits } from './quotas.ts';
 import { Tenants } from './tenants.ts';
 

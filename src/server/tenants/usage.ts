@@ -7,10 +7,10 @@ import { type Bytes, binaryString, concatBytes, fromBinaryString } from '../../b
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import type { Kv } from '../../kv/contract.ts';
-import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Header, Revision, TxnRequest } from '../../kv/model/transaction.ts';
 import type { Event, Watch } from '../../kv/model/watch/watch.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 
 /** What a write adds. Negative if it frees space. */
 export interface Growth {

@@ -1,7 +1,7 @@
 /** The answer to a change of permissions waits for all writes that were authorized before it. */
 import { expect, test } from 'vitest';
-import { deferred } from '../../base/deferred.ts';
 import { turn } from '../../../test/support/waiting.ts';
+import { deferred } from '../../base/deferred.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 
 async function isPending(settled: Promise<void>): Promise<boolean> {

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
+import { turn } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { WatchBatch } from '../../kv/model/watch/watch.ts';
-import { turn } from '../../../test/support/waiting.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
 import type { Backend } from '../backend.ts';
 import { BatchEncoder, FramedOutlet, ObjectOutlet } from './outlet.ts';

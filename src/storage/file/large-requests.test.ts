@@ -5,10 +5,10 @@ import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { owning } from '../../../test/support/owning.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
+import { openFileKv } from '../../kv/file/kv.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
 import { loadCheckpoint } from './checkpoint/format.ts';
-import { openFileKv } from '../../kv/file/kv.ts';
 import { checkpointsIn } from './files.ts';
 import { startWithoutJournal } from './journal/recovery.ts';
 

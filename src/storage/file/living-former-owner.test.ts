@@ -20,8 +20,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { deferred } from '../../base/deferred.ts';
 import * as sockets from '../../base/node/local-socket.ts';
-import type { TxnRequest } from '../../kv/model/transaction.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
+import type { TxnRequest } from '../../kv/model/transaction.ts';
 import { damagedFile, missingFile } from './errors.ts';
 import {
   draftCheckpointFile,
@@ -168,9 +168,7 @@ test.each([
       names().find((name) => lstatSync(join(directory, name)).ino === ino);
     const options = { unresponsiveSocket: former.socket.name, checkpointEveryBytes: 1 };
     if (when === 'before') remove();
-    await (
-      await openFileKv(directory, { ...options, checkpointEveryBytes: undefined })
-    ).close();
+    await (await openFileKv(directory, { ...options, checkpointEveryBytes: undefined })).close();
     if (when === 'after') remove();
     for (let i = 0; i < 2; i++) {
       const next = await openFileKv(directory, options);

@@ -1,7 +1,5 @@
 /** Begins a new history for data from a backup or a copied directory; see `model/new-history.ts`. */
 import type { Bytes } from '../../base/bytes.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import { ERA_MAX, eraByClock, revisionByClock } from '../../model/new-history.ts';
 import { restoredState } from '../../kv/mvcc/backup.ts';
 import {
   decodeLease,
@@ -13,6 +11,8 @@ import {
   STATE_KEY,
   type State,
 } from '../../kv/mvcc/layout.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { ERA_MAX, eraByClock, revisionByClock } from '../../model/new-history.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 
 export interface KnownHistory {

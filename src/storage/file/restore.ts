@@ -8,10 +8,10 @@
 import { type Bytes, EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { readBackup } from '../../kv/mvcc/backup.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-history.ts';
 import type { Token } from '../../model/token.ts';
-import { readBackup } from '../../kv/mvcc/backup.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
 import {

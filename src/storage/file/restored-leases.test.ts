@@ -11,8 +11,8 @@ import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { copy } from '../../kv/copy.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { raiseEraFile, readEraFile } from './era-file.ts';
 import { restore } from './restore.ts';
 

@@ -8,11 +8,11 @@
 import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { decodeState, STATE_KEY } from '../../kv/mvcc/layout.ts';
-import type { Snapshot, Store, Table, TableReader } from '../table.ts';
 import { storeStoppedError } from '../../kv/mvcc/write/committer.ts';
+import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
+import type { Snapshot, Store, Table, TableReader } from '../table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import type { Pace } from './checkpoint/format.ts';
 import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';

@@ -1,6 +1,11 @@
 import { describe, expect, it } from 'vitest';
 import { rawFrame } from '../../../test/integration/http2/frame-codec.ts';
-import { REQUEST, RESPONSE, Script, type ScriptOptions } from '../../../test/integration/http2/script.ts';
+import {
+  REQUEST,
+  RESPONSE,
+  Script,
+  type ScriptOptions,
+} from '../../../test/integration/http2/script.ts';
 import type { Header } from './headers.ts';
 import { DEFAULT_LIMITS, type Limits } from './limits.ts';
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { Compare, KeyValue, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { decode, encode } from './codec.ts';
 import {
   headerToModel,

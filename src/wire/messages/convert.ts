@@ -7,9 +7,7 @@
  * authorization checks exactly what the caller sent.
  */
 import { EMPTY } from '../../base/bytes.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { LEASE_ID_MAX } from '../../kv/model/lease.ts';
-import { REVISION_MAX } from '../../model/new-history.ts';
 import type {
   Compare,
   CompareResult,
@@ -30,6 +28,8 @@ import type {
   TxnResult,
 } from '../../kv/model/transaction.ts';
 import type { Event, WatchRequest } from '../../kv/model/watch/watch.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { REVISION_MAX } from '../../model/new-history.ts';
 import type { Event as WireEvent, EventInit as WireEventInit } from './gen/kv.ts';
 import type {
   RequestOp,

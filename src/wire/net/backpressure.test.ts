@@ -7,9 +7,9 @@ import {
   type IncomingHttpHeaders,
 } from 'node:http2';
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { eventually } from '../../../test/support/waiting.ts';
 import { text, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { eventually } from '../../../test/support/waiting.ts';
 import { encodeFramed } from '../messages/codec.ts';
 import { PutRequest, RangeRequest } from '../messages/gen/rpc.ts';
 import { KVService } from '../messages/methods.ts';

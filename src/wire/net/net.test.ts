@@ -19,12 +19,12 @@ import {
   pattern,
 } from '../../../test/integration/http2/harness.ts';
 import { REQUEST } from '../../../test/integration/http2/script.ts';
+import { turn } from '../../../test/support/waiting.ts';
 import { type Bytes, concatBytes, utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { listenIn } from '../../base/node/local-socket.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { turn } from '../../../test/support/waiting.ts';
 import { PREFACE } from '../http2/frame.ts';
 import type { Header } from '../http2/headers.ts';
 import { ConnectionLimit } from './limits/connection-limit.ts';

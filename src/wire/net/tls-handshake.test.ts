@@ -9,8 +9,8 @@ import { connect as connectTls, type TlsOptions } from 'node:tls';
 import { afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
 import { type Certificate, certificate } from '../../../test/integration/http2/harness.ts';
-import { deferred } from '../../base/deferred.ts';
 import { eventually } from '../../../test/support/waiting.ts';
+import { deferred } from '../../base/deferred.ts';
 import { type Http2Server, listen } from './server/server.ts';
 import { HANDSHAKE_BYTES_MAX } from './server/tls-transport.ts';
 

@@ -1,7 +1,7 @@
 /** Runs the server that is attacked, in its own process. Its first message is the port. */
 import { execFileSync } from 'node:child_process';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
 import { openEngine } from '../../../src/engine/open.ts';
+import { openFileKv } from '../../../src/kv/file/kv.ts';
 import { type ServeOptions, serve } from '../../../src/server/serve.ts';
 
 export interface ServerSettings

@@ -4,7 +4,6 @@
  */
 import { binaryString } from '../../../src/base/bytes.ts';
 import type { CallOptions, Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { prefixRange } from '../../../src/kv/model/range.ts';
 import type {
   Compare,
@@ -19,6 +18,7 @@ import type {
 } from '../../../src/kv/model/transaction.ts';
 import { relayWatch } from '../../../src/kv/model/watch/relay.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
 
 export interface Mutant {

@@ -6,12 +6,12 @@
 import { binaryString, utf8 } from '../../../src/base/bytes.ts';
 import { sleep } from '../../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
 import { parseState, reportsRange } from '../../../src/client/schedule/records.ts';
 import type { ScheduleOptions } from '../../../src/client/schedule/scheduler.ts';
 import type { TickReport } from '../../../src/client/schedule/state.ts';
 import { parseReport } from '../../../src/client/schedule/store.ts';
 import type { Tick } from '../../../src/client/schedule/tick.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
 import { GOOD_CONDITIONS, type NetworkConditions } from '../../suites/simulation/network.ts';
 import { type SimulatedProcess, SimulatedWorld } from '../../suites/simulation/world.ts';
 

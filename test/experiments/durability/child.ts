@@ -17,9 +17,9 @@
 import { writeSync } from 'node:fs';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { type InternalFileOptions, openFileKv } from '../../../src/kv/file/kv.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { Journal } from '../../../src/storage/file/journal/journal.ts';
 import { Ownership } from '../../../src/storage/file/owner.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 
 export interface Script {
   readonly path: string;

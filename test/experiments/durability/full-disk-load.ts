@@ -12,8 +12,8 @@ import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { type FileKv, openFileKv } from '../../../src/kv/file/kv.ts';
-import { segmentsIn } from '../../../src/storage/file/files.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import { segmentsIn } from '../../../src/storage/file/files.ts';
 
 export type Command =
   /** Puts keys from `from` on until the disk is full. */

@@ -9,6 +9,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type Bytes, getUint32, getUint48 } from '../../../src/base/bytes.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import {
   checkpointFile,
   checkpointsIn,
@@ -19,7 +20,6 @@ import { applyChanges } from '../../../src/storage/file/journal/changes.ts';
 import { BATCH_HEAD, roundToSectors } from '../../../src/storage/file/journal/format.ts';
 import { loadStore } from '../../../src/storage/file/load.ts';
 import { OrderedTable } from '../../../src/storage/table/ordered-table.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 
 const CHECKPOINT_HEAD = 43;
 

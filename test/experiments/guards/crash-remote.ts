@@ -10,10 +10,10 @@ import { guardObjects, type ObjectGuard } from '../../../src/guard/object/index.
 import { guardPostgres } from '../../../src/guard/postgres/index.ts';
 import { guardRedis, type RedisGuard } from '../../../src/guard/redis/index.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import { markOf } from '../../support/marks.ts';
 import { ObjectServer } from '../../support/servers/object-server.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
-import { markOf } from '../../support/marks.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 

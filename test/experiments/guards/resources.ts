@@ -19,8 +19,8 @@ import { guardCache, varnishCache, varnishVcl } from '../../../src/guard/cache/i
 import { guardProxy } from '../../../src/guard/http/index.ts';
 import { guardPostgres } from '../../../src/guard/postgres/index.ts';
 import { guardStream } from '../../../src/guard/stream/index.ts';
-import { ObjectServer } from '../../support/servers/object-server.ts';
 import { startVarnish } from '../../support/servers/cache.ts';
+import { ObjectServer } from '../../support/servers/object-server.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
 import {

@@ -5,7 +5,6 @@
 import type { ManualClock } from '../../../src/base/clock.ts';
 import type { Random } from '../../../src/base/random.ts';
 import type { CallOptions, Capabilities, Kv, TxnOptions } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../../../src/kv/model/lease.ts';
 import type {
   Header,
@@ -15,6 +14,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../../src/kv/model/transaction.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
 
 const DELAY_MS_MAX = 20;

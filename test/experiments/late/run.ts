@@ -8,11 +8,11 @@ import { text, utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock, sleep } from '../../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
 import { Client } from '../../../src/client/client.ts';
+import type { ShareRecord } from '../../../src/client/recipes/stock.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { fromKey } from '../../../src/kv/model/range.ts';
 import type { KeyValue } from '../../../src/kv/model/transaction.ts';
-import type { ShareRecord } from '../../../src/client/recipes/stock.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import type { WrapEngine } from '../../suites/simulation/world.ts';
 import { DuplicatingEngine, LATE_MS_MAX } from './duplicating-engine.ts';
 

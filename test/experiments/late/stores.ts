@@ -2,10 +2,10 @@
 import { join } from 'node:path';
 import type { Context } from '../../../scripts/experiment.ts';
 import { utf8 } from '../../../src/base/bytes.ts';
+import { openEngine } from '../../../src/engine/open.ts';
 import { openFileKv } from '../../../src/kv/file/kv.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import { fromKey } from '../../../src/kv/model/range.ts';
-import { openEngine } from '../../../src/engine/open.ts';
 import { startEtcd } from '../../support/servers/etcd.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';
 import type { Store } from './run.ts';

@@ -1,8 +1,8 @@
 /** Records every change that a watch reports, and resumes the watch after each failure. */
 import { text, utf8 } from '../../../src/base/bytes.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { prefixRange } from '../../../src/kv/model/range.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 
 export class Consumer {
   readonly events: string[] = [];

@@ -5,10 +5,10 @@
  */
 import { utf8 } from '../../../src/base/bytes.ts';
 import { connect } from '../../../src/client/client.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { Compare } from '../../../src/kv/model/transaction.ts';
 import { openEngine } from '../../../src/engine/open.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
+import type { Compare } from '../../../src/kv/model/transaction.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 const name = process.argv[2] ?? 'worker';

@@ -129,7 +129,11 @@ export class Region {
 
   async #addCandidate(): Promise<void> {
     const options: CandidateOptions = { ...this.#options, regions: this.#regions };
-    const program = { hosts: THIS_MACHINE, host: 0, program: 'test/experiments/regions/candidate.ts' };
+    const program = {
+      hosts: THIS_MACHINE,
+      host: 0,
+      program: 'test/experiments/regions/candidate.ts',
+    };
     const receive = ({ type }: Message): void => {
       if (type === 'leading') void started.then((candidate) => this.#setLeader(candidate));
     };

@@ -6,8 +6,8 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { type Client, connect } from '../../../src/client/client.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { MultiProcessEngine } from '../../../src/engine/directory/multi-process-engine.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 const [directory = '', name = '', ttl = '1500'] = process.argv.slice(2);

@@ -5,11 +5,11 @@
  */
 import { sleep } from '../../../src/base/clock.ts';
 import type { Random } from '../../../src/base/random.ts';
+import { Share } from '../../../src/client/offline/share.ts';
+import type { Stock } from '../../../src/client/recipes/stock.ts';
 import { NO_MARK } from '../../../src/guard/fence.ts';
 import { type ErrorCode, HoldfastError } from '../../../src/model/errors.ts';
 import type { Token } from '../../../src/model/token.ts';
-import { Share } from '../../../src/client/offline/share.ts';
-import type { Stock } from '../../../src/client/recipes/stock.ts';
 import { type SimulatedProcess, SimulatedWorld } from '../../suites/simulation/world.ts';
 
 const TTL_MS = 10_000;

@@ -8,15 +8,15 @@ import { text } from 'node:stream/consumers';
 import type { Context } from '../../../scripts/experiment.ts';
 import { systemClock } from '../../../src/base/node/system.ts';
 import type { Random } from '../../../src/base/random.ts';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
 import { type SealKeySet, verifySeal } from '../../../src/guard/seals/seal.ts';
+import { openFileKv } from '../../../src/kv/file/kv.ts';
 import type { SealClaims } from '../../../src/model/seal.ts';
 import { writeCertificate } from '../../../src/witness/certificate.ts';
 import type { SignerKey, VerifierKey } from '../../../src/witness/note.ts';
 import { readShare, signShare } from '../../../src/witness/threshold.ts';
 import { Witness } from '../../../src/witness/witness.ts';
-import { MAIN } from '../../support/servers/holdfast.ts';
 import { listen } from '../../support/listening.ts';
+import { MAIN } from '../../support/servers/holdfast.ts';
 
 export const LIES = [
   'sign everything',

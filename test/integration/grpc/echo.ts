@@ -10,7 +10,11 @@ import {
 } from '../../../src/wire/messages/methods.ts';
 import { rpcError } from '../../../src/wire/messages/status.ts';
 import { GrpcServer, type GrpcServerOptions } from '../../../src/wire/net/server/grpc-server.ts';
-import { type Http2Server, listen, type ServerOptions } from '../../../src/wire/net/server/server.ts';
+import {
+  type Http2Server,
+  listen,
+  type ServerOptions,
+} from '../../../src/wire/net/server/server.ts';
 
 const HEADER = {
   clusterId: 14_841_639_068_965_178_418n,

@@ -1,8 +1,8 @@
 /** Tests our gRPC client, messages and conversions against a real etcd. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../../src/base/bytes.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import type { TxnRequest } from '../../../src/kv/model/transaction.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import {
   eventToModel,
   rangeResultToModel,

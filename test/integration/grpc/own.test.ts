@@ -4,7 +4,6 @@ import { Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { text, utf8 } from '../../../src/base/bytes.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
-import { turn } from '../../support/waiting.ts';
 import { clientHeaders } from '../../../src/wire/grpc/request.ts';
 import {
   AuthService,
@@ -16,6 +15,7 @@ import {
 import { connect } from '../../../src/wire/net/client/client.ts';
 import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
 import { ClientMemoryBudget } from '../../../src/wire/net/limits/client-memory-budget.ts';
+import { turn } from '../../support/waiting.ts';
 import { type Echo, startEcho } from './echo.ts';
 
 let echo: Echo;

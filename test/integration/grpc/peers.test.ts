@@ -9,8 +9,8 @@ import { clientHeaders } from '../../../src/wire/grpc/request.ts';
 import { KVService } from '../../../src/wire/messages/methods.ts';
 import { DEADLINE_EXCEEDED, UNIMPLEMENTED } from '../../../src/wire/messages/status.ts';
 import { connect } from '../../../src/wire/net/client/client.ts';
-import { protobufJs } from '../messages/references.ts';
 import { installed } from '../../support/servers/daemon.ts';
+import { protobufJs } from '../messages/references.ts';
 import { type Echo, startEcho } from './echo.ts';
 
 const run = promisify(execFile);

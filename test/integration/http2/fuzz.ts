@@ -5,7 +5,11 @@
  */
 import { type Bytes, concatBytes, toHex } from '../../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
-import { Connection, type ConnectionOptions, type Role } from '../../../src/wire/http2/connection.ts';
+import {
+  Connection,
+  type ConnectionOptions,
+  type Role,
+} from '../../../src/wire/http2/connection.ts';
 import { PREFACE } from '../../../src/wire/http2/frame.ts';
 import type { Header } from '../../../src/wire/http2/headers.ts';
 import { HpackDecoder } from '../../../src/wire/http2/hpack/decode.ts';

@@ -13,7 +13,11 @@ import { type Header, type HeaderList, headerValue } from '../../../src/wire/htt
 import type { Stream, StreamHandler } from '../../../src/wire/http2/stream.ts';
 import { type ClientSession, connect } from '../../../src/wire/net/client/client.ts';
 import type { ClientOptions } from '../../../src/wire/net/client/client-session.ts';
-import { type Http2Server, listen, type ServerOptions } from '../../../src/wire/net/server/server.ts';
+import {
+  type Http2Server,
+  listen,
+  type ServerOptions,
+} from '../../../src/wire/net/server/server.ts';
 
 /** The required tools: command → Debian package. */
 export const TOOLS: Readonly<Record<string, string>> = {

@@ -3,7 +3,11 @@
  * end`, output such as `rst 1 PROTOCOL_ERROR`. Cases and properties compare these lines.
  */
 import { type Bytes, concatBytes, EMPTY, text } from '../../../src/base/bytes.ts';
-import { Connection, type ConnectionOptions, type Role } from '../../../src/wire/http2/connection.ts';
+import {
+  Connection,
+  type ConnectionOptions,
+  type Role,
+} from '../../../src/wire/http2/connection.ts';
 import { errorName } from '../../../src/wire/http2/errors.ts';
 import { PREFACE } from '../../../src/wire/http2/frame.ts';
 import type { Header, HeaderList } from '../../../src/wire/http2/headers.ts';

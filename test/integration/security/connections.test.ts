@@ -5,7 +5,6 @@ import { connect } from 'node:net';
 import { afterEach, expect, test } from 'vitest';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { PASSWORD_COST } from '../../../src/server/access/passwords.ts';
-import { eventually } from '../../support/waiting.ts';
 import {
   AuthService,
   HealthService,
@@ -13,6 +12,7 @@ import {
   LeaseService,
   WatchService,
 } from '../../../src/wire/messages/methods.ts';
+import { eventually } from '../../support/waiting.ts';
 import { PASSWORDS, ServerFixture } from './server-fixture.ts';
 
 const CONNECTIONS_MAX = 8;

@@ -11,10 +11,10 @@ import type { EmbeddedKv } from '../../../src/kv/embedded.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 
 import { serve } from '../../../src/server/serve.ts';
-import { eventually } from '../../support/waiting.ts';
 import { KVService, LeaseService } from '../../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+import { eventually } from '../../support/waiting.ts';
 import { refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
 
 const TOO_MANY = {

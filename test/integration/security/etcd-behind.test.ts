@@ -4,10 +4,9 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock } from '../../../src/base/clock.ts';
 import { connect } from '../../../src/client/client.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
 import { openEngine } from '../../../src/engine/open.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
 import type { ServeOptions } from '../../../src/server/serve.ts';
-import { eventually, turn } from '../../support/waiting.ts';
 import type { Method } from '../../../src/wire/messages/descriptor.ts';
 import {
   AuthService as Auth,
@@ -17,11 +16,16 @@ import {
   LeaseService,
   WatchService,
 } from '../../../src/wire/messages/methods.ts';
-import { attachedStatus, RESOURCE_EXHAUSTED, UNAVAILABLE } from '../../../src/wire/messages/status.ts';
+import {
+  attachedStatus,
+  RESOURCE_EXHAUSTED,
+  UNAVAILABLE,
+} from '../../../src/wire/messages/status.ts';
 import type { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { startEtcd, startEtcdCluster } from '../../support/servers/etcd.ts';
 import { startProxy } from '../../support/servers/proxy.ts';
+import { eventually, turn } from '../../support/waiting.ts';
 import { type Denial, refusedCall, ServerFixture } from './server-fixture.ts';
 
 const MIB = 2 ** 20;

@@ -8,10 +8,10 @@ import type { Kv } from '../../../src/kv/contract.ts';
 import type { EmbeddedKv } from '../../../src/kv/embedded.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../../src/server/serve.ts';
-import { eventually } from '../../support/waiting.ts';
 import { encodeFramed } from '../../../src/wire/messages/codec.ts';
 import type { Method } from '../../../src/wire/messages/descriptor.ts';
 import { KVService, LeaseService } from '../../../src/wire/messages/methods.ts';
+import { eventually } from '../../support/waiting.ts';
 
 const MIB = 2 ** 20;
 const ALL = { key: utf8('big/'), rangeEnd: utf8('big0') };

@@ -5,8 +5,8 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, onTestFinished, test } from 'vitest';
 import { concatBytes, EMPTY } from '../../../src/base/bytes.ts';
-import { eventually } from '../../support/waiting.ts';
 import { ACK, HEADERS, PING, PREFACE, SETTINGS } from '../../../src/wire/http2/frame.ts';
+import { eventually } from '../../support/waiting.ts';
 import { rawFrame } from '../http2/frame-codec.ts';
 import { ServerFixture } from './server-fixture.ts';
 

@@ -5,7 +5,6 @@ import { ManualClock } from '../../../src/base/clock.ts';
 import { Availability } from '../../../src/server/availability.ts';
 import type { Call } from '../../../src/server/call.ts';
 import { healthService } from '../../../src/server/services/health.ts';
-import { eventually } from '../../support/waiting.ts';
 import { frameMessage, MessageReader } from '../../../src/wire/grpc/message-reader.ts';
 import {
   ElectionService,
@@ -18,6 +17,7 @@ import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
 import { ClientMemoryBudget } from '../../../src/wire/net/limits/client-memory-budget.ts';
 import { GrpcServer } from '../../../src/wire/net/server/grpc-server.ts';
 import { listen } from '../../../src/wire/net/server/server.ts';
+import { eventually } from '../../support/waiting.ts';
 import { refusedCall, ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;

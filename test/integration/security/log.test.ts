@@ -4,10 +4,10 @@ import { ManualClock } from '../../../src/base/clock.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import type { TxnResult } from '../../../src/kv/model/transaction.ts';
 import { serve } from '../../../src/server/serve.ts';
-import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
 import { ElectionService, HealthService, KVService } from '../../../src/wire/messages/methods.ts';
 import { attachedStatus, INTERNAL, INVALID_ARGUMENT } from '../../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
 import { ServerFixture } from './server-fixture.ts';
 
 const cleanups: (() => unknown)[] = [];

@@ -5,7 +5,6 @@ import { type Bytes, text, utf8 } from '../../../src/base/bytes.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import { interval, isEmptyInterval } from '../../../src/kv/model/range.ts';
 import { covers, grantedIntervals } from '../../../src/server/access/permission.ts';
-import { eventually } from '../../support/waiting.ts';
 import {
   AuthService,
   ElectionService,
@@ -16,6 +15,7 @@ import {
 } from '../../../src/wire/messages/methods.ts';
 import { INVALID_ARGUMENT } from '../../../src/wire/messages/status.ts';
 import type { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+import { eventually } from '../../support/waiting.ts';
 import { type Denial, refusedCall, ServerFixture } from './server-fixture.ts';
 
 const DENIED = 'etcdserver: permission denied';

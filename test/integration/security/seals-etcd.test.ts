@@ -1,10 +1,10 @@
 /** Tests sealed tokens on a real etcd, with two servers in front of it and without a server. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { connect } from '../../../src/client/client.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
+import { openEngine } from '../../../src/engine/open.ts';
 import { fetchSealKeys } from '../../../src/guard/seals/fetched-seal-keys.ts';
 import { verifySeal } from '../../../src/guard/seals/seal.ts';
-import { openEngine } from '../../../src/engine/open.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
 import { type RunningServer, serve } from '../../../src/server/serve.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../support/servers/etcd.ts';

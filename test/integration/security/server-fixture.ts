@@ -10,9 +10,9 @@
 import { text, utf8 } from '../../../src/base/bytes.ts';
 import type { EmbeddedKv } from '../../../src/kv/embedded.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { prefixRange } from '../../../src/kv/model/range.ts';
 import type { KeyValue } from '../../../src/kv/model/transaction.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../../src/server/serve.ts';
 import type { Method } from '../../../src/wire/messages/descriptor.ts';
 import { toJson } from '../../../src/wire/messages/json.ts';
@@ -44,10 +44,7 @@ export class ServerFixture implements AsyncDisposable {
     return await ServerFixture.#serve(await openMemoryKv(), options);
   }
 
-  static async #serve(
-    engine: EmbeddedKv,
-    options: Partial<ServeOptions>,
-  ): Promise<ServerFixture> {
+  static async #serve(engine: EmbeddedKv, options: Partial<ServeOptions>): Promise<ServerFixture> {
     const logged: string[] = [];
     const log: ServeOptions['log'] = (...line) => void logged.push(JSON.stringify(line));
     const fast = { passwordCost: 2 };

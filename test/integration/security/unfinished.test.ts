@@ -8,8 +8,8 @@ import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock } from '../../../src/base/clock.ts';
-import { eventually } from '../../support/waiting.ts';
 import { KVService } from '../../../src/wire/messages/methods.ts';
+import { eventually } from '../../support/waiting.ts';
 import { ServerFixture } from './server-fixture.ts';
 
 const MIB = 2 ** 20;

@@ -8,11 +8,11 @@ import { text, utf8 } from '../../../src/base/bytes.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../../src/server/serve.ts';
-import { eventually } from '../../support/waiting.ts';
 import { encodeFramed } from '../../../src/wire/messages/codec.ts';
 import type { Method } from '../../../src/wire/messages/descriptor.ts';
 import { AuthService, KVService } from '../../../src/wire/messages/methods.ts';
 import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+import { eventually } from '../../support/waiting.ts';
 
 const KEYS = 20_000;
 const REQUESTS = 30;

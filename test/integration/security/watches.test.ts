@@ -8,8 +8,6 @@ import type { Watch } from '../../../src/kv/model/watch/watch.ts';
 import type { Call } from '../../../src/server/call.ts';
 import type { StreamHandler } from '../../../src/server/services/service.ts';
 import { watchService } from '../../../src/server/services/watch.ts';
-import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
-import { eventually, turn } from '../../support/waiting.ts';
 import { decode, encode, encodeFramed } from '../../../src/wire/messages/codec.ts';
 import { LeaseKeepAliveRequest, WatchRequest } from '../../../src/wire/messages/gen/rpc.ts';
 import {
@@ -18,6 +16,8 @@ import {
   LeaseService,
   WatchService,
 } from '../../../src/wire/messages/methods.ts';
+import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
+import { eventually, turn } from '../../support/waiting.ts';
 import { ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;

@@ -5,8 +5,9 @@ import { seededRandom } from '../../../src/base/random.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import type { TxnRequest } from '../../../src/kv/model/transaction.ts';
-import { type FaultyKv, faultyKv } from './faults.ts';
 import { PausableClock } from '../../../src/testing/pausable-clock.ts';
+import { turn } from '../../support/waiting.ts';
+import { type FaultyKv, faultyKv } from './faults.ts';
 import {
   delay,
   delayAnswer,
@@ -18,7 +19,6 @@ import {
   onMethod,
   sometimes,
 } from './verdicts.ts';
-import { turn } from '../../support/waiting.ts';
 import { WatchRecorder } from './watch-recorder.ts';
 
 const key = utf8('k');

@@ -11,8 +11,12 @@ import { type Clock, sleep } from '../../../src/base/clock.ts';
 import { systemClock, systemRandom } from '../../../src/base/node/system.ts';
 import type { Random } from '../../../src/base/random.ts';
 import type { CallOptions, Kv, RaiseOptions, Status } from '../../../src/kv/contract.ts';
-import { abortError, HoldfastError, type Outcome } from '../../../src/model/errors.ts';
-import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../../../src/kv/model/lease.ts';
+import type {
+  LeaseGrant,
+  LeaseGrantRequest,
+  LeaseInfo,
+  LeaseRenewal,
+} from '../../../src/kv/model/lease.ts';
 import type {
   Header,
   LeaseId,
@@ -24,9 +28,10 @@ import type {
 } from '../../../src/kv/model/transaction.ts';
 import { refusedWatch } from '../../../src/kv/model/watch/queue.ts';
 import type { Watch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { KvWrapper } from './kv-wrapper.ts';
-import { FaultyWatch } from './faulty-watch.ts';
+import { abortError, HoldfastError, type Outcome } from '../../../src/model/errors.ts';
 import type { PausableClock } from '../../../src/testing/pausable-clock.ts';
+import { FaultyWatch } from './faulty-watch.ts';
+import { KvWrapper } from './kv-wrapper.ts';
 import type { KvMethod, Verdict } from './verdicts.ts';
 import { type Call, dropAnswer, dropRequest, type Requests, type Rule } from './verdicts.ts';
 

@@ -1,7 +1,8 @@
 /** A watch that can be broken, and whose batches can be delayed. */
-import type { HoldfastError } from '../../../src/model/errors.ts';
+
 import type { Header } from '../../../src/kv/model/transaction.ts';
 import type { Watch, WatchBatch } from '../../../src/kv/model/watch/watch.ts';
+import type { HoldfastError } from '../../../src/model/errors.ts';
 
 export class FaultyWatch implements Watch {
   readonly created: Promise<Header>;

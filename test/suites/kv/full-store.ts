@@ -1,8 +1,8 @@
 /** Simulates a store that runs out of space, with the behaviour of etcd. */
 import { binaryString } from '../../../src/base/bytes.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { mayPut, someOperation } from '../../../src/kv/model/txn-contents.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 
 /**
  * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still

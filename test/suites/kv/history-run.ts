@@ -7,7 +7,6 @@
 
 import { compareBytes } from '../../../src/base/bytes.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
-import { errorMessage, HoldfastError } from '../../../src/model/errors.ts';
 import type {
   Operation,
   OperationResult,
@@ -17,12 +16,13 @@ import type {
   TxnRequest,
 } from '../../../src/kv/model/transaction.ts';
 import type { Event, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import { errorMessage, HoldfastError } from '../../../src/model/errors.ts';
+import { eventually, PATIENCE_MS } from '../../support/waiting.ts';
 import { expectEqual, fail, show } from './conformance/expect.ts';
 import type { Fixture } from './conformance/test-store.ts';
 import { Resolver, type Step, type WatchStep } from './history-steps.ts';
 import { acceptsRange, Model, Refusal, sameKv } from './model.ts';
 import { validateWatch } from './validators.ts';
-import { eventually, PATIENCE_MS } from '../../support/waiting.ts';
 import { WatchRecorder } from './watch-recorder.ts';
 
 interface OpenWatch {

@@ -5,7 +5,13 @@
  */
 import { concatBytes, utf8 } from '../../../src/base/bytes.ts';
 import { type KeyRange, prefixEnd } from '../../../src/kv/model/range.ts';
-import type { Compare, CompareResult, LeaseId, Operation, Revision } from '../../../src/kv/model/transaction.ts';
+import type {
+  Compare,
+  CompareResult,
+  LeaseId,
+  Operation,
+  Revision,
+} from '../../../src/kv/model/transaction.ts';
 import type { Model } from './model.ts';
 
 /** Keys at the edges of ranges: prefixes of each other, zero bytes, and 0xff. */

@@ -10,7 +10,12 @@ import type {
   RaiseOptions,
   Status,
 } from '../../../src/kv/contract.ts';
-import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../../../src/kv/model/lease.ts';
+import type {
+  LeaseGrant,
+  LeaseGrantRequest,
+  LeaseInfo,
+  LeaseRenewal,
+} from '../../../src/kv/model/lease.ts';
 import type {
   Header,
   LeaseId,

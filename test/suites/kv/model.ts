@@ -7,7 +7,6 @@
  * `acceptsRange` accepts any order of pairs that tie on the sort target.
  */
 import { type Bytes, compareBytes, EMPTY, equalBytes } from '../../../src/base/bytes.ts';
-import type { ErrorCode } from '../../../src/model/errors.ts';
 import { contains, interval, isEmptyInterval, type KeyRange } from '../../../src/kv/model/range.ts';
 import type {
   Compare,
@@ -23,6 +22,7 @@ import type {
   TxnRequest,
 } from '../../../src/kv/model/transaction.ts';
 import type { Event, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import type { ErrorCode } from '../../../src/model/errors.ts';
 import type { Change } from './validators.ts';
 
 /** Thrown when the request must be refused. An engine may use any of the codes. */

@@ -1,10 +1,15 @@
 /** Rules for `FaultyKv`, and the verdicts that they return for a call. */
 import type { Random } from '../../../src/base/random.ts';
+import type { LeaseGrantRequest } from '../../../src/kv/model/lease.ts';
+import type {
+  LeaseId,
+  RangeRequest,
+  Revision,
+  TxnRequest,
+} from '../../../src/kv/model/transaction.ts';
+import type { WatchRequest } from '../../../src/kv/model/watch/watch.ts';
 import type { ErrorCode, Outcome } from '../../../src/model/errors.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
-import type { LeaseGrantRequest } from '../../../src/kv/model/lease.ts';
-import type { LeaseId, RangeRequest, Revision, TxnRequest } from '../../../src/kv/model/transaction.ts';
-import type { WatchRequest } from '../../../src/kv/model/watch/watch.ts';
 
 /** The methods of an engine, and what each is called with. */
 export interface Requests {

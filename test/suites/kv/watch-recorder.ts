@@ -1,6 +1,7 @@
 /** Reads a watch in the background and records its batches, so that a test can wait for events. */
-import { HoldfastError } from '../../../src/model/errors.ts';
+
 import type { Event, Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { eventually, PATIENCE_MS, within } from '../../support/waiting.ts';
 
 export class WatchRecorder {

@@ -1,6 +1,7 @@
 /** Recipe cases for locks that pass from one process to another. */
-import { HoldfastError } from '../../../src/model/errors.ts';
+
 import type { Grant } from '../../../src/client/grant.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
 

@@ -1,8 +1,8 @@
 /** Recipe cases for the lock, and for inspecting and breaking it. */
 import { utf8 } from '../../../src/base/bytes.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import { leaseHex } from '../../../src/kv/model/lease.ts';
 import type { WaitReport } from '../../../src/client/acquire.ts';
+import { leaseHex } from '../../../src/kv/model/lease.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
 

@@ -1,7 +1,7 @@
 /** Recipe cases for barriers, counter, stock, group, once, view, transactions and era. */
 import { text, utf8 } from '../../../src/base/bytes.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
 import type { GroupEvent } from '../../../src/client/recipes/group.ts';
+import { prefixRange } from '../../../src/kv/model/range.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
 

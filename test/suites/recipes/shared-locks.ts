@@ -1,7 +1,7 @@
 /** Recipe cases for the read-write lock, the semaphore and the multi-lock. */
 import type { Client } from '../../../src/client/client.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import type { Grant } from '../../../src/client/grant.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
 

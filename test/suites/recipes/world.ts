@@ -6,8 +6,12 @@ import type { Clock } from '../../../src/base/clock.ts';
 import { seededRandom } from '../../../src/base/random.ts';
 import { Client, type ClientOptions } from '../../../src/client/client.ts';
 import type { CallOptions, Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../../../src/kv/model/lease.ts';
+import type {
+  LeaseGrant,
+  LeaseGrantRequest,
+  LeaseInfo,
+  LeaseRenewal,
+} from '../../../src/kv/model/lease.ts';
 import type {
   LeaseId,
   RangeRequest,
@@ -16,9 +20,10 @@ import type {
   TxnResult,
 } from '../../../src/kv/model/transaction.ts';
 import type { Watch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
+import { turn } from '../../support/waiting.ts';
 import { fail } from '../kv/conformance/expect.ts';
 import { KvWrapper } from '../kv/kv-wrapper.ts';
-import { turn } from '../../support/waiting.ts';
 
 /** A store for one case. */
 export interface Fixture {

@@ -6,8 +6,12 @@
 import type { ManualClock } from '../../../src/base/clock.ts';
 import type { Random } from '../../../src/base/random.ts';
 import type { CallOptions, Kv, Status } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from '../../../src/kv/model/lease.ts';
+import type {
+  LeaseGrant,
+  LeaseGrantRequest,
+  LeaseInfo,
+  LeaseRenewal,
+} from '../../../src/kv/model/lease.ts';
 import type {
   Header,
   LeaseId,
@@ -17,6 +21,7 @@ import type {
   TxnResult,
 } from '../../../src/kv/model/transaction.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { KvWrapper } from '../kv/kv-wrapper.ts';
 import type { ProcessClock } from './process-clock.ts';
 

@@ -5,11 +5,10 @@
  */
 import { text, utf8 } from '../../../src/base/bytes.ts';
 import { sleep } from '../../../src/base/clock.ts';
+import type { Leader } from '../../../src/client/recipes/election.ts';
 import type { CallOptions, Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import type { LeaseGrant, LeaseGrantRequest, LeaseRenewal } from '../../../src/kv/model/lease.ts';
 import { prefixRange } from '../../../src/kv/model/range.ts';
-import { tokenAt } from '../../../src/model/token.ts';
 import type {
   Compare,
   LeaseId,
@@ -22,7 +21,8 @@ import type {
   TxnResult,
 } from '../../../src/kv/model/transaction.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import type { Leader } from '../../../src/client/recipes/election.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
+import { tokenAt } from '../../../src/model/token.ts';
 import { KvWrapper } from '../kv/kv-wrapper.ts';
 import type { ProcessClock } from './process-clock.ts';
 import type { Observe } from './scenario.ts';
@@ -72,11 +72,7 @@ class LongerTtl extends KvWrapper {
   readonly #more: (ttlMs: number, sentAtMs: number) => number;
   readonly #clock: ProcessClock;
 
-  constructor(
-    inner: Kv,
-    clock: ProcessClock,
-    more: (ttlMs: number, sentAtMs: number) => number,
-  ) {
+  constructor(inner: Kv, clock: ProcessClock, more: (ttlMs: number, sentAtMs: number) => number) {
     super(inner);
     this.#clock = clock;
     this.#more = more;

@@ -7,10 +7,10 @@ import { utf8 } from '../../../src/base/bytes.ts';
 import { sleep } from '../../../src/base/clock.ts';
 import type { Random } from '../../../src/base/random.ts';
 import { seededRandom } from '../../../src/base/random.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
-import type { Leader } from '../../../src/client/recipes/election.ts';
 import type { Grant } from '../../../src/client/grant.ts';
+import type { Leader } from '../../../src/client/recipes/election.ts';
+import { prefixRange } from '../../../src/kv/model/range.ts';
+import { HoldfastError } from '../../../src/model/errors.ts';
 import { type SimulatedProcess, SimulatedWorld, type WrapEngine } from './world.ts';
 
 export interface ScenarioResult {

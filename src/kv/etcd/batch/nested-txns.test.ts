@@ -9,7 +9,9 @@ import { startProxy } from '../../../../test/support/servers/proxy.ts';
 import { binaryString, text, utf8 } from '../../../base/bytes.ts';
 import { type Random, seededRandom } from '../../../base/random.ts';
 import { Client } from '../../../client/client.ts';
+import { open } from '../../../kv/etcd/open.ts';
 import { HoldfastError } from '../../../model/errors.ts';
+import type { Kv } from '../../contract.ts';
 import { prefixRange } from '../../model/range.ts';
 import type {
   Compare,
@@ -19,9 +21,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import type { Kv } from '../../contract.ts';
 import type { EtcdOptions } from '../config.ts';
-import { open } from '../../../engine/etcd/open.ts';
 
 const seed = Date.now() % 2 ** 31;
 const SHARE = { shareRevision: true } as const;

@@ -1,9 +1,9 @@
 /** Guarded transactions on an engine in memory, which has the data model and the limits of etcd. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../../base/bytes.ts';
+import { openMemoryKv } from '../../memory/kv.ts';
 import { ERA_KEY } from '../../model/own-keys.ts';
 import type { Compare, Operation, TxnRequest } from '../../model/transaction.ts';
-import { openMemoryKv } from '../../memory/kv.ts';
 import { guardEra } from './era-guard.ts';
 
 const OPERATIONS_MAX = 8;

@@ -5,13 +5,13 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
 import { startProxy } from '../../../../test/support/servers/proxy.ts';
+import { turn } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../base/bytes.ts';
 import { type Client, type ClientOptions, connect } from '../../../client/client.ts';
-import { leaseHex } from '../../model/lease.ts';
+import { open } from '../../../kv/etcd/open.ts';
 import { type Token, tokenAt } from '../../../model/token.ts';
-import { turn } from '../../../../test/support/waiting.ts';
 import type { Kv } from '../../contract.ts';
-import { open } from '../../../engine/etcd/open.ts';
+import { leaseHex } from '../../model/lease.ts';
 import { Eras } from './eras.ts';
 
 async function server(): Promise<Etcd> {

@@ -4,19 +4,13 @@ import { utf8 } from '../../../base/bytes.ts';
 import type { Clock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import { checkRaise, revisionByClock } from '../../../model/new-history.ts';
-import { ERA_KEY } from '../../model/own-keys.ts';
 import { type Token, tokenAt } from '../../../model/token.ts';
-import type {
-  Compare,
-  Header,
-  Revision,
-  TxnRequest,
-  TxnResult,
-} from '../../model/transaction.ts';
 import { headerToModel, txnToWire } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
 import { AuthorityService, KVService } from '../../../wire/messages/methods.ts';
 import type { RaiseOptions } from '../../contract.ts';
+import { ERA_KEY } from '../../model/own-keys.ts';
+import type { Compare, Header, Revision, TxnRequest, TxnResult } from '../../model/transaction.ts';
 import type { Channel } from '../channel.ts';
 import { type EraRaised, eraIn, withEra } from './era-guard.ts';
 import { decodeEra, type History, type StoredEra } from './history.ts';

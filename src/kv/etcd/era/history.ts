@@ -11,11 +11,11 @@
  */
 import { type Bytes, text } from '../../../base/bytes.ts';
 import { HoldfastError, withOutcome } from '../../../model/errors.ts';
-import { ERA_KEY } from '../../model/own-keys.ts';
 import { type Token, tokenAt } from '../../../model/token.ts';
-import type { Compare, Header, KeyValue, Revision } from '../../model/transaction.ts';
 import { headerToModel } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
+import { ERA_KEY } from '../../model/own-keys.ts';
+import type { Compare, Header, KeyValue, Revision } from '../../model/transaction.ts';
 
 /** The state of the client when it sent a request. */
 export interface RequestStart {

@@ -2,9 +2,9 @@
 import type { Clock } from '../../../base/clock.ts';
 import { deferred } from '../../../base/deferred.ts';
 import { engineClosed } from '../../../model/errors.ts';
+import { KVService, WatchService } from '../../../wire/messages/methods.ts';
 import { ERA_KEY } from '../../model/own-keys.ts';
 import type { Revision } from '../../model/transaction.ts';
-import { KVService, WatchService } from '../../../wire/messages/methods.ts';
 import type { Channel } from '../channel.ts';
 
 /** How long to wait for the compact revision. etcd serves watches that are behind ten times a second. */

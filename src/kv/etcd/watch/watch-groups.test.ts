@@ -4,8 +4,8 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
-import { QueueMemory } from '../../model/watch/queue.ts';
 import type { WatchRequestInit, WatchResponse } from '../../../wire/messages/gen/rpc.ts';
+import { QueueMemory } from '../../model/watch/queue.ts';
 import type { Channel } from '../channel.ts';
 import { WatchGroups } from './watch-groups.ts';
 

@@ -7,14 +7,14 @@ import { startProxy, type TcpProxy } from '../../../../test/support/servers/prox
 import { text, utf8 } from '../../../base/bytes.ts';
 import { deferred } from '../../../base/deferred.ts';
 import { connect } from '../../../client/client.ts';
+import { open } from '../../../kv/etcd/open.ts';
+import type { Kv } from '../../contract.ts';
 import { prefixRange } from '../../model/range.ts';
 import { QueueMemory } from '../../model/watch/queue.ts';
 import type { Watch } from '../../model/watch/watch.ts';
-import type { Kv } from '../../contract.ts';
 import { Channel } from '../channel.ts';
 import type { EtcdOptions } from '../config.ts';
 import { Eras } from '../era/eras.ts';
-import { open } from '../../../engine/etcd/open.ts';
 import { progressOvertakesEvents } from '../versions.ts';
 import { EtcdWatch } from './watch.ts';
 

@@ -8,9 +8,6 @@
  */
 import type { Clock } from '../../../base/clock.ts';
 import { engineClosed, HoldfastError } from '../../../model/errors.ts';
-import type { Header, Revision } from '../../model/transaction.ts';
-import type { QueueMemory } from '../../model/watch/queue.ts';
-import type { Event, WatchRequest as ModelRequest } from '../../model/watch/watch.ts';
 import { eventToModel, watchToWire } from '../../../wire/messages/convert.ts';
 import type {
   ResponseHeader,
@@ -20,6 +17,9 @@ import type {
 import { WatchService } from '../../../wire/messages/methods.ts';
 import { watchCancelError } from '../../../wire/messages/status.ts';
 import type { StreamClientCall } from '../../../wire/net/client/grpc-client.ts';
+import type { Header, Revision } from '../../model/transaction.ts';
+import type { QueueMemory } from '../../model/watch/queue.ts';
+import type { Event, WatchRequest as ModelRequest } from '../../model/watch/watch.ts';
 import type { Channel } from '../channel.ts';
 import { EtcdWatch } from './watch.ts';
 

@@ -6,11 +6,11 @@
 import { copyBytes } from '../../../base/allocate.ts';
 import { type Bytes, equalBytes } from '../../../base/bytes.ts';
 import type { Clock } from '../../../base/clock.ts';
+import type { Snapshot, Store, TableReader } from '../../../storage/table.ts';
 import type { Revision } from '../../model/transaction.ts';
 import type { RevisionChanges } from '../layout.ts';
 import { decodeState, type LoggedChange, liveKey, modRevisionOf, STATE_KEY } from '../layout.ts';
 import type { Steps } from '../steps.ts';
-import type { Snapshot, Store, TableReader } from '../../../storage/table.ts';
 import { LogCursor } from '../watch/log-cursor.ts';
 import { compactedError } from './read.ts';
 

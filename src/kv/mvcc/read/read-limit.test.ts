@@ -1,10 +1,10 @@
 /** One small request cannot make the store read, and keep in memory, much more than all it holds. */
 import { describe, expect, it } from 'vitest';
 import { utf8 } from '../../../base/bytes.ts';
+import { OrderedTable } from '../../../storage/table/ordered-table.ts';
 import type { Kv } from '../../contract.ts';
 import { TOO_COSTLY } from '../../contract.ts';
 import { openMemoryKv } from '../../memory/kv.ts';
-import { OrderedTable } from '../../../storage/table/ordered-table.ts';
 import type { Compare, Operation, RangeRequest, TxnRequest } from '../../model/transaction.ts';
 import { FRESH_STATE } from '../layout.ts';
 import type { Steps } from '../steps.ts';

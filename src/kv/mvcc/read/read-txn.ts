@@ -1,5 +1,6 @@
 /** Evaluates transactions that only read, on one view of the table and without a commit. */
 import type { Bytes } from '../../../base/bytes.ts';
+import type { TableReader } from '../../../storage/table.ts';
 import { interval, isEmptyInterval, isSingle } from '../../model/range.ts';
 import {
   type Compare,
@@ -13,7 +14,6 @@ import {
 import { satisfies, valueBytesCompared } from '../compare.ts';
 import { liveEnd, liveKey } from '../layout.ts';
 import { countSteps, STEP_BYTES, STEP_RECORDS, type Steps, scanInSteps } from '../steps.ts';
-import type { TableReader } from '../../../storage/table.ts';
 import { bytesOfPair, PAST_STEP_BYTES, ReadLimit, VISIT_BYTES } from './read-limit.ts';
 
 export interface ReadTxnResult {

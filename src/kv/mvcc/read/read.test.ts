@@ -2,10 +2,10 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { Bytes } from '../../../base/bytes.ts';
 import { OrderedTable } from '../../../storage/table/ordered-table.ts';
+import type { TableReader } from '../../../storage/table.ts';
 import type { RangeRequest } from '../../model/transaction.ts';
 import { encodeVersion, liveKey } from '../layout.ts';
 import { STEP_BYTES, type Steps, tryInOneStep } from '../steps.ts';
-import type { TableReader } from '../../../storage/table.ts';
 import { readRange } from './read.ts';
 
 interface Stored {

@@ -2,6 +2,7 @@
 import { copyBytes } from '../../../base/allocate.ts';
 import { type Bytes, compareBytes, EMPTY } from '../../../base/bytes.ts';
 import { HoldfastError } from '../../../model/errors.ts';
+import type { TableReader } from '../../../storage/table.ts';
 import { type Interval, interval, isEmptyInterval, isSingle } from '../../model/range.ts';
 import {
   hasFilter,
@@ -28,7 +29,6 @@ import {
   scanInSteps,
   sortInSteps,
 } from '../steps.ts';
-import type { TableReader } from '../../../storage/table.ts';
 import { bytesOfPair } from './read-limit.ts';
 
 /** The revision at which a range is read. Throws if it is compacted or does not exist yet. */

@@ -3,8 +3,9 @@
  * in slices, so that no amount of data blocks the event loop.
  */
 import type { Bytes } from '../../../base/bytes.ts';
-import { type CallOptions, type StoreHash, TOO_COSTLY } from '../../contract.ts';
 import { ConcurrencyLimit } from '../../../model/concurrency-limit.ts';
+import type { Store, TableReader } from '../../../storage/table.ts';
+import { type CallOptions, type StoreHash, TOO_COSTLY } from '../../contract.ts';
 import type { LeaseKeysRequest } from '../../model/lease.ts';
 import { interval, isSingle, prefixRange } from '../../model/range.ts';
 import {
@@ -33,7 +34,6 @@ import {
 } from '../layout.ts';
 import type { StepRunner } from '../step-runner.ts';
 import { STEP_HEADERS, type Steps, scanInSteps, tryInOneStep } from '../steps.ts';
-import type { Store, TableReader } from '../../../storage/table.ts';
 import { type PastTables, versionAt } from './past.ts';
 import { checkedRevisionInTxn, readKey, readRange, readRevision } from './read.ts';
 import { readTxn } from './read-txn.ts';

@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../../base/bytes.ts';
 import { type Clock, ManualClock } from '../../../base/clock.ts';
+import type { TableReader } from '../../../storage/table.ts';
 import type { Kv } from '../../contract.ts';
 import { embeddedOptions } from '../../embedded-options.ts';
 import { openMemoryKv } from '../../memory/kv.ts';
@@ -10,7 +11,6 @@ import { MemoryStore } from '../../memory/store.ts';
 import type { WatchBatch } from '../../model/watch/watch.ts';
 import { LOG_START } from '../layout.ts';
 import { LocalKv } from '../local-kv.ts';
-import type { TableReader } from '../../../storage/table.ts';
 
 /** Counts the records of the log that are read. */
 class CountingStore extends MemoryStore {

@@ -3,13 +3,13 @@
  * slices. A watch takes part from the revision that it needs, and only while its reader keeps up.
  */
 import { HoldfastError } from '../../../model/errors.ts';
+import type { Store } from '../../../storage/table.ts';
 import type { Revision } from '../../model/transaction.ts';
 import type { WatchBatch } from '../../model/watch/watch.ts';
 import { decodeState, type LoggedChange, STATE_KEY, type State } from '../layout.ts';
 import { compactedError } from '../read/read.ts';
 import type { StepRunner } from '../step-runner.ts';
 import { type Steps, sortInSteps } from '../steps.ts';
-import type { Store } from '../../../storage/table.ts';
 import { ChangeEvent } from './change-event.ts';
 import { LogCursor } from './log-cursor.ts';
 import { WatchIndex, weighRange } from './watch-index.ts';

@@ -1,8 +1,9 @@
 /** Reads the changes of each revision from the log. */
+
+import type { TableReader } from '../../../storage/table.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { LOG_END, type LoggedChange, logKey, revisionOfLog, visitLog } from '../layout.ts';
 import { STEP_BYTES, STEP_RECORDS } from '../steps.ts';
-import type { TableReader } from '../../../storage/table.ts';
 
 /** A position in the log. It advances change by change and can stop after any of them. */
 export class LogCursor {

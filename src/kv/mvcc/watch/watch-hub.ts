@@ -1,5 +1,6 @@
 /** The watches of one store. Live watches get the events of each commit, the others read the log. */
 import type { HoldfastError } from '../../../model/errors.ts';
+import type { Store } from '../../../storage/table.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { QueueMemory } from '../../model/watch/queue.ts';
 import type { WatchBatch, WatchRequest } from '../../model/watch/watch.ts';
@@ -8,7 +9,6 @@ import { headerOf, LOG_END, logKey, type State } from '../layout.ts';
 import { compactedError } from '../read/read.ts';
 import type { StepRunner } from '../step-runner.ts';
 import type { Steps } from '../steps.ts';
-import type { Store } from '../../../storage/table.ts';
 import { CatchUp } from './catch-up.ts';
 import { CatchUpLanes } from './catch-up-lanes.ts';
 import { ChangeEvent } from './change-event.ts';

@@ -11,6 +11,7 @@
  */
 
 import type { Bytes } from '../../../base/bytes.ts';
+import type { Snapshot, Table, TableReader } from '../../../storage/table.ts';
 import { TOO_COSTLY } from '../../contract.ts';
 import { interval, isSingle } from '../../model/range.ts';
 import {
@@ -24,7 +25,6 @@ import { PastTable } from '../read/past.ts';
 import { checkedRevisionInTxn, readRange } from '../read/read.ts';
 import { bytesOfPair, PAIR_BYTES, ReadLimit, VISIT_BYTES } from '../read/read-limit.ts';
 import { STEP_BYTES, type Steps, tryInOneStep } from '../steps.ts';
-import type { Snapshot, Table, TableReader } from '../../../storage/table.ts';
 
 /** A fixed charge for each range, because many short ranges take as long as a long one. */
 export const RANGE_BYTES = 512;

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { ManualClock } from '../../../base/clock.ts';
-import { MemoryStore } from '../../memory/store.ts';
-import { HoldfastError } from '../../../model/errors.ts';
 import { turn } from '../../../../test/support/waiting.ts';
+import { ManualClock } from '../../../base/clock.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import { MemoryStore } from '../../memory/store.ts';
 import { FRESH_STATE } from '../layout.ts';
 import { Committer, type CommitterOptions } from './committer.ts';
 

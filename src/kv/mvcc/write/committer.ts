@@ -9,11 +9,11 @@
 
 import { onAbort } from '../../../base/abort.ts';
 import type { Clock } from '../../../base/clock.ts';
-import type { CallOptions } from '../../contract.ts';
 import { abortError, errorMessage, HoldfastError, withOutcome } from '../../../model/errors.ts';
+import type { Store, Table } from '../../../storage/table.ts';
+import type { CallOptions } from '../../contract.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { encodeState, type RevisionChanges, STATE_KEY, type State } from '../layout.ts';
-import type { Store, Table } from '../../../storage/table.ts';
 import { ChangeLimit } from './change-limit.ts';
 import { type LeaseRegister, Writer } from './writer.ts';
 

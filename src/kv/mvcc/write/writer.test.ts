@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { utf8 } from '../../../base/bytes.ts';
-import { openMemoryKv } from '../../memory/kv.ts';
 import { OrderedTable } from '../../../storage/table/ordered-table.ts';
+import { openMemoryKv } from '../../memory/kv.ts';
 import type { Operation, RangeOperation } from '../../model/transaction.ts';
 import { encodeLease, FRESH_STATE, leaseKey } from '../layout.ts';
 import { ChangeLimit } from './change-limit.ts';

@@ -7,8 +7,9 @@
 
 import { copyBytes } from '../../../base/allocate.ts';
 import { type Bytes, EMPTY, equalBytes } from '../../../base/bytes.ts';
-import type { LeaseKeys } from '../../contract.ts';
 import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
+import type { Table } from '../../../storage/table.ts';
+import type { LeaseKeys } from '../../contract.ts';
 import {
   contains,
   type Interval,
@@ -56,7 +57,6 @@ import {
 } from '../layout.ts';
 import { VISIT_BYTES } from '../read/read-limit.ts';
 import type { Steps } from '../steps.ts';
-import type { Table } from '../../../storage/table.ts';
 import { ChangeLimit, writtenBytes } from './change-limit.ts';
 import { CommitReads, RANGE_BYTES } from './commit-reads.ts';
 

@@ -3,9 +3,9 @@
  * for the journal.
  */
 import type { Bytes } from '../../../base/bytes.ts';
-import type { ScanOptions, Snapshot, Table } from '../../table.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
 import type { Savepoint } from '../../table/savepoint.ts';
+import type { ScanOptions, Snapshot, Table } from '../../table.ts';
 import { encodedBytes, writePut, writeRemove, writeRemoveRange } from './changes.ts';
 import { BATCH_HEAD } from './format.ts';
 

@@ -9,7 +9,6 @@
  */
 import { writeBytes } from '../../../base/allocate.ts';
 import { type Bytes, getUint32, putUint32 } from '../../../base/bytes.ts';
-import { HoldfastError } from '../../../model/errors.ts';
 import {
   countLogged,
   encodeLog,
@@ -18,6 +17,7 @@ import {
   keyOfLive,
   type LoggedChange,
 } from '../../../kv/mvcc/layout.ts';
+import { HoldfastError } from '../../../model/errors.ts';
 import type { Table } from '../../table.ts';
 
 const CHANGE_HEAD = 8;

@@ -17,13 +17,13 @@ import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { owning } from '../../../../test/support/owning.ts';
+import { eventually } from '../../../../test/support/waiting.ts';
 import { putUint32, utf8 } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
+import { type FileKv, openFileKv } from '../../../kv/file/kv.ts';
 import { eraByClock } from '../../../model/new-history.ts';
 import { type Token, tokenAt } from '../../../model/token.ts';
-import { eventually } from '../../../../test/support/waiting.ts';
 import { Checkpoints } from '../checkpoint/checkpoints.ts';
-import { type FileKv, openFileKv } from '../../../kv/file/kv.ts';
 import { raiseEraFile, readEraFile } from '../era-file.ts';
 import {
   checkpointsIn,

@@ -1,8 +1,8 @@
 /** Tests the limits and failures of single calls on a gRPC server. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { eventually, within } from '../../../../test/support/waiting.ts';
 import { ManualClock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
-import { eventually, within } from '../../../../test/support/waiting.ts';
 import { encodedLength } from '../../messages/codec.ts';
 import { KVService } from '../../messages/methods.ts';
 import { GrpcClient } from '../client/grpc-client.ts';

@@ -1,9 +1,9 @@
 import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { encodeFrame, rawFrame } from '../../../../test/integration/http2/frame-codec.ts';
+import { eventually } from '../../../../test/support/waiting.ts';
 import { concatBytes } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
-import { eventually } from '../../../../test/support/waiting.ts';
 import { END_HEADERS, END_STREAM, HEADERS, PREFACE } from '../../http2/frame.ts';
 import { ClientMemoryBudget } from '../limits/client-memory-budget.ts';
 import { type Http2Server, listen } from './server.ts';

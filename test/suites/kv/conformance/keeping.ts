@@ -3,11 +3,11 @@
  * close.
  */
 import { concatBytes } from '../../../../src/base/bytes.ts';
+import type { Operation } from '../../../../src/kv/model/transaction.ts';
 import { HoldfastError } from '../../../../src/model/errors.ts';
 import { tokenAt } from '../../../../src/model/token.ts';
-import type { Operation } from '../../../../src/kv/model/transaction.ts';
 import { expectEqual, expectError, expectHoldfastError, expectTrue, fail } from './expect.ts';
-import { type ConformanceCase, type KvFeature, group } from './suite.ts';
+import { type ConformanceCase, group, type KvFeature } from './suite.ts';
 import type { TestStore } from './test-store.ts';
 
 export function keepingCases(): readonly ConformanceCase[] {

@@ -1,9 +1,10 @@
 /** Conformance cases for leases: grant, renewal, attached keys, revocation, expiry, and restart. */
-import { HoldfastError } from '../../../../src/model/errors.ts';
+
 import { LEASE_TTL_MS_MAX } from '../../../../src/kv/model/lease.ts';
 import type { LeaseId } from '../../../../src/kv/model/transaction.ts';
+import { HoldfastError } from '../../../../src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from './expect.ts';
-import { type ConformanceCase, type KvFeature, group } from './suite.ts';
+import { type ConformanceCase, group, type KvFeature } from './suite.ts';
 import { EXPIRY_LATE_MS, type TestStore } from './test-store.ts';
 
 /** Generates lease ids that no other case uses, because cases may run on a shared server. */

@@ -1,6 +1,10 @@
 /** Conformance cases for transactions: branches, order, atomicity, nesting, duplicate keys. */
 import { text } from '../../../../src/base/bytes.ts';
-import type { NestedTransaction, Operation, TxnRequest } from '../../../../src/kv/model/transaction.ts';
+import type {
+  NestedTransaction,
+  Operation,
+  TxnRequest,
+} from '../../../../src/kv/model/transaction.ts';
 import { expectEqual, expectError } from './expect.ts';
 import { type ConformanceCase, group } from './suite.ts';
 import { asDelete, asNested, asPut, asRange, type TestStore } from './test-store.ts';

@@ -2,7 +2,7 @@
 import type { Revision } from '../../../../src/kv/model/transaction.ts';
 import { within } from '../../../support/waiting.ts';
 import { expectEqual, expectHoldfastError, expectTrue } from './expect.ts';
-import { type ConformanceCase, type KvFeature, group } from './suite.ts';
+import { type ConformanceCase, group, type KvFeature } from './suite.ts';
 import type { TestStore } from './test-store.ts';
 
 export function watchEndCases(): readonly ConformanceCase[] {

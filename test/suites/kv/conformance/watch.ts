@@ -5,8 +5,8 @@
 import { text, utf8 } from '../../../../src/base/bytes.ts';
 import { fromKey } from '../../../../src/kv/model/range.ts';
 import type { Revision } from '../../../../src/kv/model/transaction.ts';
-import { type Replay, replayOf, validateWatch } from '../validators.ts';
 import { within } from '../../../support/waiting.ts';
+import { type Replay, replayOf, validateWatch } from '../validators.ts';
 import type { WatchRecorder } from '../watch-recorder.ts';
 import { expectEqual, expectHoldfastError, expectTrue } from './expect.ts';
 import { type ConformanceCase, group } from './suite.ts';

@@ -2,7 +2,7 @@
  * A time limit for many calls. Calls that begin in the same turn of the event loop share one timer, because a timer for
  * each of them would cost as much as the rest of a short call.
  */
-import type { Clock } from '../base/clock.ts';
+import type { Clock } from '../../base/clock.ts';
 
 /** The calls of one turn. */
 interface Turn {

@@ -1,7 +1,7 @@
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { Kv, OnRetry } from '../../kv/contract.ts';
-import { ETCD_OPTIONS, type EtcdConfig, type EtcdOptions, parseEtcdUrl } from '../../kv/etcd/config.ts';
-import { EtcdKv } from '../../kv/etcd/kv.ts';
+import type { Kv, OnRetry } from '../contract.ts';
+import { ETCD_OPTIONS, type EtcdConfig, type EtcdOptions, parseEtcdUrl } from './config.ts';
+import { EtcdKv } from './kv.ts';
 
 export const URL_OPTIONS: OptionNames<EtcdOptions> = ETCD_OPTIONS;
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { ManualClock } from '../base/clock.ts';
+import { ManualClock } from '../../base/clock.ts';
 import { SharedTimeout } from './shared-timeout.ts';
 
 const never = new Promise<string>(() => {});

@@ -1,17 +1,17 @@
 /** Transactions whose response is lost, followed by the loss of the session. */
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { text } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
-import { systemClock, systemRandom } from '../base/node/system.ts';
-import type { Client } from './client.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import { HoldfastError } from '../model/errors.ts';
 import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
 import { advanceManualClock } from '../../test/suites/recipes/manual-time.ts';
 import { type FaultyConnection, trackSettlement, World } from '../../test/suites/recipes/world.ts';
 import { eventually } from '../../test/support/waiting.ts';
+import { text } from '../base/bytes.ts';
+import { ManualClock } from '../base/clock.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { addAbandonedWrite, closeAbandonedWrites } from './abandoned-writes.ts';
+import type { Client } from './client.ts';
 import { Interruption, type WaitOptions } from './limits.ts';
 
 class RefusingEngine extends KvWrapper {

@@ -1,12 +1,12 @@
 /** What a waiter does when the watch of its predecessor fails. */
 import { expect, it, onTestFinished } from 'vitest';
-import { Client } from '../../client.ts';
-import type { Kv } from '../../../kv/contract.ts';
-import { openMemoryKv } from '../../../kv/memory/kv.ts';
-import { type ErrorCode, HoldfastError } from '../../../model/errors.ts';
-import type { Watch } from '../../../kv/model/watch/watch.ts';
 import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
 import { eventually } from '../../../../test/support/waiting.ts';
+import type { Kv } from '../../../kv/contract.ts';
+import { openMemoryKv } from '../../../kv/memory/kv.ts';
+import type { Watch } from '../../../kv/model/watch/watch.ts';
+import { type ErrorCode, HoldfastError } from '../../../model/errors.ts';
+import { Client } from '../../client.ts';
 
 /** Fails the first watch with `code`. */
 class FailingEngine extends KvWrapper {

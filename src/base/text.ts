@@ -1,0 +1,19 @@
+/** Text as engines store it. */
+
+/** Compares by UTF-8 bytes. The operator `<` compares UTF-16 units, which sorts emoji before U+FFFD. */
+export function compareText(a: string, b: string): number {
+  const length = Math.min(a.length, b.length);
+  for (let at = 0; at < length; at++) {
+    if (a.charCodeAt(at) !== b.charCodeAt(at)) return a.codePointAt(at)! - b.codePointAt(at)!;
+  }
+  return a.length - b.length;
+}
+
+/** Returns `undefined` for anything but a JSON object, such as a value of another program. */
+export function parseObject(json: string): Readonly<Record<string, unknown>> | undefined {
+  try {
+    return json.startsWith('{') ? JSON.parse(json) : undefined;
+  } catch {
+    return undefined;
+  }
+}

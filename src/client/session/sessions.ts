@@ -1,0 +1,225 @@
+/**
+ * The sessions of a client: one for each TTL and lock-delay in use. A session is opened when a call needs it, and ends when
+ * it is idle, so a client that holds nothing sends nothing.
+ */
+import { abortable, onAbort } from '../../base/abort.ts';
+import { abortAfter, inBackground, waitAtMost, waitUntil } from '../../base/clock.ts';
+import type { OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
+import { type Duration, parseDurationStrict } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { type Answer, Batches } from './batches.ts';
+import { Health, type HealthCheck } from './health.ts';
+import { Session, type SessionContext } from './session.ts';
+
+export interface SessionOptions {
+  /** How long the locks of this client stay taken after it crashes or loses its connection. Default 10 s. */
+  readonly ttl?: Duration | undefined;
+  /** The largest difference in speed between the clocks of this process and the engine. Default 0.05 (5 %). */
+  readonly drift?: number | undefined;
+  /** The session is renewed only while this check succeeds. */
+  readonly health?: HealthCheck | undefined;
+  /** Ends the process at the deadline if its event loop is blocked. Default false. */
+  readonly watchdog?: boolean | undefined;
+}
+
+export interface SessionTerms {
+  /** Default: that of the client. */
+  readonly ttl?: Duration | undefined;
+  /** The engine keeps the session this much longer than its holder believes. */
+  readonly delayMs?: number | undefined;
+}
+
+/** A session that no process renews by itself, for what must outlive this one. */
+export interface UnrenewedSession extends OpenedSession {
+  send(operation: Operation, signal: AbortSignal): Promise<Answer>;
+}
+
+interface Opening {
+  readonly session: Promise<Session>;
+  readonly controller: AbortController;
+  callers: number;
+}
+
+export const TTL_MS_DEFAULT = 10_000;
+/** About 285 years, which is the limit of etcd. */
+const TTL_MS_MAX = 9e12;
+/** The part of the time of `close` that last writes get. Ending the sessions matters more. */
+const LAST_WRITES_MS_MAX = 500;
+
+export class Sessions {
+  /** Writes that `close` makes before it ends the sessions. */
+  readonly lastWrites: Set<() => Promise<void>> = new Set();
+  readonly #context: SessionContext;
+  readonly #options: SessionOptions;
+  readonly #ttlMs: number;
+  readonly #health: Health | undefined;
+  readonly #live = new Map<string, Session>();
+  readonly #opening = new Map<string, Opening>();
+  /** Lost sessions that the engine may still have. */
+  readonly #ending = new Map<Session, Promise<void>>();
+  readonly #closing = new AbortController();
+
+  constructor(context: SessionContext, options: SessionOptions) {
+    this.#context = context;
+    this.#options = options;
+    this.#ttlMs = parseTtl(options.ttl ?? TTL_MS_DEFAULT);
+    this.#health = options.health && new Health(context, options.health);
+  }
+
+  get live(): Session[] {
+    return [...this.#live.values()].filter((session) => session.alive);
+  }
+
+  /** A session for a claim. An unhealthy process waits, so that it does not take back a lock that it has just lost. */
+  async forClaim({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
+    const ttlMs = ttl === undefined ? this.#ttlMs : parseTtl(ttl);
+    if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
+    return this.#find(ttlMs, delayMs) ?? (await this.#open(ttlMs, delayMs, signal));
+  }
+
+  /** A session for a write, which no earlier write of a lost session can follow. */
+  async forWrite(signal: AbortSignal): Promise<Session> {
+    const session = this.#find(this.#ttlMs, 0) ?? (await this.#open(this.#ttlMs, 0, signal));
+    for (const { batches } of this.#ending.keys()) {
+      if (batches.sending) await abortable(batches.sending, signal);
+    }
+    return session;
+  }
+
+  /** After an error of its `send`, the session can send nothing more. */
+  async openUnrenewed(ttlMs: number, signal: AbortSignal): Promise<UnrenewedSession> {
+    const opened = await this.#request({ ttlMs, life: 'ttl' }, signal, this.#ttlMs);
+    const batches = new Batches(this.#context, { id: opened.id, ttlMs: this.#ttlMs }, () => {});
+    const abandon = (error: unknown): never => {
+      batches.abandon(HoldfastError.from(error));
+      throw error;
+    };
+    return { ...opened, send: (operation, limit) => batches.send(operation, limit).catch(abandon) };
+  }
+
+  /** Tries to end an unrenewed session until its TTL has passed, even if the client closes meanwhile. */
+  async endUnrenewed({ id, ttlMs }: Pick<OpenedSession, 'id' | 'ttlMs'>): Promise<void> {
+    const { engine, requests, clock } = this.#context;
+    const limit = abortAfter(inBackground(clock), ttlMs, undefined);
+    await requests.retry((signal) => engine.end(id, signal), limit.signal).catch(() => {});
+    limit.unlink();
+  }
+
+  /** Resolves when the engine has ended all sessions. */
+  async close(): Promise<void> {
+    this.#closing.abort(closedError());
+    if (this.lastWrites.size > 0) {
+      const writes = Promise.allSettled([...this.lastWrites].map((write) => write()));
+      await waitAtMost(this.#context.clock, LAST_WRITES_MS_MAX, writes);
+    }
+    for (const session of this.#live.values()) session.lose('closed', 'the session was closed');
+    await Promise.all(this.#ending.values());
+  }
+
+  #find(ttlMs: number, delayMs: number): Session | undefined {
+    this.#closing.signal.throwIfAborted();
+    const session = this.#live.get(`${ttlMs}+${delayMs}`);
+    return session?.alive ? session : undefined;
+  }
+
+  /** Concurrent calls share one request, which ends with the last of them. */
+  async #open(ttlMs: number, delayMs: number, signal: AbortSignal): Promise<Session> {
+    const key = `${ttlMs}+${delayMs}`;
+    let opening = this.#opening.get(key);
+    if (!opening) {
+      const controller = new AbortController();
+      opening = { controller, callers: 0, session: this.#start(ttlMs, delayMs, controller.signal) };
+      this.#opening.set(key, opening);
+    }
+    opening.callers++;
+    try {
+      return await abortable(opening.session, signal);
+    } finally {
+      if (--opening.callers === 0) {
+        this.#opening.delete(key);
+        if (signal.aborted) opening.controller.abort(signal.reason);
+      }
+    }
+  }
+
+  async #start(ttlMs: number, delayMs: number, signal: AbortSignal): Promise<Session> {
+    const key = `${ttlMs}+${delayMs}`;
+    const { drift = 0.05, watchdog: hasWatchdog } = this.#options;
+    const life = delayMs > 0 ? 'ttl' : 'process';
+    const opened = await this.#request({ ttlMs: Math.ceil(ttlMs + delayMs), life }, signal, ttlMs);
+    const watchdog = hasWatchdog
+      ? await (await import('./watchdog.ts')).startWatchdog()
+      : undefined;
+    const init = {
+      ...opened,
+      ttlMs: opened.ttlMs - delayMs,
+      drift,
+      health: this.#health,
+      watchdog,
+    };
+    const session = new Session(this.#context, init);
+    onAbort(session.signal, () => {
+      if (this.#live.get(key) === session) this.#live.delete(key);
+      this.#ending.set(
+        session,
+        this.#end(session, delayMs).finally(() => this.#ending.delete(session)),
+      );
+    });
+    if (signal.aborted || this.#closing.signal.aborted)
+      session.lose('closed', 'the session was closed');
+    else this.#live.set(key, session);
+    return session;
+  }
+
+  /** `patienceMs`: the TTL by which requests are repeated. */
+  #request(
+    terms: Pick<SessionRequest, 'ttlMs' | 'life'>,
+    signal: AbortSignal,
+    patienceMs: number,
+  ): Promise<OpenedSession & { readonly sentAtMs: number }> {
+    const { engine, requests, clock, identity: by, namespace } = this.#context;
+    const open = async (limit: AbortSignal) => {
+      const sentAtMs = clock.now();
+      return { ...(await engine.open({ ...terms, by, namespace }, limit)), sentAtMs };
+    };
+    return requests.retry(open, signal, { ttlMs: patienceMs });
+  }
+
+  /** Ends a lost session at the engine, where a restart may have given it another TTL. */
+  async #end(session: Session, delayMs: number): Promise<void> {
+    const { engine, requests, clock, closed } = this.#context;
+    const { id, ttlMs } = session;
+    try {
+      if (session.grants > 0) {
+        // Work that was told to stop gets the rest of the TTL, unless the client closes. A lock-delay is never cut short.
+        if (delayMs > 0) return;
+        await waitUntil(inBackground(clock), session.expiresAtMs, this.#closing.signal).catch(
+          () => {},
+        );
+      }
+      // The outcome of the last batch is lost with the session.
+      const { sending } = session.batches;
+      if (sending)
+        await abortable(
+          waitAtMost(inBackground(clock), ttlMs / 4, sending),
+          this.#closing.signal,
+        ).catch(() => {});
+      await requests.retry((signal) => engine.end(id, signal), closed, { ttlMs });
+    } catch {
+      // The session expires by itself.
+    } finally {
+      session.batches.abandon(this.#closing.signal.reason ?? session.signal.reason);
+    }
+  }
+}
+
+/** Errors: `invalid-argument`. */
+export function parseTtl(ttl: Duration): number {
+  const ttlMs = Math.ceil(parseDurationStrict(ttl, 'ttl'));
+  if (ttlMs > 0 && ttlMs <= TTL_MS_MAX) return ttlMs;
+  throw invalidArgument('ttl: expected more than 0, and less than 285 years');
+}
+
+export function closedError(): HoldfastError {
+  return new HoldfastError('closed', 'the client was closed (a shutdown, or a missing `await`)');
+}

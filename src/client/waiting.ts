@@ -1,0 +1,110 @@
+/** Tells the caller and the log whom a claim waits for. */
+import type { Claim } from '../engine/contract.ts';
+import { HoldfastError } from '../model/errors.ts';
+import type { ClientContext } from './context.ts';
+import { LONG_WAIT_MS } from './log.ts';
+import type { OwnClaim } from './session/claim.ts';
+
+export interface WaitReport {
+  /** The oldest holder. */
+  readonly holder: Claim | undefined;
+  /** The number of claims before this one, including the holders. */
+  readonly ahead: number;
+  /** Set if the session was lost, and with it the place in the queue. The call joins again with a new session. */
+  readonly lost?: HoldfastError | undefined;
+}
+
+export type OnWait = (report: WaitReport) => void;
+
+interface Wait {
+  readonly name: string;
+  /** Only a candidate waits with a value, and it is normal that it waits for long. */
+  readonly value?: string | undefined;
+  readonly onWait?: OnWait | undefined;
+}
+
+const REPORT_EVERY_MS = 1_000;
+/** Two tasks of one process may wait for each other for ever, or one task for itself. */
+const SAME_PROCESS_HINT =
+  ', a task of this same process: does it wait for this one? If it has lost its session, this wait ends by itself';
+
+/** Returns the function to call when the wait has ended. */
+export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim): () => void {
+  const { clock } = context;
+  const sinceMs = clock.now();
+  let isOver = false;
+  let last: WaitReport | undefined;
+  let cancelReport = (): void => {};
+  const report = async (): Promise<void> => {
+    const position = await findPosition(context, claim);
+    if (isOver) return;
+    cancelReport = clock.wakeAt(clock.now() + REPORT_EVERY_MS, () => void report());
+    if (
+      !position ||
+      (position.ahead === last?.ahead && position.holder?.token === last.holder?.token)
+    )
+      return;
+    last = position;
+    tell(wait.onWait, position);
+  };
+  const cancelLog = clock.wakeAt(sinceMs + LONG_WAIT_MS, async () => {
+    const position = await findPosition(context, claim);
+    if (!isOver) logWait(context, wait, position?.holder, Math.round(clock.now() - sinceMs));
+  });
+  if (wait.onWait) void report();
+  return () => {
+    isOver = true;
+    cancelLog();
+    cancelReport();
+  };
+}
+
+/** The position in the first queue that has older claims. Without a token, all are older. Undefined if the read fails. */
+export async function findPosition(
+  { reader, closed }: ClientContext,
+  { names, token }: Pick<OwnClaim, 'names' | 'token'>,
+): Promise<WaitReport | undefined> {
+  const isOlder = (claim: Claim): boolean => token === 0 || claim.token < token;
+  const queue = (await reader.glanceAt(names, closed))?.find(({ holders }) =>
+    holders.some(isOlder),
+  );
+  return (
+    queue && {
+      holder: queue.holders[0],
+      ahead: queue.holders.length + queue.waiters.findLastIndex(isOlder) + 1,
+    }
+  );
+}
+
+/** A listener that fails does not end the wait. */
+export function tell(onWait: OnWait | undefined, report: WaitReport): void {
+  (async () => onWait?.(report))().catch(() => {});
+}
+
+function logWait(
+  { identity, log }: ClientContext,
+  { name, value }: Wait,
+  claim: Claim | undefined,
+  waitedMs: number,
+): void {
+  const isStandby = value !== undefined;
+  const behind = claim ? `, behind ${describeClaim(claim)}` : '';
+  const isOwn = !isStandby && claim?.host === identity.host && claim.pid === identity.pid;
+  const { holder, heldSinceMs } = claim ?? {};
+  const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };
+  log('info', `waiting for "${name}"${behind}${isOwn ? SAME_PROCESS_HINT : ''}`, fields);
+}
+
+/** The error if the lock was not free in time, although the engine was reachable. */
+export function notAcquiredError(name: string, holder: Claim | undefined): HoldfastError {
+  const by = holder ? `; held by ${describeClaim(holder)}` : '';
+  return new HoldfastError('not-acquired', `"${name}" was not free in time${by}`, {
+    holder: holder?.holder,
+    sinceMs: holder?.heldSinceMs ?? holder?.sinceMs,
+  });
+}
+
+export function describeClaim({ holder, session, sinceMs, heldSinceMs = sinceMs }: Claim): string {
+  const who = holder ?? `session ${session}`;
+  return heldSinceMs === undefined ? who : `${who} since ${new Date(heldSinceMs).toISOString()}`;
+}

@@ -1,0 +1,65 @@
+/** Applies an operation that belongs to no claim: once, or not at all. */
+import { backOff } from '../base/backoff.ts';
+import type { Operation, WriteOperation } from '../engine/contract.ts';
+import { HoldfastError } from '../model/errors.ts';
+import type { ClientContext } from './context.ts';
+import { checkKeys } from './reader.ts';
+import type { Answer } from './session/batches.ts';
+import type { Session } from './session/session.ts';
+
+export interface Write extends Partial<Omit<WriteOperation, 'type'>> {
+  /** The history in which the expected versions were read. They mean nothing in another one. */
+  readonly history?: string | undefined;
+  /** The session of its ephemeral records. */
+  readonly session?: Session | undefined;
+}
+
+/** Keys include the namespace. Returns `written`, `conflict` or `not-held`. */
+export function write(
+  context: ClientContext,
+  { expect = [], holds = [], changes = [], history, session: given }: Write,
+  signal: AbortSignal,
+): Promise<Answer> {
+  checkKeys([
+    ...[...expect, ...changes].map(({ key }) => key),
+    ...holds.flatMap(({ name }) => [name, name]),
+  ]);
+  const send = async (session: Session): Promise<Answer> => {
+    if (history === undefined || history === session.history) {
+      return await session.send({ type: 'write', expect, holds, changes }, signal);
+    }
+    // Either the read or the session is outdated. The engine refuses an empty write in the second case.
+    await session.send({ type: 'write', expect: [], holds: [], changes: [] }, signal);
+    return { type: 'conflict' };
+  };
+  return given ? send(given) : onAnySession(context, send, signal);
+}
+
+export function sendOnce(
+  context: ClientContext,
+  operation: Operation,
+  signal: AbortSignal,
+): Promise<Answer> {
+  return onAnySession(context, (session) => session.send(operation, signal), signal);
+}
+
+/** Replaces a lost session, unless the operation may have been applied. */
+async function onAnySession(
+  context: ClientContext,
+  send: (session: Session) => Promise<Answer>,
+  signal: AbortSignal,
+): Promise<Answer> {
+  for (let attempt = 0; ; attempt++) {
+    try {
+      return await send(await context.sessions.forWrite(signal));
+    } catch (error) {
+      if (signal.aborted || !isUnsent(error)) throw error;
+    }
+    if (attempt > 0) await backOff(context, attempt, undefined, signal);
+  }
+}
+
+/** Whether the session was lost before the operation could be applied. */
+export function isUnsent(error: unknown): boolean {
+  return HoldfastError.is(error, 'session-lost') && error.outcome === 'rejected';
+}

@@ -1,0 +1,75 @@
+/** Where the machine keeps its data. It holds sessions and queues in memory, and saves each change of them here. */
+import type { Token } from '../../model/token.ts';
+import type {
+  ClaimId,
+  Mode,
+  PrefixQuery,
+  Result,
+  SessionId,
+  SessionRequest,
+  StoredRecord,
+} from '../contract.ts';
+
+export interface Counters {
+  authority: string;
+  history: string;
+  lastToken: Token;
+  lastSession: number;
+}
+
+export interface SessionRow extends Omit<SessionRequest, 'namespace'> {
+  readonly id: SessionId;
+  readonly history: string;
+  /** The number and the results of the last batch. */
+  number: number;
+  results: readonly Result[];
+}
+
+/** A claim in one of its queues. Session, id and name identify it. */
+export interface Place {
+  readonly session: SessionId;
+  readonly id: ClaimId;
+  readonly name: string;
+  readonly token: Token;
+  readonly generation: number;
+  readonly mode: Mode;
+  readonly sinceMs: number;
+  state: 'waiting' | 'held' | 'ended';
+  value: string | undefined;
+  slot?: number | undefined;
+  heldSinceMs?: number | undefined;
+  note?: string | undefined;
+}
+
+export interface RecordRow extends StoredRecord {
+  /** The session with which it ends. */
+  readonly session?: SessionId | undefined;
+}
+
+/** What a machine starts from. */
+export interface Saved {
+  readonly counters: Counters;
+  readonly sessions: readonly SessionRow[];
+  readonly places: readonly Place[];
+  readonly ephemeral: readonly { readonly session: SessionId; readonly key: string }[];
+}
+
+export interface Tables {
+  /** The machine then refuses all that needs more room. */
+  readonly isFull: boolean;
+  saveCounters(counters: Counters): void;
+  saveSession(session: SessionRow): void;
+  deleteSession(id: SessionId): void;
+  savePlace(place: Place): void;
+  deletePlace(place: Place): void;
+  getRecord(key: string): RecordRow | undefined;
+  listRecords(query: PrefixQuery): RecordRow[];
+  saveRecord(record: RecordRow): void;
+  deleteRecord(key: string): void;
+}
+
+export interface LocalStore {
+  /** Runs `work` as one atomic step. Resolves when its changes, and all earlier ones, are durable. */
+  commit<T>(work: () => T): Promise<T>;
+  close(): Promise<void>;
+}

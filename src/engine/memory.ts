@@ -1,0 +1,92 @@
+/** The engine of `memory:`, for tests and simulations. Its tokens count from 1, and its data ends with the process. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { toHex } from '../base/bytes.ts';
+import type { Clock } from '../base/clock.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
+import type { Random } from '../base/random.ts';
+import { compareText } from '../base/text.ts';
+import type { OptionNames } from '../model/options.ts';
+import type { Engine, PrefixQuery } from './contract.ts';
+import { LocalEngine } from './local/engine.ts';
+import type { LocalStore, RecordRow, Tables } from './local/tables.ts';
+
+export interface MemoryOptions {
+  readonly clock?: Clock | undefined;
+  readonly random?: Random | undefined;
+}
+
+export const URL_OPTIONS: OptionNames<MemoryOptions> = { clock: true, random: true };
+/** A loop of calls must let timers run, or its session would never be renewed. */
+const COMMITS_PER_TURN = 256;
+
+export async function open(_url: string, options?: MemoryOptions): Promise<Engine> {
+  return openMemoryEngine(options);
+}
+
+export function openMemoryEngine(
+  { clock = systemClock, random = systemRandom }: MemoryOptions = {},
+  store: MemoryTables = new MemoryTables(),
+): Engine {
+  const [authority, history] = [toHex(random.bytes(8)), toHex(random.bytes(8))];
+  const counters = { authority, history, lastToken: 0, lastSession: 0 };
+  const saved = { counters, sessions: [], places: [], ephemeral: [] };
+  return new LocalEngine({
+    properties: { name: 'memory', isDurable: true },
+    store,
+    saved,
+    clock,
+    random,
+  });
+}
+
+/** Keeps only the records. The machine has everything else in memory already. */
+export class MemoryTables implements Tables, LocalStore {
+  isFull = false;
+  /** In the order of their keys. */
+  readonly #records: RecordRow[] = [];
+  #commits = 0;
+
+  async commit<T>(work: () => T): Promise<T> {
+    const result = work();
+    if (++this.#commits % COMMITS_PER_TURN === 0) await nextTurn();
+    return result;
+  }
+
+  async close(): Promise<void> {}
+  saveCounters(): void {}
+  saveSession(): void {}
+  deleteSession(): void {}
+  savePlace(): void {}
+  deletePlace(): void {}
+
+  getRecord(key: string): RecordRow | undefined {
+    const record = this.#records[this.#indexOf(key)];
+    return record?.key === key ? record : undefined;
+  }
+
+  listRecords({ prefix, after = '', limit }: PrefixQuery): RecordRow[] {
+    const start = Math.max(this.#indexOf(prefix), this.#indexOf(`${after}\0`));
+    let end = start;
+    while (end - start < limit && this.#records[end]?.key.startsWith(prefix)) end++;
+    return this.#records.slice(start, end);
+  }
+
+  saveRecord(record: RecordRow): void {
+    this.#records.splice(this.#indexOf(record.key), this.getRecord(record.key) ? 1 : 0, record);
+  }
+
+  deleteRecord(key: string): void {
+    if (this.getRecord(key)) this.#records.splice(this.#indexOf(key), 1);
+  }
+
+  /** The index of the first record whose key is not below `key`. */
+  #indexOf(key: string): number {
+    let [low, high] = [0, this.#records.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (compareText(this.#records[middle]!.key, key) < 0) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
