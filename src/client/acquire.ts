@@ -1,4 +1,5 @@
 /** Acquires a lock of any kind: join its queue, wait for the turn, and check the deadline. */
+
 import { abortable } from '../base/abort.ts';
 import { backOff } from '../base/backoff.ts';
 import { waitAtMost } from '../base/clock.ts';
@@ -9,6 +10,7 @@ import type { ClientContext } from './context.ts';
 import type { Grant } from './grant.ts';
 import { CONFIRMATION_MS, hasTimedOut, type WaitOptions } from './limits.ts';
 import type { OwnClaim } from './session/claim.ts';
+import type { Session } from './session/session.ts';
 import type { SessionTerms } from './session/sessions.ts';
 import { findPosition, notAcquiredError, type OnWait, reportWait, tell } from './waiting.ts';
 
@@ -44,35 +46,54 @@ export async function acquire(
   request: ClaimRequest,
   signal: AbortSignal,
 ): Promise<OwnClaim | undefined> {
-  const { names, mode, value, wait } = request;
+  let mayHaveLostClaim = false;
   for (let attempt = 0; ; attempt++) {
-    const session = await context.sessions.forClaim(request, signal);
-    const claim = session.newClaim(names);
     try {
-      const answer = await session.send(
-        { type: 'claim', id: claim.id, names, mode, wait, value },
+      if (attempt > 1) await backOff(context, attempt - 1, undefined, signal);
+      return await acquireOn(
+        context,
+        await context.sessions.forClaim(request, signal),
+        request,
         signal,
       );
-      if (answer.type !== 'claimed') {
-        session.forget(claim);
-        return undefined;
-      }
-      claim.token = answer.token;
-      for (const notice of answer.notices) claim.notice(notice);
-      if (claim.isWaiting) await waitForTurn(context, request, claim, signal);
-      // The process may have been paused since the engine granted the lock.
-      session.ensureAlive();
-      signal.throwIfAborted();
-      if (claim.loss) throw brokenError(request, claim);
-      return claim;
     } catch (error) {
       if (signal.aborted || !HoldfastError.is(error, 'session-lost')) {
-        throw await giveUp(context, request, claim, { error, signal });
+        throw mayHaveLostClaim ? withOutcome(error, 'unknown') : error;
       }
-      // The place in the queue has ended with the session, so join again.
+      // The place in the queue ends with the session, so join again.
+      mayHaveLostClaim ||= error.outcome === 'unknown';
       if (!context.closing()) tell(request.onWait, { holder: undefined, ahead: 0, lost: error });
-      if (attempt > 0) await backOff(context, attempt, undefined, signal);
     }
+  }
+}
+
+async function acquireOn(
+  context: ClientContext,
+  session: Session,
+  request: ClaimRequest,
+  signal: AbortSignal,
+): Promise<OwnClaim | undefined> {
+  const { names, mode, value, wait } = request;
+  const claim = session.newClaim(names);
+  try {
+    const answer = await session.send(
+      { type: 'claim', id: claim.id, names, mode, wait, value },
+      signal,
+    );
+    if (answer.type !== 'claimed') {
+      session.forget(claim);
+      return undefined;
+    }
+    claim.token = answer.token;
+    for (const notice of answer.notices) claim.notice(notice);
+    if (claim.isWaiting) await waitForTurn(context, request, claim, signal);
+    // The process may have been paused since the engine granted the lock.
+    session.ensureAlive();
+    signal.throwIfAborted();
+    if (claim.loss) throw brokenError(request, claim);
+    return claim;
+  } catch (error) {
+    throw await giveUp(context, request, claim, { error: session.refusal ?? error, signal });
   }
 }
 

@@ -1,7 +1,7 @@
 /** Applies an operation that belongs to no claim: once, or not at all. */
 import { backOff } from '../base/backoff.ts';
 import type { Operation, WriteOperation } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
 import { checkKeys } from './reader.ts';
 import type { Answer } from './session/batches.ts';
@@ -25,12 +25,16 @@ export function write(
     ...holds.flatMap(({ name }) => [name, name]),
   ]);
   const send = async (session: Session): Promise<Answer> => {
-    if (history === undefined || history === session.history) {
+    const isCurrent = history === undefined || history === session.history;
+    if (isCurrent && changes.length > 0)
       return await session.send({ type: 'write', expect, holds, changes }, signal);
-    }
-    // Either the read or the session is outdated. The engine refuses an empty write in the second case.
-    await session.send({ type: 'write', expect: [], holds: [], changes: [] }, signal);
-    return { type: 'conflict' };
+    // Without changes, every outcome is known. If the session is outdated, and not the read, the engine refuses this.
+    const answer = await session
+      .send({ type: 'write', expect, holds, changes: [] }, signal)
+      .catch((error) => {
+        throw withOutcome(error, 'rejected');
+      });
+    return isCurrent ? answer : { type: 'conflict' };
   };
   return given ? send(given) : onAnySession(context, send, signal);
 }

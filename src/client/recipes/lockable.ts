@@ -144,6 +144,8 @@ export async function takeLock<G extends Grant>(
       call,
     ) ?? call());
   } catch (error) {
+    // The claim got no answer in time, but a read has shown a holder.
+    if (isTry && HoldfastError.is(error, 'not-acquired')) return undefined;
     if (!HoldfastError.is(error, 'closed')) throw error;
     throw new HoldfastError('closed', `"${name}": ${error.message}`, { outcome: error.outcome });
   }

@@ -44,6 +44,8 @@ export class Session {
   readonly batches: Batches;
   /** Limits the time for which a release waits for its answer. */
   readonly releaseTimeout: SharedTimeout;
+  /** Why the engine refuses to send notices. Another session would fare no better. */
+  refusal: unknown;
   readonly #context: SessionContext;
   readonly #init: SessionInit;
   readonly #claims = new Map<ClaimId, OwnClaim>();
@@ -190,7 +192,7 @@ export class Session {
     return this.expiresAtMs - this.ttlMs * this.#init.drift;
   }
 
-  get #isIdle(): boolean {
+  get isIdle(): boolean {
     return this.#claims.size === 0 && this.#keepers === 0 && !this.batches.sending;
   }
 
@@ -204,6 +206,7 @@ export class Session {
         for (const notice of notices) this.#claims.get(notice.id)?.notice(notice);
       }
     } catch (error) {
+      if (!HoldfastError.is(error, 'session-lost')) this.refusal = error;
       this.#fail(error);
     }
   }
@@ -220,7 +223,7 @@ export class Session {
   }
 
   async #onRenewalDue(): Promise<void> {
-    if (this.#isIdle && !this.#wasUsed) this.lose('closed', 'the session was idle');
+    if (this.isIdle && !this.#wasUsed) this.lose('closed', 'the session was idle');
     if (!this.alive) return;
     this.#wasUsed = false;
     const nowMs = this.#context.clock.now();
@@ -257,7 +260,7 @@ export class Session {
   }
 
   #loseAtDeadline(): void {
-    if (this.#isIdle) this.lose('closed', 'the session was idle');
+    if (this.isIdle) this.lose('closed', 'the session was idle');
     else if (this.#context.clock.now() - this.#renewalDueMs > this.ttlMs / 4) {
       this.lose(
         'suspended',

@@ -45,6 +45,8 @@ export const TTL_MS_DEFAULT = 10_000;
 const TTL_MS_MAX = 9e12;
 /** The part of the time of `close` that last writes get. Ending the sessions matters more. */
 const LAST_WRITES_MS_MAX = 500;
+/** A program may compute another TTL for each call. */
+const IDLE_SESSIONS_MAX = 7;
 
 export class Sessions {
   /** Writes that `close` makes before it ends the sessions. */
@@ -145,6 +147,7 @@ export class Sessions {
   async #start(ttlMs: number, delayMs: number, signal: AbortSignal): Promise<Session> {
     const key = `${ttlMs}+${delayMs}`;
     const { drift = 0.05, watchdog: hasWatchdog } = this.#options;
+    await abortable(this.#tidy(ttlMs), signal);
     const life = delayMs > 0 ? 'ttl' : 'process';
     const opened = await this.#request({ ttlMs: Math.ceil(ttlMs + delayMs), life }, signal, ttlMs);
     const watchdog = hasWatchdog
@@ -171,6 +174,19 @@ export class Sessions {
     return session;
   }
 
+  /** Bounds the number of idle sessions. Gives lost ones a moment to end, because their claims would block new ones. */
+  async #tidy(ttlMs: number): Promise<void> {
+    const { clock } = this.#context;
+    const ends = [...this.#ending]
+      .filter(([session]) => session.grants > 0 && clock.now() >= session.expiresAtMs)
+      .map(([, end]) => end);
+    const idle = this.live.filter((session) => session.isIdle);
+    for (const session of idle.slice(0, -IDLE_SESSIONS_MAX))
+      session.lose('closed', 'the session was idle');
+    if (ends.length > 0)
+      await waitAtMost(inBackground(clock), Math.min(ttlMs / 10, 1_000), Promise.all(ends));
+  }
+
   /** `patienceMs`: the TTL by which requests are repeated. */
   #request(
     terms: Pick<SessionRequest, 'ttlMs' | 'life'>,
@@ -190,9 +206,10 @@ export class Sessions {
     const { engine, requests, clock, closed } = this.#context;
     const { id, ttlMs } = session;
     try {
-      if (session.grants > 0) {
-        // Work that was told to stop gets the rest of the TTL, unless the client closes. A lock-delay is never cut short.
-        if (delayMs > 0) return;
+      // A lock-delay is never cut short.
+      if (session.grants > 0 && delayMs > 0) return;
+      if (session.grants > 0 && clock.now() < session.expiresAtMs) {
+        // Work that was told to stop gets the rest of the TTL, unless the client closes.
         await waitUntil(inBackground(clock), session.expiresAtMs, this.#closing.signal).catch(
           () => {},
         );
