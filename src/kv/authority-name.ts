@@ -6,14 +6,8 @@
  * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
  */
 import { text, toHex, utf8 } from '../base/bytes.ts';
-import { withTimeout } from '../client/limits.ts';
-import type { Log } from '../client/log.ts';
-import {
-  ANSWER_MS_MAX,
-  type Authority,
-  noAnswerError,
-} from '../client/recipes/authority/authority.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { Random } from '../base/random.ts';
+import { invalidArgument } from '../model/errors.ts';
 import type { Token } from '../model/token.ts';
 import { advanceTokens } from './advance.ts';
 import type { Kv } from './contract.ts';
@@ -27,7 +21,7 @@ const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
 export async function readOrCreateAuthorityName({
   engine,
   random,
-}: Pick<Authority, 'engine' | 'random'>): Promise<string> {
+}: { readonly engine: Kv; readonly random: Random }): Promise<string> {
   const known = await engine.authorityName?.();
   if (known) return known;
   const { kvs } = await engine.range(READ);
@@ -41,32 +35,6 @@ export async function readOrCreateAuthorityName({
   const [first] = results;
   const stored = !succeeded && first?.type === 'range' ? first.kvs[0] : undefined;
   return stored ? text(stored.value) : name;
-}
-
-/** Returns `undefined` if the user of this client may not read the name. Guards then skip the comparison. */
-export async function readNameIfAllowed(
-  authority: Authority,
-  log: Log,
-): Promise<string | undefined> {
-  try {
-    const name = await withTimeout(
-      authority.clock,
-      readOrCreateAuthorityName(authority),
-      ANSWER_MS_MAX,
-    );
-    if (!name) throw noAnswerError();
-    return name;
-  } catch (error) {
-    if (!HoldfastError.is(error, 'permission-denied')) throw error;
-    log(
-      'warn',
-      'grants of this client carry no authority name, so guards cannot detect another authority: allow the user to read the key',
-      {
-        key: text(AUTHORITY_KEY),
-      },
-    );
-    return undefined;
-  }
 }
 
 /**

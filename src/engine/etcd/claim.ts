@@ -3,7 +3,8 @@
  * empty value, so only the lease of their claims is known.
  */
 import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
-import { type Identity, parseRecord } from '../../client/recipes/authority/authority.ts';
+import { parseObject } from '../../base/text.ts';
+import type { Identity } from '../contract.ts';
 import type { Header, KeyValue, LeaseId } from '../../kv/model/transaction.ts';
 import type { Token } from '../../model/token.ts';
 import { isReservedName, leaseOfClaim } from './keys.ts';
@@ -105,7 +106,7 @@ function cacheOf(identity: Identity): Cache {
 }
 
 export function decodeClaim(value: Bytes): ClaimRecord {
-  const record = parseRecord(value);
+  const record = parseObject(text(value));
   if (!record) return {};
   const textOf = (field: unknown): string | undefined =>
     typeof field === 'string' ? field : undefined;

@@ -4,7 +4,7 @@
  * the user.
  */
 import { EMPTY, printable, text } from '../../base/bytes.ts';
-import { parseRecord } from '../../client/recipes/authority/authority.ts';
+import { parseObject } from '../../base/text.ts';
 import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 
 /** See `forcedReleaseKey`. */
@@ -23,7 +23,7 @@ function reasonIn({ success = [] }: TxnRequest): string | undefined {
   if (note?.type !== 'put') return undefined;
   const { value = EMPTY } = note;
   if (value.length > NOTE_BYTES_MAX) return '(the reason is too long)';
-  const { reason, by } = parseRecord(value) ?? {};
+  const { reason, by } = parseObject(text(value)) ?? {};
   const why = typeof reason === 'string' ? reason : '';
   return typeof by === 'string' ? `${why} (by ${by})` : why;
 }
