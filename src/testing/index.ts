@@ -1,46 +1,14 @@
-/**
- * `holdfast/testing`: a conformance suite for engines, checkers for histories,
- * and an engine that injects faults into your own tests. See docs/testing.md.
- *
- * Random histories are in `holdfast/testing/histories`, because they need the optional peer
- * dependency fast-check.
- */
+/** `holdfast/testing`: an engine in memory, faults to inject into it, and clocks that a test controls. See docs/testing.md. */
 
+export { type Clock, ManualClock } from '../base/clock.ts';
+export { type Random, seededRandom } from '../base/random.ts';
+export { openMemoryEngine } from '../engine/memory.ts';
+export type { EngineMethod } from './engine-wrapper.ts';
+export { type FaultyEngine, faultyEngine } from './faults.ts';
+export type { FaultOptions, InstalledFault, PartitionOptions } from './injector.ts';
+export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
 export {
-  type ConformanceOptions,
-  type Framework,
-  runConformance,
-} from '../../test/suites/kv/conformance/run.ts';
-export type {
-  ConformanceCase,
-  KvFeature,
-  OpenKvFixture,
-  OpenOptions,
-  Skip,
-} from '../../test/suites/kv/conformance/suite.ts';
-export type { Fixture } from '../../test/suites/kv/conformance/test-store.ts';
-export {
-  type FaultOptions,
-  type FaultyKv,
-  faultyKv,
-  type InstalledFault,
-  type PartitionOptions,
-} from '../../test/suites/kv/faults.ts';
-export {
-  type RegisterInput,
-  type RegisterOutput,
-  type RegisterState,
-  registerModel,
-} from '../../test/suites/kv/register-model.ts';
-export {
-  type Change,
-  type Replay,
-  replayOf,
-  type Violation,
-  validateWatch,
-  type WatchRecord,
-} from '../../test/suites/kv/validators.ts';
-export {
+  arriveLate,
   type Call,
   delay,
   delayAnswer,
@@ -48,21 +16,11 @@ export {
   dropRequest,
   duplicate,
   failWith,
-  type KvMethod,
   onCall,
   onMethod,
   pass,
-  type Requests,
   type Rule,
+  repeatLate,
   sometimes,
   type Verdict,
-} from '../../test/suites/kv/verdicts.ts';
-export {
-  checkLinearizable,
-  type Linearization,
-  type Operation,
-  type SequentialModel,
-} from '../../test/suites/linearizable.ts';
-export { type Clock, ManualClock } from '../base/clock.ts';
-export { type Random, seededRandom } from '../base/random.ts';
-export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
+} from './verdicts.ts';

@@ -1,0 +1,115 @@
+/**
+ * An engine with the faults of networks and machines: lost, repeated and late requests, answers and notices, partitions,
+ * sessions that expire early, and a paused holder.
+ */
+import { abortable, linkAbort } from '../base/abort.ts';
+import type { Engine, OpenedSession, SessionId, SessionRequest } from '../engine/contract.ts';
+import type { HoldfastError } from '../model/errors.ts';
+import {
+  type EngineMethod,
+  EngineWrapper,
+  type Message,
+  type OpenStream,
+  type Send,
+} from './engine-wrapper.ts';
+import {
+  type FaultOptions,
+  Injector,
+  type InstalledFault,
+  lost,
+  type PartitionOptions,
+} from './injector.ts';
+import type { Rule } from './verdicts.ts';
+
+/** Wraps `engine` for one client. Closing the result closes `engine`. */
+export function faultyEngine(engine: Engine, options: FaultOptions = {}): FaultyEngine {
+  return new FaultyEngine(engine, options);
+}
+
+export class FaultyEngine extends EngineWrapper {
+  readonly #injector: Injector<Message>;
+  readonly #streams = new Set<AbortController>();
+  readonly #sessions = new Set<SessionId>();
+
+  constructor(engine: Engine, options: FaultOptions = {}) {
+    super(engine);
+    this.#injector = new Injector(options);
+  }
+
+  /** Installs a rule after the existing ones. */
+  inject(rule: Rule): InstalledFault {
+    return this.#injector.inject(rule);
+  }
+
+  /** Separates the caller from the engine until the fault is uninstalled. Running streams break. */
+  partition(options: PartitionOptions = {}): InstalledFault {
+    this.cutStreams();
+    return this.#injector.partition(options);
+  }
+
+  /** Breaks all running streams, like a lost connection. */
+  cutStreams(error: HoldfastError = lost('the connection broke')): void {
+    for (const stream of this.#streams) stream.abort(error);
+  }
+
+  /** Ends all sessions that were opened through this engine, as if they had expired. */
+  async expireSessions(): Promise<void> {
+    const sessions = [...this.#sessions];
+    this.#sessions.clear();
+    await Promise.all(sessions.map((session) => this.inner.end(session)));
+  }
+
+  /** The number of calls so far, of one method or in total. */
+  calls(method?: EngineMethod): number {
+    return this.#injector.calls(method);
+  }
+
+  override async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
+    const session = await super.open(request, signal);
+    this.#sessions.add(session.id);
+    return session;
+  }
+
+  override close(): Promise<void> {
+    this.#injector.close();
+    return super.close();
+  }
+
+  protected override call<T>(message: Message, send: Send<T>, signal?: AbortSignal): Promise<T> {
+    return this.#injector.call(message, send, signal);
+  }
+
+  protected override async *stream<T>(
+    message: Message,
+    open: OpenStream<T>,
+    signal: AbortSignal,
+  ): AsyncIterable<T> {
+    const stream = linkAbort(signal);
+    /** Returns how many copies of an item arrive. A stream keeps its order, so no copy follows a newer item. */
+    const transmit = async (): Promise<number> => {
+      let copies = 0;
+      await this.#injector.call(message, async () => copies++, stream.signal);
+      return copies;
+    };
+    let items: AsyncIterator<T> | undefined;
+    this.#streams.add(stream.controller);
+    try {
+      await transmit();
+      items = open(stream.signal)[Symbol.asyncIterator]();
+      for (;;) {
+        const step = await abortable(items.next(), stream.signal);
+        if (step.done) return;
+        for (let copies = await transmit(); copies > 0; copies--) yield step.value;
+      }
+    } catch (error) {
+      if (signal.aborted) return;
+      await this.#injector.waitWhilePaused();
+      throw stream.signal.reason ?? error;
+    } finally {
+      this.#streams.delete(stream.controller);
+      stream.unlink();
+      stream.controller.abort();
+      items?.return?.().catch(() => {});
+    }
+  }
+}

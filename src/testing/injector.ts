@@ -1,0 +1,179 @@
+/**
+ * Checks each call against the rules, and carries out the first verdict other than `pass`. Callers see what they would see
+ * in reality: a lost request and a lost answer both fail with `unavailable` and an unknown outcome.
+ */
+import { abortable, linkAbort } from '../base/abort.ts';
+import { type Clock, sleep } from '../base/clock.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
+import type { Random } from '../base/random.ts';
+import { abortError, HoldfastError, type Outcome } from '../model/errors.ts';
+import type { Send } from './engine-wrapper.ts';
+import type { PausableClock } from './pausable-clock.ts';
+import {
+  type Call,
+  type CallNumbers,
+  dropAnswer,
+  dropRequest,
+  pass,
+  type Rule,
+  type Verdict,
+} from './verdicts.ts';
+
+export interface FaultOptions<C = Call> {
+  /** The clock for delays. Default: the machine's. */
+  readonly clock?: Clock | undefined;
+  /** For the rules. Pass a seeded generator to repeat a run. */
+  readonly random?: Random | undefined;
+  /** Rules that are installed from the start. */
+  readonly rules?: readonly Rule<C>[] | undefined;
+  /** The clock of the process that uses this engine. While it is paused, no message is delivered. */
+  readonly holder?: PausableClock | undefined;
+}
+
+export interface PartitionOptions {
+  /** What is lost: requests (nothing is executed; the default) or answers (everything is executed). */
+  readonly lose?: 'requests' | 'answers' | undefined;
+}
+
+/** An installed rule. Remove it by `uninstall` or by `using`. */
+export interface InstalledFault extends Disposable {
+  /** How many calls the rule has affected. */
+  readonly hits: number;
+  /** Idempotent. */
+  uninstall(): void;
+}
+
+type Rules<M> = Map<{ hits: number }, Rule<M & CallNumbers>>;
+
+export class Injector<M extends { readonly method: string }> {
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #holder: PausableClock | undefined;
+  readonly #rules: Rules<M> = new Map();
+  readonly #partitions: Rules<M> = new Map();
+  readonly #counts = new Map<string, number>();
+  readonly #closing = new AbortController();
+  #calls = 0;
+
+  constructor({
+    clock = systemClock,
+    random = systemRandom,
+    rules = [],
+    holder,
+  }: FaultOptions<M & CallNumbers>) {
+    this.#clock = clock;
+    this.#random = random;
+    this.#holder = holder;
+    for (const rule of rules) this.inject(rule);
+  }
+
+  inject(rule: Rule<M & CallNumbers>): InstalledFault {
+    return install(this.#rules, rule);
+  }
+
+  partition({ lose }: PartitionOptions): InstalledFault {
+    return install(this.#partitions, () => (lose === 'answers' ? dropAnswer() : dropRequest()));
+  }
+
+  calls(method?: string): number {
+    return method === undefined ? this.#calls : (this.#counts.get(method) ?? 0);
+  }
+
+  async call<T>(message: M, send: Send<T>, signal?: AbortSignal): Promise<T> {
+    if (signal?.aborted) throw abortError(signal, 'rejected');
+    await this.waitWhilePaused();
+    try {
+      return await this.#carryOut(this.judge(message), send, signal);
+    } finally {
+      await this.waitWhilePaused();
+    }
+  }
+
+  /** Counts the call, and returns its verdict. */
+  judge(message: M): Verdict {
+    const call = { ...message, number: ++this.#calls, nth: this.calls(message.method) + 1 };
+    this.#counts.set(call.method, call.nth);
+    for (const [fault, rule] of [...this.#partitions, ...this.#rules]) {
+      const verdict = rule(call, this.#random) ?? pass;
+      if (verdict.kind === 'pass') continue;
+      fault.hits++;
+      return verdict;
+    }
+    return pass;
+  }
+
+  async sleep(ms: number, signal: AbortSignal | undefined, outcome: Outcome): Promise<void> {
+    if (ms <= 0) return;
+    const link = linkAbort(signal, this.#closing.signal);
+    try {
+      await sleep(this.#clock, ms, link.signal);
+    } catch (closed) {
+      throw signal?.aborted ? abortError(signal, outcome) : closed;
+    } finally {
+      link.unlink();
+    }
+  }
+
+  async waitWhilePaused(): Promise<void> {
+    while (this.#holder?.paused) await abortable(this.#holder.whenRunning(), this.#closing.signal);
+  }
+
+  /** Ends all waits, and drops the messages that are on their way. */
+  close(): void {
+    this.#closing.abort(
+      new HoldfastError('closed', 'the engine has been closed', { outcome: 'unknown' }),
+    );
+  }
+
+  async #carryOut<T>(verdict: Verdict, send: Send<T>, signal?: AbortSignal): Promise<T> {
+    const execute = async () => (await Promise.allSettled([send(signal)]))[0];
+    switch (verdict.kind) {
+      case 'pass':
+        return this.#deliver(await execute());
+      case 'fail':
+        throw verdict.error;
+      case 'delay':
+        await this.sleep(verdict.ms, signal, 'rejected');
+        return this.#carryOut(verdict.next, send, signal);
+      case 'delay-answer': {
+        const answer = await execute();
+        await this.sleep(verdict.ms, signal, 'unknown');
+        return this.#deliver(answer);
+      }
+      case 'drop-request':
+        await this.sleep(verdict.noticedAfterMs, signal, 'unknown');
+        throw lost('no answer: the request was lost');
+      case 'drop-answer':
+        await execute();
+        await this.sleep(verdict.noticedAfterMs, signal, 'unknown');
+        throw lost('no answer: the answer was lost');
+      case 'duplicate': {
+        const answers = { first: await execute(), second: await execute() };
+        return this.#deliver(answers[verdict.answer]);
+      }
+      case 'late-copy':
+        this.sleep(verdict.ms, undefined, 'unknown')
+          .then(() => send())
+          .catch(() => {});
+        return this.#carryOut(verdict.next, send, signal);
+    }
+  }
+
+  /** A partition that has begun in the meantime loses the answer. */
+  #deliver<T>(answer: PromiseSettledResult<T>): T {
+    if (this.#partitions.size > 0) throw lost('no answer: the network is partitioned');
+    if (answer.status === 'rejected') throw answer.reason;
+    return answer.value;
+  }
+}
+
+function install<M>(rules: Rules<M>, rule: Rule<M & CallNumbers>): InstalledFault {
+  const uninstall = (): void => void rules.delete(fault);
+  const fault = { hits: 0, uninstall, [Symbol.dispose]: uninstall };
+  rules.set(fault, rule);
+  return fault;
+}
+
+export function lost(message: string): HoldfastError {
+  return new HoldfastError('unavailable', message, { outcome: 'unknown' });
+}
