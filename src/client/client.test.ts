@@ -1,4 +1,4 @@
-/** What `connect` opens, and how it ends while the authority does not answer. */
+/** What `connect` opens, and how it ends while the engine does not answer. */
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
@@ -27,7 +27,7 @@ it.each([
   const connecting = connect(`${scheme}://u@127.0.0.1:${port}/`, options).catch(String);
   await eventually(() => sockets.size > 0, 'a connection');
   clock.advance(1_000);
-  expect(await connecting).toContain('no answer from the authority in 1000 ms');
+  expect(await connecting).toContain('no answer from the engine in 1000 ms');
   await eventually(() => [...sockets].every((socket) => socket.destroyed), 'the end of it');
   silent.close();
 });
@@ -107,9 +107,7 @@ it('asks for the unit of a time', async () => {
 it('takes a time in days', async () => {
   await using hf = await connect('memory:');
   await hf.lock('a').cooldown('2d');
-  const leases = await hf.engine.operator!.leases();
-  const infos = await Promise.all(leases.map((id) => hf.engine.leaseInfo(id)));
-  expect(infos.map(({ grantedTtlMs }) => grantedTtlMs)).toContain(48 * 3_600_000);
+  expect((await hf.lock('a').inspect()).holder!.ttlLeftMs! / 3_600_000).toBeCloseTo(48);
 });
 
 it('a grant that is used after its release says that its work must be awaited', async () => {
@@ -143,7 +141,7 @@ it('the methods of a leadership and the stop of a schedule work without their ob
   await using hf = await connect('memory:');
   const { proclaim, resign } = await hf.election('e').campaign();
   await proclaim('new');
-  expect((await hf.election('e').leader())?.text).toBe('new');
+  expect((await hf.election('e').leader())?.value).toBe('new');
   await resign();
   const { stop } = hf.schedule('s', '0 0 1 1 *', () => {});
   await stop();

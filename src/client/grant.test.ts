@@ -1,50 +1,88 @@
 /** The end of grants. */
 import { expect, it } from 'vitest';
-import { eventually } from '../../test/support/waiting.ts';
-import { ManualClock } from '../base/clock.ts';
-import { forcedReleaseKey } from '../engine/etcd/keys.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import { prefixRange } from '../kv/model/range.ts';
-import { Client } from './client.ts';
+import { trackSettlement } from '../../test/suites/recipes/world.ts';
+import { GRANTS, NEVER_ARRIVES, setUp } from '../../test/support/clients.ts';
+import { onMethod } from '../testing/verdicts.ts';
 
 it('a listener that throws does not keep the other grants of a lost session from ending', async () => {
-  const errors: string[] = [];
-  const log = (level: string, message: string): void => {
-    if (level === 'error') errors.push(message);
-  };
-  const hf = new Client(await openMemoryKv(), { log }, { ownsEngine: true });
-  const [first, second] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
+  const { hf, engine, pass, logged } = await setUp();
+  const [first, { signal }] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
   first.onEnd(() => {
     throw new Error('broken');
   });
-  const { signal } = second;
-  first.session.abandon();
-  expect(signal.aborted).toBe(true);
-  expect(() => second.ensureHeld()).toThrow(expect.objectContaining({ code: 'grant-lost' }));
-  expect(errors).toEqual(['a listener of the grant threw: Error: broken']);
-  await hf.close();
+  await engine.end(first.sessionId);
+  await pass();
+  expect(signal.reason).toMatchObject({ code: 'grant-lost', details: { reason: 'revoked' } });
+  expect(logged).toContain('a listener of the grant threw: Error: broken');
 });
 
-it('a forced release leaves no key behind when the holder has learned the reason', async () => {
-  const engine = await openMemoryKv();
-  const hf = new Client(engine, {}, { ownsEngine: true });
-  const grant = await hf.lock('a').acquire();
-  await hf.lock('a').forceRelease({ reason: 'a jam' });
-  await eventually(() => !grant.held, 'the loss');
-  expect(() => grant.ensureHeld()).toThrow('a jam');
-  const notes = prefixRange(forcedReleaseKey('', grant.session.leaseHex));
-  await eventually(async () => (await engine.range(notes)).count === 0, 'the deletion', 2_000);
-  await hf.close();
+it('after a forced release the holder learns the reason, and gives up its other names', async () => {
+  const { hf, other, pass, queues } = await setUp();
+  const grant = await hf.locks(['a', 'b']).acquire();
+  await other.lock('a').forceRelease({ reason: 'a jam' });
+  await pass();
+  expect(grant.ensureHeld).toThrow('a jam');
+  expect([await queues(), grant.session.isIdle]).toEqual([[], true]);
 });
 
-it('a loss during a pause names all possible causes, of which a blocked event loop is the most common', async () => {
-  const clock = new ManualClock();
-  const hf = new Client(await openMemoryKv(), { clock }, { ownsEngine: true });
-  const grant = await hf.lock('a').acquire();
-  clock.skip(15_000);
-  expect(grant.ensureHeld).toThrow(
-    /event loop was blocked, or the process or machine was suspended/,
-  );
-  expect(grant.lossReason).toBe('suspended');
-  await hf.close();
+it('a run that is paused past its deadline names the causes, and does not say that nothing happened', async () => {
+  const { hf, clock } = await setUp();
+  await expect(hf.lock('a').run(() => clock.skip(15_000))).rejects.toMatchObject({
+    code: 'grant-lost',
+    outcome: 'unknown',
+    message: expect.stringContaining(
+      'event loop was blocked, or the process or machine was suspended',
+    ),
+    details: { reason: 'suspended' },
+  });
+});
+
+it.each(GRANTS)(
+  'a release of %s without an answer ends after 2 s, and the session continues with it',
+  async (_, take) => {
+    const { hf, link, pass, queues } = await setUp({ ttl: '1m' });
+    const grant = await take(hf);
+    const outage = link.inject(onMethod('apply', NEVER_ARRIVES));
+    const releasing = trackSettlement(grant.release());
+    await pass(1_999);
+    expect(releasing.settled).toBe(false);
+    await pass(1);
+    expect(releasing).toMatchObject({ settled: true, error: undefined });
+    outage.uninstall();
+    await pass(5_000);
+    expect([await queues(), grant.session.alive]).toEqual([[], true]);
+  },
+);
+
+it.each(GRANTS)('%s whose release is refused ends with its session', async (_, take) => {
+  const { hf, link, pass, queues } = await setUp();
+  const grant = await take(hf);
+  link.apply = async () => [
+    { type: 'refused', code: 'permission-denied', message: 'no longer yours' },
+  ];
+  await grant.release();
+  await pass();
+  expect([await queues(), grant.session.alive]).toEqual([[], false]);
+});
+
+it('a grant that is acquired while the client closes is lost', async () => {
+  let grants = 0;
+  // Each run closes the client one microtask later, to cover every step of `acquire`.
+  for (let microtasks = 0; microtasks < 40; microtasks++) {
+    const { hf, engine, link } = await setUp();
+    const closeSoon = async (): Promise<void> => {
+      for (let i = 0; i < microtasks; i++) await Promise.resolve();
+      void hf.close();
+    };
+    link.apply = (batch) => engine.apply(batch).finally(() => void closeSoon());
+    const grant = await hf
+      .lock('x')
+      .acquire()
+      .catch(() => undefined);
+    await hf.close();
+    if (!grant) continue;
+    grants++;
+    expect([grant.held, grant.signal.aborted]).toEqual([false, true]);
+  }
+  expect(grants).toBeGreaterThan(0);
 });

@@ -1,67 +1,40 @@
-import { afterEach, beforeEach, expect, test } from 'vitest';
-import { turn } from '../../test/support/waiting.ts';
-import { utf8 } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
-import { seededRandom } from '../base/random.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import { prefixRange } from '../kv/model/range.ts';
-import { RefusalReporter } from './refusals.ts';
+/** The records of refused writes are bounded in number and in time. */
+import { expect, it, vi } from 'vitest';
+import { setUp } from '../../test/support/clients.ts';
 
 const HOUR_MS = 3_600_000;
 
-let clock: ManualClock;
-let engine: Kv;
-let refusals: RefusalReporter;
-
-beforeEach(async () => {
-  clock = new ManualClock();
-  const random = seededRandom(1);
-  engine = await openMemoryKv({ clock, random });
-  refusals = new RefusalReporter({ engine, clock, random, namespace: '' });
-});
-afterEach(() => engine.close());
-
-function refuse(token: number): void {
-  refusals.report({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
+async function setUpReports() {
+  const world = await setUp();
+  const refuse = (token: number): void =>
+    world.hf.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
+  const recordsAfter = async (ms: number): Promise<number> => {
+    await world.pass(ms);
+    return (await world.engine.records({ prefix: '.holdfast/refused/', limit: 1_000 })).items
+      .length;
+  };
+  return { ...world, refuse, recordsAfter };
 }
 
-async function recordsAfter(ms: number): Promise<number> {
-  const untilMs = clock.now() + ms;
-  do {
-    for (let i = 0; i < 20; i++) await turn();
-    clock.advanceTo(Math.min(untilMs, clock.nextAlarmAt() ?? untilMs));
-  } while (clock.now() < untilMs);
-  const { count } = await engine.range({
-    ...prefixRange(utf8('.holdfast/refused/')),
-    countOnly: true,
-  });
-  return count;
-}
-
-test('records are limited to 100 an hour, so that invented tokens cannot fill the store', async () => {
+it('records are limited to 100 an hour, so that invented tokens cannot fill the store, and last a day', async () => {
+  const { refuse, recordsAfter } = await setUpReports();
   for (let token = 1; token <= 1_000; token++) refuse(token);
   expect(await recordsAfter(5_000)).toBe(100);
   refuse(5_000);
-  expect(await recordsAfter(5_000)).toBe(100);
-  await recordsAfter(HOUR_MS);
+  expect(await recordsAfter(HOUR_MS)).toBe(100);
   refuse(5_000);
   expect(await recordsAfter(5_000)).toBe(101);
+  expect(await recordsAfter(24 * HOUR_MS)).toBe(0);
 });
 
-test('after its lease was revoked, the reporter uses a new one', async () => {
+it('after its session was ended, the reporter uses a new one', async () => {
+  const { engine, link, refuse, recordsAfter } = await setUpReports();
+  const apply = vi.spyOn(link, 'apply');
   refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
-  const { kvs } = await engine.range(prefixRange(utf8('.holdfast/refused/')));
-  await engine.revokeLease(kvs[0]!.lease);
+  await engine.end(apply.mock.calls[0]![0].session);
   refuse(7);
   expect(await recordsAfter(5_000)).toBe(0);
   refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
-});
-
-test('records expire a day after the last use of their lease', async () => {
-  refuse(7);
-  expect(await recordsAfter(5_000)).toBe(1);
-  expect(await recordsAfter(24 * HOUR_MS)).toBe(0);
 });

@@ -1,227 +1,117 @@
-/** Transactions whose response is lost, followed by the loss of the session. */
-import { expect, it, onTestFinished, vi } from 'vitest';
-import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
-import { advanceManualClock } from '../../test/suites/recipes/manual-time.ts';
-import { type FaultyConnection, trackSettlement, World } from '../../test/suites/recipes/world.ts';
-import { eventually } from '../../test/support/waiting.ts';
-import { text } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
-import { systemClock, systemRandom } from '../base/node/system.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import { HoldfastError } from '../model/errors.ts';
-import { addAbandonedWrite, closeAbandonedWrites } from './abandoned-writes.ts';
+/** Writes whose answers are lost: each is applied at most once, and its outcome is reported truly. */
+import { describe, expect, it, vi } from 'vitest';
+import { trackSettlement } from '../../test/suites/recipes/world.ts';
+import { NEVER_ARRIVES, setUp, TTL_MS } from '../../test/support/clients.ts';
+import { delayAnswer, dropAnswer, dropRequest, failWith, onMethod } from '../testing/verdicts.ts';
 import type { Client } from './client.ts';
-import { Interruption, type WaitOptions } from './limits.ts';
 
-class RefusingEngine extends KvWrapper {
-  grantsLeases = true;
-  refusesNext = false;
-  delaysNext = false;
-  /** Applies the next request, but answers `era-regressed`, as after a failover. Then refuses this many more requests. */
-  regressions: number | undefined;
-  #hasRegressed = false;
-  /** Delivers the delayed request. */
-  deliver: (() => Promise<unknown>) | undefined;
-  override txn: Kv['txn'] = (...given) => {
-    if (this.regressions !== undefined) return this.#regress(() => this.inner.txn(...given));
-    if (this.delaysNext) {
-      this.delaysNext = false;
-      this.deliver = () => this.inner.txn(...given);
-      return Promise.reject(new HoldfastError('unavailable', 'no answer', { outcome: 'unknown' }));
-    }
-    if (!this.refusesNext) return this.inner.txn(...given);
-    this.refusesNext = false;
-    return Promise.reject(new HoldfastError('no-space', 'full now'));
-  };
-  async #regress(send: () => Promise<unknown>): Promise<never> {
-    const outcome = this.#hasRegressed ? 'rejected' : 'unknown';
-    this.#hasRegressed = true;
-    this.regressions = this.regressions ? this.regressions - 1 : undefined;
-    if (outcome === 'unknown') await send();
-    throw new HoldfastError('era-regressed', 'restored', { outcome });
-  }
-  override grantLease: Kv['grantLease'] = (...given) =>
-    this.grantsLeases
-      ? this.inner.grantLease(...given)
-      : Promise.reject(new HoldfastError('unavailable', 'no lease now'));
+/** The next batch is applied, but no answer arrives until the session has expired. */
+async function loseAnswerAndSession<T>(
+  call: (hf: Client) => Promise<T>,
+  meanwhile?: (other: Client) => Promise<unknown>,
+) {
+  const { hf, other, link, pass } = await setUp();
+  await hf.barrier('gate').hold();
+  const outage = link.inject(({ method }) =>
+    method === 'records' ? undefined : method === 'apply' ? dropAnswer() : dropRequest(),
+  );
+  const seen = trackSettlement(call(hf));
+  await pass();
+  await meanwhile?.(other);
+  await pass(2 * TTL_MS);
+  outage.uninstall();
+  await pass(TTL_MS);
+  return { ...seen, other };
 }
 
-const TTL_MS = 1_000;
-async function setUp() {
-  const clock = new ManualClock();
-  const authority = new RefusingEngine(await openMemoryKv({ clock }));
-  const dispose = (): Promise<void> => authority.close();
-  const fixture = {
-    engine: authority,
-    clock,
-    namespace: '',
-    ttlMs: TTL_MS,
-    advance: advanceManualClock(clock),
-    dispose,
-  };
-  const world = new World(fixture);
-  onTestFinished(() => {
-    authority.grantsLeases = true;
-    return world.dispose();
+const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
+
+describe('if the answer is lost with the session,', () => {
+  it('an addition is unknown, and counts once', async () => {
+    const { error, other } = await loseAnswerAndSession((hf) => hf.counter('c').add(1));
+    expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
   });
-  const { client, connection } = world.connect('a');
-  await client.cell('config').compareAndSet(0, 'old');
-  return { authority, world, client, connection, other: world.client('b') };
-}
 
-/** The next request is applied, but its response is lost, and then the connection. */
-async function loseNext(connection: FaultyConnection): Promise<void> {
-  connection.loseAnswers = 1;
-  await eventually(() => connection.loseAnswers === 0, 'the request');
-  connection.cut = true;
-}
-
-it('a transaction with an unknown outcome is not repeated, even if the keys it read are unchanged', async () => {
-  const { world, client, connection, other } = await setUp();
-  const adding = trackSettlement(
-    client.transact(async (transaction) => {
-      await transaction.get('config');
-      transaction.put('jobs/42', 'todo');
-      void loseNext(connection);
-    }),
-  );
-  await eventually(() => connection.cut, 'the job');
-  await other.transact((transaction) => transaction.delete('jobs/42'));
-  await world.advance(2 * TTL_MS);
-  connection.cut = false;
-  await world.until(() => adding.settled, 'the transaction to end');
-  expect(adding.error).toMatchObject({ code: 'session-lost', outcome: 'unknown' });
-  expect(await other.cell('jobs/42').get()).toBeUndefined();
-});
-
-type Call = (client: Client, options: WaitOptions, lose: () => unknown) => Promise<unknown>;
-
-const CALLS: Readonly<Record<string, Call>> = {
-  'compare-and-set': async (client, options, lose) => {
-    const { revision } = (await client.cell('config').get())!;
-    lose();
-    return await client.cell('config').compareAndSet(revision, 'new', options);
-  },
-  'a transaction': (client, options, lose) =>
-    client.transact(async (transaction) => {
-      await transaction.get('config');
-      transaction.put('config', 'new');
-      lose();
-    }, options),
-  'a unique claim': (client, options, lose) => {
-    // A claim reads first. The answer to its write is the one to lose.
-    const txn = client.engine.txn.bind(client.engine);
-    vi.spyOn(client.engine, 'txn').mockImplementationOnce((...read) => txn(...read).finally(lose));
-    return client.unique('name').claim('ann', options);
-  },
-};
-
-it.each(Object.entries(CALLS))(
-  '%s that was sent has an unknown outcome if it is aborted before the next session opens',
-  async (_, call) => {
-    const { authority, world, client, connection } = await setUp();
-    const controller = new AbortController();
-    const calling = trackSettlement(
-      call(client, { signal: controller.signal }, () => void loseNext(connection)),
+  it('a transaction is not repeated, even if its keys are as before', async () => {
+    const { error, other } = await loseAnswerAndSession(
+      (hf) => hf.cell('job').update(() => 'todo'),
+      (hf) => hf.transact((one) => one.delete('job')),
     );
-    await eventually(() => connection.cut, 'the request');
-    await world.advance(2 * TTL_MS);
-    authority.grantsLeases = false;
-    connection.cut = false;
-    await world.advance(TTL_MS);
-    expect(calling.settled).toBe(false);
-    controller.abort();
-    await world.until(() => calling.settled, 'the call to end');
-    expect(calling.error).toMatchObject({ code: 'cancelled', outcome: 'unknown' });
-  },
-);
+    expect([error, await other.cell('job').get()]).toMatchObject([UNKNOWN, undefined]);
+  });
 
-it('a transaction is not applied twice if the authority refuses its history for a while', async () => {
-  const { authority, world, client, other } = await setUp();
-  const adding = trackSettlement(
-    client.transact(async (transaction) => {
-      const before = text((await transaction.get('config'))!.value);
-      transaction.put('config', `${before}+`);
-      if (before === 'old') authority.regressions = 3;
-    }),
-  );
-  await world.until(() => adding.settled, 'the transaction to end');
-  expect(adding.error).toMatchObject({ code: 'era-regressed', outcome: 'unknown' });
-  expect(text((await other.cell('config').get())!.value)).toBe('old+');
+  it('a barrier that was closed again stays closed', async () => {
+    const { error, other } = await loseAnswerAndSession(
+      (hf) => hf.barrier('gate').release(),
+      (hf) => hf.barrier('gate').hold(),
+    );
+    expect(error).toMatchObject(UNKNOWN);
+    await expect(other.barrier('gate').wait({ wait: 0 })).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+    });
+  });
+
+  it('a unique claim belongs to its claimant', async () => {
+    const { value, other } = await loseAnswerAndSession((hf) => hf.unique('name').claim('ann'));
+    expect(value).toEqual({ ...(await other.unique('name').owner()), by: 'ann' });
+  });
+
+  it('a transaction that only reads goes on', async () => {
+    const seen = await loseAnswerAndSession((hf) => hf.transact((one) => one.get('x')));
+    expect(seen).toMatchObject({ settled: true, error: undefined });
+  });
 });
 
-it('a unique claim whose session was lost after it was applied belongs to its claimant', async () => {
-  const { world, client, connection, other } = await setUp();
-  const claiming = trackSettlement(client.unique('name').claim('ann'));
-  await loseNext(connection);
-  await world.advance(2 * TTL_MS);
-  connection.cut = false;
-  await world.until(() => claiming.settled, 'the claim');
-  expect(claiming.error).toBeUndefined();
-  expect(claiming.value).toEqual(await other.unique('name').owner());
+it('a write that was certainly not applied goes on after an outage of any length', async () => {
+  const { hf, link, pass, finish } = await setUp();
+  const outage = link.inject(() => failWith('unavailable', 'rejected'));
+  const writing = hf.cell('x').compareAndSet(0, 'a');
+  await pass(3 * TTL_MS);
+  outage.uninstall();
+  expect(await finish(writing)).toBeGreaterThan(0);
 });
 
-it('an applied request is not reported as rejected when its retry is refused', async () => {
-  const { authority, world, client, connection } = await setUp();
-  connection.loseAnswers = 1;
-  const holding = client.barrier('gate').hold();
-  await eventually(() => connection.loseAnswers === 0, 'the request');
-  authority.refusesNext = true;
-  await world.finish(holding, 'the answer');
+it('an applied write is not reported as rejected when its retry is refused, or when it is aborted', async () => {
+  const { hf, link, pass, finish } = await setUp();
+  const verdicts = [dropAnswer(), failWith('unauthenticated', 'rejected'), delayAnswer(50)];
+  link.inject(({ method }) => (method === 'apply' ? verdicts.shift() : undefined));
+  await expect(finish(hf.counter('c').add(1))).rejects.toMatchObject({
+    code: 'unauthenticated',
+    outcome: 'unknown',
+  });
+  const caller = new AbortController();
+  const adding = hf.counter('c').add(1, { signal: caller.signal });
+  await pass();
+  caller.abort();
+  expect(await finish(adding)).toBe(2n);
 });
 
 it.each([
-  { session: 'goes on', isLost: false },
-  { session: 'is lost', isLost: true },
-])(
-  'a timed-out hold() that arrives after release() leaves the barrier open if the session $session',
-  async ({ isLost }) => {
-    const { authority, world } = await setUp();
-    // With this drift, the client gives up its session long before the authority expires the lease.
-    const { client, connection } = world.connect('c', { drift: 0.4 });
-    const barrier = client.barrier('gate');
-    await client.session();
-    authority.delaysNext = true;
-    const holding = trackSettlement(barrier.hold({ wait: TTL_MS / 5 }));
-    await eventually(() => authority.deliver !== undefined, 'the request');
-    connection.cut = true;
-    await world.until(() => holding.settled, 'the time limit');
-    expect(holding.error).toMatchObject({ code: 'unavailable', outcome: 'unknown' });
-    if (isLost) await world.until(() => client.stats().sessions === 0, 'the loss');
-    connection.cut = false;
-    const releasing = trackSettlement(barrier.release());
-    await eventually(() => releasing.settled, 'the release');
-    expect(releasing.error).toBeUndefined();
-    await authority.deliver!().catch(() => {});
-    await world.finish(barrier.wait(), 'the open barrier');
-  },
-);
-
-it('an abandoned write stays pending after an error that may be temporary', async () => {
-  const { authority: engine } = await setUp();
-  const authority = { engine, clock: systemClock, random: systemRandom, namespace: '' };
-  const codes: HoldfastError['code'][] = ['permission-denied', 'internal', 'lease-not-found'];
-  addAbandonedWrite(authority, async () => {
-    throw new HoldfastError(codes.shift()!, 'refused');
+  ['goes on', 0],
+  ['is lost', 0.7 * TTL_MS],
+])('a write that timed out cannot follow a later one, if the session %s', async (_, outageMs) => {
+  // With this drift, the client gives up its session long before the engine does.
+  const { hf, engine, link, pass, finish } = await setUp({ drift: 0.4 });
+  const apply = vi.spyOn(link, 'apply');
+  const outage = link.inject(() => dropRequest());
+  await expect(finish(hf.barrier('gate').hold({ wait: 100 }))).rejects.toMatchObject({
+    outcome: 'unknown',
   });
-  const close = () => closeAbandonedWrites(authority, new Interruption());
-  await expect(close()).rejects.toMatchObject({ code: 'permission-denied' });
-  await expect(close()).rejects.toMatchObject({ code: 'internal' });
-  // `lease-not-found` is final: the write can no longer be applied.
-  await close();
-  await close();
-  expect(codes).toEqual([]);
+  await pass(outageMs);
+  outage.uninstall();
+  await finish(hf.barrier('gate').release());
+  await engine.apply(apply.mock.calls[0]![0]).catch(() => {});
+  await hf.barrier('gate').wait({ wait: 0 });
 });
 
-it('a write that was given up counts as closed only when the authority has answered', async () => {
-  const { authority: engine } = await setUp();
-  const authority = { engine, clock: systemClock, random: systemRandom, namespace: '' };
-  let attempts = 0;
-  addAbandonedWrite(authority, async () => {
-    if (++attempts < 3) throw new HoldfastError('unavailable', 'no answer');
-    return {};
+it('a report of a stale token survives a lost answer, and is unknown if it is given up', async () => {
+  const { hf, link, finish } = await setUp();
+  const outage = link.inject(onMethod('beginHistory', NEVER_ARRIVES));
+  await expect(finish(hf.reportStale(1_000, { trusted: true, wait: 100 }))).rejects.toMatchObject({
+    outcome: 'unknown',
   });
-  await closeAbandonedWrites(authority, new Interruption());
-  expect(attempts).toBe(3);
+  outage.uninstall();
+  link.inject(onMethod('beginHistory', dropAnswer(), 2));
+  expect(await finish(hf.reportStale(1_000, { trusted: true }))).toEqual({ raised: true });
+  expect((await finish(hf.lock('a').acquire())).token).toBeGreaterThan(1_000);
 });

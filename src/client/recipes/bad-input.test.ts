@@ -1,15 +1,14 @@
 /** Invalid arguments from JavaScript, most often `undefined`. */
 import { inspect } from 'node:util';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { text, utf8 } from '../../base/bytes.ts';
-import { reservedKey } from '../../engine/etcd/keys.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { parsePresented } from '../../guard/grants/presented-grant.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { Client, type ClientOptions, connect } from '../client.ts';
+import { reservedKey } from '../names.ts';
 
 let hf: Client;
 beforeEach(async () => {
-  hf = new Client(await openMemoryKv(), {}, { ownsEngine: true });
+  hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
 });
 afterEach(() => hf.close());
 
@@ -50,8 +49,8 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
     connect('postgres://127.0.0.1:1/a', { engine: { poll: 5 } as never }),
   'a client with a wrong time': () => connect('memory:', { ttl: '5 seconds' }),
   'a forced release without a reason': () => hf.lock('x').forceRelease(missing),
-  'a revision as bigint': () => hf.cell('x').compareAndSet(7n as never, 'a'),
-  'a revision that is missing': () => hf.cell('x').compareAndSet(missing, 'a'),
+  'a version as bigint': () => hf.cell('x').compareAndSet(7n as never, 'a'),
+  'a version that is missing': () => hf.cell('x').compareAndSet(missing, 'a'),
   'a transaction without work': () => hf.transact(missing),
   'an update without a function': () => hf.cell('x').update('a' as never),
   'a cell without a name': async () => hf.cell(missing).get(),
@@ -72,8 +71,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a client with a wrong log': () => connect('memory:', { log: {} as never }),
   'a client with a logger like that of winston': () =>
     connect('memory:', { log: { warn() {}, transports: [] } as never }),
-  'a memory engine with a quota as bigint': () =>
-    connect('memory:', { engine: { quotaBytes: 100_000_000n as never } }),
+  'a value with NUL': () => hf.cell('x').compareAndSet(0, 'a\0'),
   'a file engine with a quota as text': () =>
     connect('/nowhere/at/all', { engine: { quotaBytes: '100MB' as never } }),
   'an etcd engine with a negative time': () =>
@@ -91,10 +89,11 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
 
 it.each(Object.entries(CALLS))('%s is refused and changes nothing', async (_, call) => {
   await expect(call()).rejects.toMatchObject({ code: 'invalid-argument', outcome: 'rejected' });
-  const { kvs } = await hf.engine.range({ key: Uint8Array.of(1), end: Uint8Array.of(255) });
-  // The name of the authority stays, and an attempt that was given up may leave its attempt key.
-  const ours = /^\.holdfast\/(authority$|attempt\/)/;
-  expect(kvs.filter(({ key }) => !ours.test(text(key)))).toEqual([]);
+  const all = { prefix: '', limit: 1 };
+  expect([await hf.engine.records(all), await hf.engine.queues(all)]).toMatchObject([
+    { items: [] },
+    { items: [] },
+  ]);
 });
 
 it('takes at most 32 locks at once', async () => {
@@ -110,8 +109,8 @@ it('a member keeps its value if the new one is no text', async () => {
 });
 
 it('says which type an option has', async () => {
-  const opening = connect('memory:', { engine: { quotaBytes: 100_000_000n as never } });
-  await expect(opening).rejects.toThrow('quotaBytes: expected a number, got the bigint 100000000');
+  const opening = connect('memory:', { drift: 1n as never });
+  await expect(opening).rejects.toThrow('drift: expected a number, got the bigint 1');
 });
 
 it('names the options that exist', async () => {
@@ -157,17 +156,13 @@ it('a guard without a grant says what it expects', () => {
 
 it.each([0, 0.49])('accepts a drift of %d', (drift) => acquireWith({ drift }));
 
-it('says how to connect with a pool of pg', async () => {
-  await expect(connect({ query() {} } as never)).rejects.toThrow('openPostgresEngine({ pool })');
-});
-
 it.each([
   ['counter', '1.5', () => hf.counter('x').add()],
   ['stock', '-1', () => hf.stock('x').add(1)],
   ['stock', 'many', () => hf.stock('x').inspect()],
 ] as const)('a %s whose key holds %s reports that and leaves it', async (kind, stored, call) => {
-  const key = reservedKey('', kind, 'x');
-  await hf.engine.txn({ success: [{ type: 'put', key, value: utf8(stored) }] });
+  const cell = hf.cell(reservedKey(kind, 'x', kind === 'stock' ? 'free' : undefined));
+  await cell.compareAndSet(0, stored);
   await expect(call()).rejects.toMatchObject({ code: 'corrupt' });
-  expect(text((await hf.engine.range({ key })).kvs[0]!.value)).toBe(stored);
+  expect((await cell.get())?.value).toBe(stored);
 });

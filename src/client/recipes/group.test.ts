@@ -1,10 +1,10 @@
 /** The events of a group for a reader that has to read the members again. */
 import { expect, it } from 'vitest';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { connect } from '../client.ts';
 
-it('after a compaction, a reader gets only the differences to what it has seen', async () => {
-  await using engine = await openMemoryKv();
+it('a slow reader gets only the differences to what it has seen', async () => {
+  await using engine = openMemoryEngine();
   await using members = await connect(engine);
   await using reader = await connect(engine);
   const join = (value: string) => members.group('g').join({ value });
@@ -23,9 +23,7 @@ it('after a compaction, a reader gets only the differences to what it has seen',
   await leaving.leave();
   await changing.update('new');
   await join('comes');
-  await engine.compact((await engine.status()).header.revision);
-  // The flag that tells a leaving member from a failed one is gone with the history.
-  expect(await next(3)).toEqual(['changed new', 'failed leaves', 'joined comes']);
+  expect(await next(3)).toEqual(['changed new', 'joined comes', 'left leaves']);
   await join('last');
   expect(await next(1)).toEqual(['joined last']);
   await events.return();

@@ -5,17 +5,15 @@ import { join } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
-import { utf8 } from '../../base/bytes.ts';
+import type { Engine } from '../../engine/contract.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { type FileGuard, guardFiles } from '../../guard/file/index.ts';
-import type { Kv } from '../../kv/contract.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { prefixRange } from '../../kv/model/range.ts';
 import {
   type Call,
   dropAnswer,
   dropRequest,
-  type FaultyKv,
-  faultyKv,
+  type FaultyEngine,
+  faultyEngine,
   type InstalledFault,
   onCall,
   onMethod,
@@ -24,10 +22,10 @@ import { Client } from '../client.ts';
 import { Share } from '../offline/share.ts';
 import type { Stock } from './stock.ts';
 
-let engine: Kv;
+let engine: Engine;
 let hf: Client;
 beforeEach(async () => {
-  engine = await openMemoryKv();
+  engine = openMemoryEngine();
   hf = new Client(engine, { namespace: 'hall/', holder: 'office' });
   return async () => {
     await hf.close();
@@ -53,7 +51,7 @@ describe('a share', () => {
     expect(await seats.inspect()).toEqual({ free: 6, shares: [] });
   });
 
-  it('continues after a restart without the authority', async () => {
+  it('continues after a restart without the engine', async () => {
     const seats = hf.stock('seats');
     await seats.add(10);
     const first = await seats.share(4);
@@ -95,17 +93,17 @@ it('a share that is released to a restored authority takes its lost refill from 
   const seats = hf.stock('seats');
   await seats.add(10);
   const share = await seats.share(4);
-  const backup = (await engine.range(prefixRange(utf8('hall/.holdfast/stock/')))).kvs;
+  const backup = (await engine.records({ prefix: 'hall/', limit: 9 })).items;
   await seats.refill(share, 3);
   share.take(6);
-  await engine.txn({ success: backup.map(({ key, value }) => ({ type: 'put', key, value })) });
+  for (const { key, value } of backup) await hf.cell(key.slice('hall/'.length)).update(() => value);
   await seats.release(share);
   expect(await seats.inspect()).toEqual({ free: 4, shares: [] });
 });
 
-it('no unit is lost or made, whichever answer of the authority is lost', async () => {
+it('no unit is lost or made, whichever answer of the engine is lost', async () => {
   for (let lost = 1; ; lost++) {
-    const faulty = faultyKv(await openMemoryKv(), {});
+    const faulty = faultyEngine(openMemoryEngine(), {});
     const client = new Client(faulty, { log: () => {} });
     const seats = client.stock('seats');
     const fault = faulty.inject(onCall(lost, dropAnswer()));
@@ -128,10 +126,10 @@ it('no unit is lost or made, whichever answer of the authority is lost', async (
 });
 
 describe('the units of a call without an answer come back', () => {
-  let network: FaultyKv;
+  let network: FaultyEngine;
   let world: SimulatedWorld;
   beforeEach(async () => {
-    const networks: FaultyKv[] = [];
+    const networks: FaultyEngine[] = [];
     world = await SimulatedWorld.open({
       seed: 1,
       ttlMs: 10_000,
@@ -139,7 +137,7 @@ describe('the units of a call without an answer come back', () => {
       drift: 0.05,
       conditions: GOOD_CONDITIONS,
       wrap: (engine) => {
-        networks.push(faultyKv(engine));
+        networks.push(faultyEngine(engine));
         return networks.at(-1)!;
       },
     });
@@ -160,7 +158,7 @@ describe('the units of a call without an answer come back', () => {
   /** The request for a share is applied, and its answer is lost. */
   const loseShare = async (seats: Stock): Promise<InstalledFault> => {
     await finish(seats.add(10));
-    const outage = network.inject(onMethod('txn', dropAnswer()));
+    const outage = network.inject(onMethod('apply', dropAnswer()));
     const asking = finish(seats.share(4, { wait: 1_000 }));
     await expect(asking).rejects.toMatchObject({ outcome: 'unknown' });
     return outage;
@@ -180,7 +178,7 @@ describe('the units of a call without an answer come back', () => {
     const outage = await loseShare(seats!);
     let isCut = false;
     const isReturn = ({ method, request }: Call): boolean =>
-      method === 'txn' && request.success?.some(({ type }) => type === 'delete') === true;
+      method === 'apply' && JSON.stringify(request).includes('"value":null');
     const second = network.inject((call) => {
       isCut ||= isReturn(call);
       return isCut ? dropRequest() : undefined;

@@ -1,62 +1,69 @@
 /** Transactions with concurrent writers. */
+
 import { expect, it, vi } from 'vitest';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
-import { text, utf8 } from '../../base/bytes.ts';
-import { ManualClock } from '../../base/clock.ts';
-import type { Kv } from '../../kv/contract.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { beginHistory, NEVER_ARRIVES, setUp } from '../../../test/support/clients.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { Client } from '../client.ts';
 import type { Grant } from '../grant.ts';
 import type { Transaction } from './transact.ts';
 
-/** Runs `between` just before the second read. */
-class InterleavingEngine extends KvWrapper {
-  reads = 0;
-  between = async (): Promise<void> => {};
-  override range: Kv['range'] = async (...given) => {
-    if (++this.reads === 2) await this.between();
-    return await this.inner.range(...given);
-  };
-}
-
-it('concurrent reads of a transaction are from one revision', async () => {
-  const engine = new InterleavingEngine(await openMemoryKv());
-  const hf = new Client(engine, {}, { ownsEngine: true });
-  const write = (x: string, y: string): Promise<void> =>
-    hf.transact((transaction) => {
-      transaction.put('x', x);
-      transaction.put('y', y);
-    });
+it('the work never sees a state that did not exist, even if it catches errors', async () => {
+  const { hf, other, finish } = await setUp();
+  const write = (x: string, y: string) =>
+    other.transact((transaction) => [transaction.put('x', x), transaction.put('y', y)]);
   await write('100', '0');
-  engine.reads = 0;
-  engine.between = () => write('0', '100');
-  const seen: number[] = [];
-  await hf.transact(async (transaction) => {
-    const read = await Promise.all([transaction.get('x'), transaction.get('y')]);
-    seen.push(read.reduce((sum, kv) => sum + Number(text(kv!.value)), 0));
-  });
-  expect(seen).toEqual([100, 100]);
-  await hf.close();
+  const seen: unknown[] = [];
+  const work = async (transaction: Transaction): Promise<void> => {
+    const x = await transaction.get('x');
+    if (seen.length === 0) await write('0', '100');
+    seen.push(
+      await transaction.get('y').then(
+        (y) => [x?.value, y?.value],
+        ({ code }) => code,
+      ),
+    );
+  };
+  await finish(hf.transact(work));
+  expect(seen).toEqual(['conflict', ['0', '100']]);
 });
 
-it('a transaction runs again if its history is removed while it reads', async () => {
-  const engine = new InterleavingEngine(await openMemoryKv());
-  await using hf = new Client(engine, {}, { ownsEngine: true });
-  engine.between = async () => {
-    const { header } = await engine.txn({ success: [{ type: 'put', key: utf8('other') }] });
-    await engine.compact(header.revision);
+it('a transaction runs again in a new history, where a version may stand for another value', async () => {
+  const { hf, engine, tables, finish } = await setUp();
+  await hf.cell('x').compareAndSet(0, 'lost');
+  const work = async (transaction: Transaction): Promise<void> => {
+    const read = (await transaction.get('x'))!;
+    if (read.value === 'lost') {
+      tables.saveRecord({ ...read, value: 'restored' });
+      await beginHistory(engine);
+    }
+    transaction.put('x', `${read.value}+`);
   };
-  let runs = 0;
-  await hf.transact(async (transaction) => {
-    runs++;
-    for (const key of ['x', 'y']) await transaction.get(key);
-    transaction.put('x', '1');
-  });
-  expect(runs).toBe(2);
+  await finish(hf.transact(work));
+  expect((await hf.cell('x').get())?.value).toBe('restored+');
+});
+
+it('a transaction that requires several locks needs all of them, also before the client knows of a loss', async () => {
+  const { hf, other, link } = await setUp();
+  link.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
+  const grant = await hf.locks(['a', 'b']).acquire();
+  const transfer = () =>
+    hf.transact((transaction) => [transaction.require(grant), transaction.put('balance', '1')]);
+  await transfer();
+  await other.lock('b').forceRelease({ reason: 'a test' });
+  await expect(transfer()).rejects.toMatchObject({ code: 'grant-lost' });
+  expect(grant.held).toBe(true);
+});
+
+it('a transaction has at most 100 reads and writes', async () => {
+  const { hf } = await setUp();
+  const put = (length: number) =>
+    hf.transact((transaction) => Array.from({ length }, (_, i) => transaction.put(`k${i}`, '')));
+  await put(100);
+  await expect(put(101)).rejects.toMatchObject({ code: 'request-too-large', outcome: 'rejected' });
 });
 
 it('a transaction with a forgotten `await` changes nothing', async () => {
-  await using hf = new Client(await openMemoryKv(), {}, { ownsEngine: true });
+  await using hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
   const late: Promise<unknown>[] = [];
   const transfer = hf.transact((transaction) => {
     const add = async (id: string, reads: number): Promise<void> => {
@@ -72,7 +79,7 @@ it('a transaction with a forgotten `await` changes nothing', async () => {
 });
 
 it('a transaction refuses an earlier grant of a lock that the same client has resumed', async () => {
-  await using hf = new Client(await openMemoryKv(), {}, { ownsEngine: true });
+  await using hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
   const earlier = await hf.lock('a').acquire();
   const resumed = await hf.resume(await earlier.detach());
   const write = (grant: Grant): Promise<void> =>
@@ -89,7 +96,7 @@ it.each([
   ['wait', { wait: 20 }, { code: 'deadline-exceeded', outcome: 'rejected' }],
   ['signal', { signal: AbortSignal.timeout(20) }, { outcome: 'rejected' }],
 ] as const)('`%s` also ends a transaction whose work does not settle', async (_, limit, error) => {
-  await using hf = new Client(await openMemoryKv(), {}, { ownsEngine: true });
+  await using hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
   const work = async (transaction: Transaction): Promise<void> => {
     transaction.put('a', '1');
     await new Promise(() => {});
@@ -98,62 +105,37 @@ it.each([
   expect(await hf.cell('a').get()).toBeUndefined();
 });
 
-it('a key that is written with a lease is deleted with it', async () => {
-  const hf = new Client(await openMemoryKv(), {}, { ownsEngine: true });
-  const { id } = await hf.engine.grantLease({ ttlMs: 60_000 });
-  await hf.transact((transaction) => transaction.put('x', '1', id));
-  expect(await hf.cell('x').get()).toBeDefined();
-  await hf.engine.revokeLease(id);
-  expect(await hf.cell('x').get()).toBeUndefined();
-  await hf.close();
-});
-
 it('reports a conflict, and no outage, if the time ends in the pause after one', async () => {
-  await using engine = await openMemoryKv();
-  const clock = new ManualClock();
-  await using hf = new Client(engine, { clock });
-  let runs = 0;
-  const work = async (transaction: Transaction): Promise<void> => {
-    runs++;
+  const { hf, other, finish } = await setUp();
+  const work = vi.fn(async (transaction: Transaction) => {
     await transaction.get('x');
-    await engine.txn({ success: [{ type: 'put', key: utf8('x') }] });
+    await other.cell('x').update(() => 'won');
     transaction.put('x', 'lost');
-  };
-  const wakeAt = vi.spyOn(clock, 'wakeAt');
-  const ended = hf.transact(work, { wait: 1 }).catch((error) => error);
-  const isPausing = (): boolean => wakeAt.mock.calls.some(([atMs]) => atMs > 1 && atMs <= 20);
-  await expect.poll(isPausing).toBe(true);
-  clock.advance(1);
-  expect(await ended).toMatchObject({ code: 'conflict', outcome: 'rejected' });
-  expect(runs).toBe(1);
+  });
+  await expect(finish(hf.transact(work, { wait: 1 }))).rejects.toMatchObject({
+    code: 'conflict',
+    outcome: 'rejected',
+  });
+  expect(work).toHaveBeenCalledOnce();
 });
 
 it('a change of a counter that has not been sent when its time ends is rejected', async () => {
-  const engine = new InterleavingEngine(await openMemoryKv());
-  await using hf = new Client(engine, {}, { ownsEngine: true });
-  engine.range = () => new Promise(() => {});
+  const { hf, link, finish } = await setUp();
+  link.inject(() => NEVER_ARRIVES);
   const add = (wait: number) =>
     hf
       .counter('c')
       .add(1, { wait })
       .catch((error) => error.outcome);
-  const [reading, queued] = [add(100), add(20)];
-  expect([await reading, await queued]).toEqual(['rejected', 'rejected']);
+  expect(await finish(Promise.all([add(100), add(20)]))).toEqual(['rejected', 'rejected']);
 });
 
-it('after its lease was revoked, a transaction that only reads continues on a new session', async () => {
-  const engine = await openMemoryKv();
-  await using hf = new Client(engine, { log: () => {} }, { ownsEngine: true });
-  const revokeAfterWrite = async (): Promise<void> => {
-    await hf.transact((transaction) => transaction.put('x', '1'));
-    await engine.revokeLease((await hf.session()).id);
+it('changes of one client to a counter do not conflict, also if each starts while others wait', async () => {
+  const { hf, link, finish } = await setUp();
+  const reads = vi.spyOn(link, 'records');
+  const addTenTimes = async (): Promise<void> => {
+    for (let i = 0; i < 10; i++) await hf.counter('c').add(1);
   };
-  await revokeAfterWrite();
-  const read = await hf.transact((transaction) => transaction.get('x'));
-  expect(text(read!.value)).toBe('1');
-  await revokeAfterWrite();
-  await expect(hf.transact((transaction) => transaction.put('y', '1'))).rejects.toMatchObject({
-    code: 'session-lost',
-    message: expect.stringContaining('its lease has ended'),
-  });
+  await finish(Promise.all([addTenTimes(), addTenTimes(), addTenTimes()]));
+  expect([reads.mock.calls.length, await hf.counter('c').get()]).toEqual([30, 30n]);
 });

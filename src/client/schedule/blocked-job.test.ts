@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { Client } from '../client.ts';
 import type { Tick } from './tick.ts';
 
@@ -14,7 +14,7 @@ test.each([
   ],
 ])('a job that has blocked the event loop past the TTL %s', async (_, work, attempts, errors) => {
   const clock = new ManualClock();
-  await using engine = await openMemoryKv({ clock });
+  await using engine = openMemoryEngine({ clock });
   const logged: string[] = [];
   const log = (level: string, line: string): unknown => level === 'error' && logged.push(line);
   await using hf = new Client(engine, { clock, log });

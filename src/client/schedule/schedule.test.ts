@@ -1,14 +1,14 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { faultyKv } from '../../../test/suites/kv/faults.ts';
 import { fillAtNextWrite } from '../../../test/suites/kv/full-store.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
 import { text } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
-import type { Kv } from '../../kv/contract.ts';
+import type { Engine } from '../../engine/contract.ts';
 import type { Operation } from '../../kv/model/transaction.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import { faultyEngine } from '../../testing/faults.ts';
 import { Client } from '../client.ts';
 import type { TickEnd } from '../instrumentation.ts';
 import { stateKey } from './records.ts';
@@ -122,14 +122,14 @@ test('stop ends with its time limit, and the job goes on', async () => {
   expect(log).toEqual(['0 begins 0', 'gave up 3', '0 ends 15']);
 });
 
-test('run fails when the authority has lost its tick', async () => {
+test('run fails when the engine has lost its tick', async () => {
   const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
   await finish(a.schedules.list());
   await finish(schedule.stop());
   const key = stateKey('', 's');
   const { value } = (await world.engine.range({ key })).kvs[0]!;
   const { network, clock } = world.processes[1]!;
-  const engine = faultyKv(network);
+  const engine = faultyEngine(network);
   const running = new Client(engine, { clock, ttl: TTL_MS }).schedules
     .run('s')
     .catch((error) => error);
@@ -139,14 +139,14 @@ test('run fails when the authority has lost its tick', async () => {
   expect(await finish(running)).toMatchObject({ code: 'job-failed', outcome: 'unknown' });
 });
 
-test('run fails when the authority has lost its tick before the call reads it', async () => {
+test('run fails when the engine has lost its tick before the call reads it', async () => {
   const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
   await finish(a.schedules.list());
   await finish(schedule.stop());
   const key = stateKey('', 's');
   const { value } = (await world.engine.range({ key })).kvs[0]!;
-  class Forgetful extends KvWrapper {
-    override async txn(...given: Parameters<Kv['txn']>): ReturnType<Kv['txn']> {
+  class Forgetful extends EngineWrapper {
+    override async txn(...given: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
       const result = await super.txn(...given);
       await world.engine.txn({ success: [{ type: 'put', key, value }] });
       return result;
@@ -692,7 +692,7 @@ test('a tick whose lock is broken while it is being started runs again', async (
   expect(log).toEqual([expect.stringMatching(/^0 begins/), expect.stringMatching(/^0 ends/)]);
 });
 
-test('a schedule that the authority refuses does not keep later ones from running', async () => {
+test('a schedule that the engine refuses does not keep later ones from running', async () => {
   const { network } = world.processes[0]!;
   const txn = network.txn.bind(network);
   let isRefusing = true;
@@ -972,8 +972,8 @@ test.each([
 });
 
 test('a call with a time limit ends within it, also if its first request is slow', async () => {
-  const slow = new (class extends KvWrapper {
-    override async txn(...[request, call]: Parameters<Kv['txn']>): ReturnType<Kv['txn']> {
+  const slow = new (class extends EngineWrapper {
+    override async txn(...[request, call]: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
       await sleep(world.clock, 1_000);
       return await super.txn(request, call);
     }

@@ -1,10 +1,10 @@
 /** Tests many schedules of one client, and calls that have to store them first. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { ManualClock, sleep } from '../../base/clock.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { Client } from '../client.ts';
 
 async function advanceUntil(
@@ -18,10 +18,10 @@ async function advanceUntil(
   }
 }
 
-test('more ticks than the authority can start in two seconds all run without a failed try', async () => {
+test('more ticks than the engine can start in two seconds all run without a failed try', async () => {
   const clock = new ManualClock();
-  await using engine = await openMemoryKv({ clock });
-  const slow = new KvWrapper(engine);
+  await using engine = openMemoryEngine({ clock });
+  const slow = new EngineWrapper(engine);
   const warnings: string[] = [];
   const log = (level: string, text: string): void => void (level === 'info' || warnings.push(text));
   await using hf = new Client(slow, { clock, log, ttl: '5m' });
@@ -31,42 +31,41 @@ test('more ticks than the authority can start in two seconds all run without a f
   for (let i = 0; i < 300; i++) hf.schedule(`s${i}`, cron, () => ran.add(i));
   await advanceUntil(clock, () => false, 1_000);
   const queue = new ConcurrencyLimit(1);
-  slow.txn = (...given) => queue.run(() => sleep(clock, 10).then(() => engine.txn(...given)));
+  slow.apply = (...given) => queue.run(() => sleep(clock, 10).then(() => engine.apply(...given)));
 
   await advanceUntil(clock, () => ran.size === 300, 60_000);
   // `close` writes, and the clock no longer advances.
-  slow.txn = engine.txn.bind(engine);
+  slow.apply = engine.apply.bind(engine);
 
   expect({ ran: ran.size, warnings }).toEqual({ ran: 300, warnings: [] });
 });
 
 test('the time limit of a call includes the storing of its schedule', async () => {
   const clock = new ManualClock();
-  await using engine = await openMemoryKv({ clock });
-  const slow = new KvWrapper(engine);
+  await using engine = openMemoryEngine({ clock });
+  const slow = new EngineWrapper(engine);
   await using hf = new Client(slow, { clock, log: () => {} });
-  await hf.session();
-  slow.txn = (...given) => sleep(clock, 200).then(() => engine.txn(...given));
+  slow.apply = (...given) => sleep(clock, 200).then(() => engine.apply(...given));
   hf.schedule('s', '0 0 1 1 *', () => new Promise(() => {}));
   const startMs = clock.now();
   let tookMs: number | undefined;
 
   hf.schedules.run('s', { wait: '2s' }).catch(() => (tookMs = clock.now() - startMs));
   await advanceUntil(clock, () => tookMs !== undefined, 10_000);
-  slow.txn = engine.txn.bind(engine);
+  slow.apply = engine.apply.bind(engine);
 
   expect(tookMs).toBeLessThanOrEqual(2_100);
 });
 
 test('a name that is too long for the locks of overlapping ticks is refused', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   await using hf = new Client(engine, {});
   const add = () => hf.schedule('s'.repeat(500), '0 0 * * *', () => {}, { overlap: 'allow' });
   expect(add).toThrow('is not a name');
 });
 
 test('a schedule is refused with a name that is in use, a wrong option, or a closed client', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   const hf = new Client(engine, {});
   const yearly = (name: string, options = {}) => hf.schedule(name, '0 0 1 1 *', () => {}, options);
   yearly('first');

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { turn } from '../../../test/support/waiting.ts';
 import { deferred } from '../../base/deferred.ts';
+import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { connect } from '../client.ts';
 
 const QUIET = { log: () => {} };
@@ -27,10 +27,10 @@ test.each(['removed', 'removed and defined again'])(
   'a job is cancelled if its schedule was %s before the answer to its start arrived',
   async (what) => {
     await using operator = await connect('memory:', QUIET);
-    const slow = new KvWrapper(operator.engine);
-    slow.txn = async (request, options) => {
-      const answer = await operator.engine.txn(request, options);
-      if (!JSON.stringify(request.success, showBytes)?.includes('attempts\\":1')) return answer;
+    const slow = new EngineWrapper(operator.engine);
+    slow.apply = async (request, options) => {
+      const answer = await operator.engine.apply(request, options);
+      if (!JSON.stringify(request).includes('attempts\\":1')) return answer;
       await operator.schedules.remove('s');
       if (what !== 'removed') {
         operator.schedule('s', YEARLY, () => {});
@@ -49,8 +49,3 @@ test.each(['removed', 'removed and defined again'])(
     expect(await isCancelled.promise).toBe(true);
   },
 );
-
-function showBytes(_: string, value: unknown): unknown {
-  if (value instanceof Uint8Array) return new TextDecoder().decode(value);
-  return typeof value === 'bigint' ? String(value) : value;
-}

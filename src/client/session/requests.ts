@@ -87,18 +87,30 @@ export class Requests {
     }
   }
 
-  /** Yields the items of a stream, and opens it again after failures. Throws the reason of `signal` when that aborts. */
+  /**
+   * Yields the items of a stream, and opens it again after failures. Throws the reason of `signal` when that aborts.
+   * `hasFirstItem`: the stream begins with the present state, so silence at its start is a failure.
+   */
   async *follow<T>(
     open: (signal: AbortSignal) => AsyncIterable<T>,
     signal: AbortSignal,
+    { hasFirstItem = true }: { readonly hasFirstItem?: boolean } = {},
   ): AsyncGenerator<T, never, undefined> {
     for (let attempt = 0; ; attempt++) {
       signal.throwIfAborted();
       const stream = linkAbort(signal);
+      // The request may be lost. The limit grows, because a large first item needs more time.
+      const limitMs = ANSWER_MS_MAX * Math.min(attempt + 1, 12);
+      const { clock } = this.#time;
+      const cancelTimer = clock.wakeAt(
+        clock.now() + limitMs,
+        () => hasFirstItem && stream.controller.abort(noAnswerError()),
+      );
       const items = open(stream.signal)[Symbol.asyncIterator]();
       try {
         for (;;) {
-          const step = await abortable(items.next(), signal);
+          const step = await abortable(items.next(), stream.signal);
+          cancelTimer();
           if (step.done) break;
           attempt = 0;
           yield step.value;
@@ -107,6 +119,7 @@ export class Requests {
         if (signal.aborted || !mayPass(error)) throw error;
         this.lastFailure = error;
       } finally {
+        cancelTimer();
         stream.unlink();
         stream.controller.abort(signal.reason);
         items.return?.().catch(() => {});

@@ -202,6 +202,7 @@ export class Session {
       for await (const notices of requests.follow(
         (signal) => engine.notices(this.id, signal),
         this.signal,
+        { hasFirstItem: false },
       )) {
         for (const notice of notices) this.#claims.get(notice.id)?.notice(notice);
       }

@@ -1,0 +1,35 @@
+import { expect, test, vi } from 'vitest';
+import { ManualClock } from '../base/clock.ts';
+import { HoldfastError } from '../model/errors.ts';
+import { retryLogger, toLogFunction } from './log.ts';
+
+test('retries log the first failure and the first regressed era', () => {
+  const lines: string[] = [];
+  const logRetry = retryLogger(
+    new ManualClock(),
+    (level, text) => lines.push(`${level} ${text}`),
+    'retry',
+  );
+  logRetry(new HoldfastError('unavailable', 'first'));
+  logRetry(new HoldfastError('unavailable', 'repeated'));
+  logRetry(new HoldfastError('era-regressed', 'restored'));
+  logRetry(new HoldfastError('era-regressed', 'still restored'));
+  expect(lines).toEqual([
+    expect.stringMatching(/^warn .*first/),
+    expect.stringMatching(/^error .*restored/),
+  ]);
+});
+
+test('clients without a log warn once in all of a long wait, and not of candidates', () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
+  toLogFunction(undefined)('info', 'a candidate', { waitedMs: 2_000, isStandby: true });
+  for (const message of ['first', 'second'])
+    toLogFunction(undefined)('info', message, { waitedMs: 2_000 });
+  expect(warn.mock.calls).toEqual([[expect.stringMatching(/^first/), 'HoldfastWarning']]);
+});
+
+test('a logger with a method for each level gets the fields first', () => {
+  const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
+  toLogFunction(logger)('warn', 'lost', { reason: 'revoked' });
+  expect(logger.warn).toHaveBeenCalledWith({ reason: 'revoked' }, 'lost');
+});

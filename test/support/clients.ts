@@ -1,0 +1,81 @@
+/** Clients of one engine in memory, on a manual clock, for the unit tests of the client. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { expect, onTestFinished } from 'vitest';
+import { ManualClock } from '../../src/base/clock.ts';
+import { seededRandom } from '../../src/base/random.ts';
+import type { AcquireOptions } from '../../src/client/acquire.ts';
+import { Client, type ClientOptions } from '../../src/client/client.ts';
+import type { Grant } from '../../src/client/grant.ts';
+import type { Engine } from '../../src/engine/contract.ts';
+import { MemoryTables, openMemoryEngine } from '../../src/engine/memory.ts';
+import { faultyEngine } from '../../src/testing/faults.ts';
+import { delay, delayAnswer } from '../../src/testing/verdicts.ts';
+import { advanceManualClock } from '../suites/recipes/manual-time.ts';
+import { trackSettlement } from '../suites/recipes/world.ts';
+
+export const TTL_MS = 10_000;
+/** The caller hears nothing, not even an error. */
+export const NEVER_ARRIVES = delay(1e9);
+export const NEVER_ANSWERED = delayAnswer(1e9);
+
+type Take = (hf: Client, options?: AcquireOptions) => Promise<Grant>;
+
+/** Each takes the name `a`, so that a second call waits. */
+export const LOCKS: [string, Take][] = [
+  ['a lock', (hf, options) => hf.lock('a').acquire(options)],
+  ['several locks', (hf, options) => hf.locks(['a', 'b']).acquire(options)],
+  ['a read-write lock', (hf, options) => hf.readWriteLock('a').acquire('write', options)],
+  ['a permit', (hf, options) => hf.semaphore('a', 1).acquire(options)],
+];
+export const EXCLUSIVE: [string, Take][] = [
+  ...LOCKS,
+  ['a leadership', (hf, options) => hf.election('a').campaign(options)],
+];
+export const GRANTS: [string, Take][] = [
+  ...EXCLUSIVE,
+  ['a membership', (hf, options) => hf.group('a').join(options)],
+];
+
+interface Options extends ClientOptions {
+  /** No session expires at the engine, as after its restart. */
+  readonly isEngineTimeStopped?: boolean;
+}
+
+/** `hf` reaches the engine through `link`, and has an open session. `other` reaches it directly. */
+export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
+  const clock = new ManualClock();
+  const random = seededRandom(1);
+  const tables = new MemoryTables();
+  const engine = openMemoryEngine(
+    { clock: isEngineTimeStopped ? new ManualClock() : clock, random },
+    tables,
+  );
+  const link = faultyEngine(engine, { clock });
+  const logged: string[] = [];
+  const log = (_level: string, message: string): unknown => logged.push(message);
+  const hf = new Client(link, { clock, random, log, holder: 'hf', ...options });
+  const other = new Client(engine, { clock, random, log: () => {}, holder: 'other' });
+  const settle = async (): Promise<void> => {
+    for (let turns = 0; turns < 3; turns++) await nextTurn();
+  };
+  const pass = (ms = 0): Promise<void> => advanceManualClock(clock)(ms, settle, () => true);
+  /** Lets time pass until `work` settles, which must happen within `ms`. */
+  const finish = async <T>(work: Promise<T>, ms = 6 * TTL_MS): Promise<T> => {
+    const call = trackSettlement(work);
+    const untilMs = clock.now() + ms;
+    await pass();
+    while (!call.settled && clock.now() < untilMs)
+      await pass(Math.min(clock.nextAlarmAt() ?? untilMs, untilMs) - clock.now());
+    expect(call.settled, `the call ends within ${ms} ms`).toBe(true);
+    return await work;
+  };
+  const queues = async () => (await engine.queues({ prefix: '', limit: 1_000 })).items;
+  onTestFinished(() => finish(Promise.all([hf.close(), other.close()])).then(() => engine.close()));
+  await hf.transact((transaction) => transaction.delete('none'));
+  return { clock, engine, tables, link, hf, other, logged, pass, finish, queues };
+}
+
+export async function beginHistory(engine: Engine): Promise<void> {
+  const { history, lastToken } = await engine.status();
+  await engine.beginHistory({ after: history, above: lastToken + 1_000 });
+}
