@@ -40,9 +40,9 @@ export function parseScheduleKey(rest: string): { readonly name: string; readonl
   return at === undefined ? { name: decoded } : { name: decoded, atMs: Number(at) };
 }
 
-export function parseState({ value }: Pick<StoredRecord, 'value'>): ScheduleState {
+export function parseState({ value, version }: StoredRecord): ScheduleState {
   const state = parseObject(value) as ScheduleState | undefined;
-  if (Array.isArray(state?.open) && typeof state.cron === 'string') return state;
+  if (Array.isArray(state?.open) && typeof state.cron === 'string') return { ...state, version };
   throw new HoldfastError('corrupt', `this is not the state of a schedule: ${value.slice(0, 80)}`);
 }
 

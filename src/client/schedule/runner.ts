@@ -45,6 +45,8 @@ export interface Settings extends Rules, Expression {
 
 interface RunningAttempt {
   readonly grant: Grant;
+  /** That of the state which records its start. */
+  readonly version: number;
   readonly isBackfill: boolean;
   readonly stop: AbortController;
   readonly ended: Promise<void>;
@@ -73,8 +75,6 @@ export class ScheduleRunner implements Schedule {
   /** The ticks that any process runs. */
   readonly #running = new Set<number>();
   #state: ScheduleState | undefined;
-  /** How often the schedule was removed. The state does not show it once the schedule is defined again. */
-  #removals = 0;
   readonly #requests = new Requests();
   #isStopping = false;
   #isStarting = false;
@@ -254,13 +254,18 @@ export class ScheduleRunner implements Schedule {
     if (state && this.#state && state.version < this.#state.version) return;
     if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
     this.#state = state;
-    if (!state) this.#onRemoved();
+    this.#cancelRemoved();
     this.setTimer();
   }
 
-  #onRemoved(): void {
-    this.#removals++;
-    this.#cancel([...this.#attempts.values()], 'the schedule was removed');
+  /** The schedule may be defined again already. Then a state that is newer than an attempt lacks its tick. */
+  #cancelRemoved(): void {
+    const state = this.#state;
+    for (const [atMs, attempt] of this.#attempts) {
+      const isKept =
+        state && (state.version < attempt.version || state.open.some((tick) => tick.atMs === atMs));
+      if (!isKept && attempt.grant.held) this.#cancel([attempt], 'the schedule was removed');
+    }
   }
 
   /** The answer to a change of this process may arrive after the watch has reported the removal of the schedule. */
@@ -378,12 +383,10 @@ export class ScheduleRunner implements Schedule {
     let chosen: OpenTick | undefined;
     let started: OpenTick | undefined;
     let isElsewhere = false;
-    let removals = 0;
     try {
       const isMine = (tick: OpenTick): boolean =>
         this.#lockOf(tick.atMs) === lock && this.#mayStart(tick);
       const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
-        removals = this.#removals;
         if (!present) return {};
         const next = start(present, this.#settings, clock.wall(), isMine);
         isElsewhere = next.started !== undefined && (await isRunning(at, this.name, next.started));
@@ -404,8 +407,8 @@ export class ScheduleRunner implements Schedule {
       const lost = change.reports?.find(({ state }) => state === 'failed');
       if (lost) this.#reporter.log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
       started = change.started;
-      if (started) this.#run(grant, started);
-      if (removals !== this.#removals) this.#onRemoved();
+      if (started) this.#run(grant, started, change.state!.version);
+      this.#cancelRemoved();
       this.#applyOwn(change.state);
     } finally {
       if (!started) await grant.release();
@@ -430,10 +433,16 @@ export class ScheduleRunner implements Schedule {
     return this.#settings.overlap === 'allow' ? tickId(this.name, atMs) : this.name;
   }
 
-  #run(grant: Grant, tick: OpenTick): void {
+  #run(grant: Grant, tick: OpenTick, version: number): void {
     const stop = new AbortController();
     const { promise: ended, resolve } = deferred<void>();
-    this.#attempts.set(tick.atMs, { grant, stop, ended, isBackfill: tick.isBackfill === true });
+    this.#attempts.set(tick.atMs, {
+      grant,
+      version,
+      stop,
+      ended,
+      isBackfill: tick.isBackfill === true,
+    });
     // The record of the running tick ends with the session, which has no claim left after a forced release.
     const letSessionEnd = grant.session.keep();
     let hasBegun = false;

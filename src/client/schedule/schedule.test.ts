@@ -1,14 +1,11 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { fillAtNextWrite } from '../../../test/suites/kv/full-store.ts';
 import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
 import { text } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
-import type { Engine } from '../../engine/contract.ts';
-import type { Operation } from '../../kv/model/transaction.ts';
+import type { Batch, Engine, Operation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { faultyEngine } from '../../testing/faults.ts';
 import { Client } from '../client.ts';
 import type { TickEnd } from '../instrumentation.ts';
 import { stateKey } from './records.ts';
@@ -56,6 +53,33 @@ async function finish<T>(work: Promise<T>): Promise<T> {
 
 function write(what: string): void {
   log.push(`${what} ${Math.floor((world.clock.wall() - firstMs) / 1_000)}`);
+}
+
+function puts({ operations }: Pick<Batch, 'operations'>, part: string): boolean {
+  return operations.some(
+    (one) =>
+      one.type === 'write' &&
+      one.changes.some(({ key, value }) => value !== null && key.includes(part)),
+  );
+}
+
+/** The engine refuses these writes of the first process, until the result is called. */
+function refusePuts(part: string, code: 'no-space' | 'permission-denied'): () => void {
+  const { network } = world.processes[0]!;
+  const apply = network.apply.bind(network);
+  const nothing: Operation = { type: 'write', expect: [], holds: [], changes: [] };
+  network.apply = async (batch) => {
+    const operations = batch.operations.map((one) =>
+      puts({ operations: [one] }, part) ? nothing : one,
+    );
+    const results = await apply({ ...batch, operations });
+    return results.map((result, at) =>
+      operations[at] === nothing ? { type: 'refused', code, message: code } : result,
+    );
+  };
+  return () => {
+    network.apply = apply;
+  };
 }
 
 function jobOf(seconds: number): (tick: Tick) => Promise<void> {
@@ -127,15 +151,13 @@ test('run fails when the engine has lost its tick', async () => {
   await finish(a.schedules.list());
   await finish(schedule.stop());
   const key = stateKey('', 's');
-  const { value } = (await world.engine.range({ key })).kvs[0]!;
+  const { value } = (await finish(a.cell(key).get()))!;
   const { network, clock } = world.processes[1]!;
-  const engine = faultyEngine(network);
-  const running = new Client(engine, { clock, ttl: TTL_MS }).schedules
+  const running = new Client(network, { clock, ttl: TTL_MS }).schedules
     .run('s')
     .catch((error) => error);
   await until(-5);
-  await world.engine.txn({ success: [{ type: 'put', key, value }] });
-  engine.cutWatches(new HoldfastError('compacted', 'read anew'));
+  await finish(a.cell(key).update(() => value));
   expect(await finish(running)).toMatchObject({ code: 'job-failed', outcome: 'unknown' });
 });
 
@@ -144,11 +166,11 @@ test('run fails when the engine has lost its tick before the call reads it', asy
   await finish(a.schedules.list());
   await finish(schedule.stop());
   const key = stateKey('', 's');
-  const { value } = (await world.engine.range({ key })).kvs[0]!;
+  const { value } = (await finish(a.cell(key).get()))!;
   class Forgetful extends EngineWrapper {
-    override async txn(...given: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
-      const result = await super.txn(...given);
-      await world.engine.txn({ success: [{ type: 'put', key, value }] });
+    override async apply(...given: Parameters<Engine['apply']>): ReturnType<Engine['apply']> {
+      const result = await super.apply(...given);
+      await a.cell(key).update(() => value);
       return result;
     }
   }
@@ -197,12 +219,10 @@ test('a job that ended at the beginning of a long outage is recorded afterwards'
 
 test('a tick whose record arrived just before a long outage is not reported as refused', async () => {
   const { network } = world.processes[0]!;
-  const txn = world.engine.txn.bind(world.engine);
-  const isReport = (one: Operation): boolean =>
-    one.type === 'put' && text(one.key).includes('/tick/');
-  vi.spyOn(world.engine, 'txn').mockImplementation(async (request, call) => {
-    const result = await txn(request, call);
-    if (!request.success?.some(isReport) || log.push('recorded') > 1) return result;
+  const apply = world.engine.apply.bind(world.engine);
+  vi.spyOn(world.engine, 'apply').mockImplementation(async (request, call) => {
+    const result = await apply(request, call);
+    if (!puts(request, '/tick/') || log.push('recorded') > 1) return result;
     network.partitioned = true;
     throw new HoldfastError('unavailable', 'the answer is lost', { outcome: 'unknown' });
   });
@@ -658,11 +678,10 @@ test('during an outage, stop also ends while a tick is being started', async () 
   const schedule = a.schedule('s', CRON, jobOf(0));
   await until(-1);
   const { network } = world.processes[0]!;
-  const txn = network.txn.bind(network);
-  network.txn = (request, ...rest) => {
-    const text = JSON.stringify(request.success?.map((one) => 'key' in one && String(one.key)));
-    if (text.includes(String([...Buffer.from('schedule/s/')]))) network.partitioned = true;
-    return txn(request, ...rest);
+  const apply = network.apply.bind(network);
+  network.apply = (request, ...rest) => {
+    if (puts(request, 'schedule/s/')) network.partitioned = true;
+    return apply(request, ...rest);
   };
   await until(1);
   expect(network.partitioned).toBe(true);
@@ -676,12 +695,11 @@ test('a tick whose lock is broken while it is being started runs again', async (
   a.schedule('s', CRON, jobOf(0));
   await until(-1);
   const { network } = world.processes[0]!;
-  const txn = network.txn.bind(network);
+  const apply = network.apply.bind(network);
   let isBroken = false;
-  network.txn = async (request, ...rest) => {
-    const answer = await txn(request, ...rest);
-    const text = JSON.stringify(request.success?.map((one) => 'key' in one && String(one.key)));
-    if (isBroken || !text.includes(String([...Buffer.from('schedule/s/')]))) return answer;
+  network.apply = async (request, ...rest) => {
+    const answer = await apply(request, ...rest);
+    if (isBroken || !puts(request, 'schedule/s/')) return answer;
     isBroken = true;
     await b.lock('s').forceRelease({ reason: 'test' });
     await sleep(world.clock, 500);
@@ -693,22 +711,13 @@ test('a tick whose lock is broken while it is being started runs again', async (
 });
 
 test('a schedule that the engine refuses does not keep later ones from running', async () => {
-  const { network } = world.processes[0]!;
-  const txn = network.txn.bind(network);
-  let isRefusing = true;
-  network.txn = async (request, ...rest) => {
-    const keys = request.success?.map((one) => 'key' in one && Buffer.from(one.key).toString());
-    if (isRefusing && String(keys).includes('schedule/secret')) {
-      throw new HoldfastError('permission-denied', 'test');
-    }
-    return await txn(request, ...rest);
-  };
+  const allow = refusePuts('schedule/secret', 'permission-denied');
   a.schedule('secret', CRON, () => write('secret'));
   await until(-5);
   a.schedule('later', CRON, () => write('later'));
   await until(5);
   expect(log).toEqual(['later 0']);
-  isRefusing = false;
+  allow();
   await until(15);
   expect(log.slice(1).sort()).toEqual(['later 10', 'secret 10']);
 });
@@ -891,10 +900,10 @@ test('a job that releases its grant, and goes on, leaves its tick to another pro
   expect(report).toMatchObject({ atMs: firstMs, state: 'done', attempts: 2 });
 });
 
-test('a tick runs when there is room again, if its start filled the store', async () => {
+test('a tick runs when there is room again, if the store was full at its start', async () => {
   a.schedule('s', CRON, jobOf(0));
   await until(-1);
-  const makeRoom = fillAtNextWrite(world.processes[0]!.network, 'schedule/s/');
+  const makeRoom = refusePuts('schedule/s', 'no-space');
   await until(5);
   expect(log).toEqual([]);
   makeRoom();
@@ -902,14 +911,14 @@ test('a tick runs when there is room again, if its start filled the store', asyn
   expect(log).toEqual([expect.stringMatching(/^0 begins/), expect.stringMatching(/^0 ends/)]);
 });
 
-test('a failure counts once, also if its record filled the store', async () => {
+test('a failure counts once, also if the store was full for its record', async () => {
   let makeRoom = (): void => {};
   a.schedule(
     's',
     CRON,
     ({ attempt }) => {
       if (attempt > 1) return;
-      makeRoom = fillAtNextWrite(world.processes[0]!.network, 'schedule/s/');
+      makeRoom = refusePuts('schedule/s', 'no-space');
       throw new Error('once');
     },
     { retries: 1, backOff: '1s' },
@@ -924,10 +933,10 @@ test('a failure counts once, also if its record filled the store', async () => {
 test('an hourly schedule goes on if a read of the history is never answered', async () => {
   const { network, clock } = world.processes[0]!;
   const client = new Client(network, { clock, ttl: '1h' });
-  const range = network.range.bind(network);
+  const records = network.records.bind(network);
   let isLost = false;
-  network.range = (request, ...rest) => {
-    if (isLost || !text(request.key).includes('/tick/s/')) return range(request, ...rest);
+  network.records = (request, ...rest) => {
+    if (isLost || !JSON.stringify(request).includes('/tick/s/')) return records(request, ...rest);
     isLost = true;
     return new Promise(() => {});
   };
@@ -973,9 +982,11 @@ test.each([
 
 test('a call with a time limit ends within it, also if its first request is slow', async () => {
   const slow = new (class extends EngineWrapper {
-    override async txn(...[request, call]: Parameters<Engine['txn']>): ReturnType<Engine['txn']> {
+    override async apply(
+      ...[request, call]: Parameters<Engine['apply']>
+    ): ReturnType<Engine['apply']> {
       await sleep(world.clock, 1_000);
-      return await super.txn(request, call);
+      return await super.apply(request, call);
     }
   })(world.engine);
   const client = new Client(slow, { clock: world.clock, log: () => {} });

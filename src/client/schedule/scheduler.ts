@@ -7,6 +7,7 @@ import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { sleep } from '../../base/clock.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
+import type { StoredRecord } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -261,7 +262,7 @@ export class Scheduler {
         this.#runningKeys.clear();
         for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
       }
-      for (const { key, value } of records) this.#apply(key.slice(prefix.length), value);
+      for (const record of records) this.#apply(record.key.slice(prefix.length), record);
       for (const key of deleted) this.#apply(key.slice(prefix.length), undefined);
       if (this.#isFollowing) continue;
       this.#isFollowing = true;
@@ -294,15 +295,15 @@ export class Scheduler {
     });
   }
 
-  #apply(key: string, value: string | undefined): void {
-    const isDeleted = value === undefined;
+  #apply(key: string, record: StoredRecord | undefined): void {
+    const isDeleted = record === undefined;
     const { name, atMs } = parseScheduleKey(key);
     if (isDeleted) this.#runningKeys.delete(key);
     else if (atMs !== undefined) this.#runningKeys.add(key);
     for (const schedule of [this.#schedules.get(name), ...this.#replaced]) {
       if (schedule?.name !== name) continue;
       if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
-      else schedule.update(isDeleted ? undefined : parseState({ value }));
+      else schedule.update(isDeleted ? undefined : parseState(record));
     }
   }
 }

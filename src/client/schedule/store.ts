@@ -7,7 +7,7 @@ import type { Grant } from '../grant.ts';
 import type { WaitOptions } from '../limits.ts';
 import { withLimits } from '../limits.ts';
 import { reservedKey } from '../names.ts';
-import { commit, type Transaction, transact } from '../recipes/transact.ts';
+import { commit, type Transaction } from '../recipes/transact.ts';
 import {
   paddedMs,
   parseSchedules,
@@ -65,14 +65,16 @@ interface ChangeOptions extends WaitOptions {
  * result with the stored state. With a grant, the error is `grant-lost` if it is no longer held. The loss of its session
  * ends the call, also while the engine does not answer.
  */
-export function changeState(
+export async function changeState(
   context: ClientContext,
   name: string,
   step: (present: ScheduleState | undefined, at: Transaction) => Change | Promise<Change>,
   { grant, historyMax, ...options }: ChangeOptions = {},
 ): Promise<Change> {
   const limits = grant ? { ...options, signal: grant.session.signal } : options;
+  let written: ScheduleState | undefined;
   const work = async (at: Transaction): Promise<Change> => {
+    written = undefined;
     if (grant) at.require(grant);
     const present = await readState(at, name);
     const change = await step(present, at);
@@ -84,13 +86,14 @@ export function changeState(
       const surplus = await findSurplus(context, name, { ...limits, reports, historyMax });
       forgottenMs = Math.max(forgottenMs ?? 0, await deleteReports(at, surplus)) || undefined;
     }
-    // Versions begin at the clock, so that they go on rising when a removed schedule is defined again.
-    const version = (present?.version ?? Math.floor(context.clock.wall())) + 1;
-    const state = { ...change.state, forgottenMs, version };
-    at.put(stateKey('', name), JSON.stringify(state));
-    return { ...change, state };
+    written = { ...change.state, forgottenMs };
+    at.put(stateKey('', name), JSON.stringify({ ...written, version: undefined }));
+    return change;
   };
-  return transact(context, work, limits);
+  const { result, version } = await withLimits(context, limits, (signal) =>
+    commit(context, work, signal),
+  );
+  return written ? { ...result, state: { ...written, version } } : result;
 }
 
 /**
