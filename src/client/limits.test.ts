@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../test/suites/recipes/world.ts';
-import { NEVER_ARRIVES, setUp, TTL_MS } from '../../test/support/clients.ts';
+import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../testing/verdicts.ts';
 import type { Client } from './client.ts';
 import type { WaitOptions } from './limits.ts';

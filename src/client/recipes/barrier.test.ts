@@ -2,14 +2,14 @@
 import { expect, it } from 'vitest';
 import { trackSettlement } from '../../../test/suites/recipes/world.ts';
 import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../test/support/clients.ts';
-import { delay, onMethod } from '../../testing/verdicts.ts';
+import { delayAnswer, onMethod } from '../../testing/verdicts.ts';
 
 it.each([true, false])(
   'a waiter that has missed updates continues only if the barrier was open: %s',
   async (wasOpen) => {
     const { hf, other, link, pass } = await setUp();
     await other.barrier('x').hold();
-    link.inject(onMethod('followRecords', delay(100)));
+    link.inject(onMethod('followRecords', delayAnswer(100)));
     const waiting = trackSettlement(hf.barrier('x').wait());
     await pass(50);
     if (wasOpen) await other.barrier('x').release();

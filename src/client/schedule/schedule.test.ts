@@ -1,7 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { GOOD_CONDITIONS } from '../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../test/suites/simulation/world.ts';
-import { text } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import type { Batch, Engine, Operation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -578,8 +577,8 @@ test('a tick that fails because five processes were lost is an error in the log,
   const lost = { atMs: firstMs - 6_000, attempts: 5, failures: 0 };
   const key = '.holdfast/schedule/s';
   const lose = b.transact(async (at) => {
-    const state = JSON.parse(text((await at.get(key))!.value)) as ScheduleState;
-    at.put(key, JSON.stringify({ ...state, version: state.version + 1, open: [lost] }));
+    const state = JSON.parse((await at.get(key))!.value) as ScheduleState;
+    at.put(key, JSON.stringify({ ...state, open: [lost] }));
   });
   await finish(lose);
   await until(-2);

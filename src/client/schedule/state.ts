@@ -37,7 +37,7 @@ export interface OpenTick {
 }
 
 export interface ScheduleState extends Expression {
-  /** Rises with each change. */
+  /** That of its record, so it rises with each change. */
   readonly version: number;
   /** The first moment that is not decided. Absent if the expression has no further one. */
   readonly nextMs?: number | undefined;
