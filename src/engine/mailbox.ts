@@ -10,6 +10,11 @@ export class Mailbox<T> {
   #failure: HoldfastError | undefined;
   #wake = (): void => {};
 
+  /** What `take` would throw. */
+  get failure(): HoldfastError | undefined {
+    return this.#failure;
+  }
+
   /** An item that is waiting already is not added again. */
   add(item: T): void {
     if (this.#failure) return;

@@ -5,11 +5,11 @@ import type { EtcdOptions } from '../kv/etcd/config.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import type { Engine, OnRetry } from './contract.ts';
-import type { FileUrlOptions } from './directory/open.ts';
+import type { DirectoryOptions } from './directory/options.ts';
 import type { PostgresUrlOptions } from './postgres/open.ts';
 
 export type EngineTarget = string | URL;
-export type EngineOptions = FileUrlOptions | EtcdOptions | PostgresUrlOptions;
+export type EngineOptions = DirectoryOptions | EtcdOptions | PostgresUrlOptions;
 
 interface EngineModule {
   open(url: string, options: Readonly<Record<string, unknown>>, onRetry?: OnRetry): Promise<Engine>;

@@ -7,6 +7,7 @@ import type { Random } from '../base/random.ts';
 import { type Duration, parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
+import { parseQuota } from '../storage/quota.ts';
 import type { LocalKvOptions } from './mvcc/local-kv.ts';
 
 export interface EmbeddedOptions {
@@ -45,8 +46,6 @@ export const EMBEDDED_OPTIONS: OptionNames<EmbeddedOptions> = {
 export const VERSION = '0.1.0';
 
 const QUOTA_BYTES = 8 * 2 ** 30;
-/** A table can address 32 GiB. Snapshots and fragmentation take a part of that. */
-const QUOTA_BYTES_MAX = 16 * 2 ** 30;
 /** The changes of one request, including the former values, may be four times this size (`mvcc/write/change-limit.ts`). */
 const REQUEST_BYTES_MAX = 16 * 2 ** 20;
 const RETAIN_BYTES_MIN = 16 * 2 ** 20;
@@ -57,10 +56,7 @@ export function embeddedOptions(
   options: EmbeddedOptions,
   keyBytesMax: number,
 ): Omit<LocalKvOptions, 'store' | 'term'> {
-  const quotaBytes = (options.quotaBytes ?? QUOTA_BYTES) || QUOTA_BYTES_MAX;
-  if (!(quotaBytes > 0 && quotaBytes <= QUOTA_BYTES_MAX)) {
-    throw invalidArgument(`quotaBytes is ${quotaBytes}; it must be from 0 to ${QUOTA_BYTES_MAX}`);
-  }
+  const quotaBytes = parseQuota(options.quotaBytes ?? QUOTA_BYTES);
   const { requestBytesMax = 1.5 * 2 ** 20 } = options;
   if (!(requestBytesMax > 0 && requestBytesMax <= REQUEST_BYTES_MAX)) {
     throw invalidArgument(

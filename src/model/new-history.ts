@@ -37,6 +37,16 @@ export function revisionByClock(wallMs: number): number {
   return Math.min(CLOCK_REVISION_MAX, Math.floor((wallMs - FIRST_MS) * REVISIONS_PER_MS));
 }
 
+/** The first revision of a history that follows a loss of data. `known` is the highest one that is remembered. */
+export function revisionAfterLoss(known: number, wallMs: number): number {
+  const byClock = revisionByClock(wallMs);
+  // The known revision may come from a clock that was ahead. Adding the time of day then still orders two restores
+  // on one day.
+  return byClock > known
+    ? byClock
+    : known + RESTORE_GAP + (Math.max(byClock, 0) % REVISIONS_PER_DAY);
+}
+
 export function eraByClock(wallMs: number): number {
   return Math.floor(revisionByClock(wallMs) / REVISIONS_PER_DAY);
 }

@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { ServerFixture } from '../../test/integration/security/server-fixture.ts';
 import { text, utf8 } from '../base/bytes.ts';
+import { restore } from '../cli/store/formats.ts';
 import type { Kv } from '../kv/contract.ts';
 import { openFileKv } from '../kv/file/kv.ts';
 import { PRIVATE_KEYS } from '../kv/model/own-keys.ts';
-import { restore } from '../storage/file/restore.ts';
 
 /** The stored records of private keys as text. */
 async function privateRecords(engine: Kv): Promise<string[]> {

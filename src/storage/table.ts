@@ -1,9 +1,9 @@
 /**
- * The interface between `mvcc` and the embedded engines: an ordered table from bytes to bytes, and a store
+ * The interface between the rules of a store and its storage: an ordered table from bytes to bytes, and a store
  * that makes its changes durable. Keys are in the order of unsigned bytes. A key array must not change after it was
  * passed.
  *
- * All data of a store is in one such table (see `layout.ts`).
+ * All data of a store is in one such table.
  */
 import type { Bytes } from '../base/bytes.ts';
 

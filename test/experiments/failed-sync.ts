@@ -11,6 +11,7 @@ import { closeSync, fdatasyncSync, mkdirSync, openSync, rmSync, writeSync } from
 import { join } from 'node:path';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { text, utf8 } from '../../src/base/bytes.ts';
+import { SERVER_FORMAT } from '../../src/kv/file/format.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
 import { liveKey, valueOfRecord } from '../../src/kv/mvcc/layout.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
@@ -73,7 +74,7 @@ function wordOf(value: Uint8Array): string {
 }
 
 async function readKey(path: string): Promise<string> {
-  const { table } = await loadStore(path, 0);
+  const { table } = await loadStore(path, SERVER_FORMAT);
   return wordOf(valueOfRecord(table.get(liveKey(KEY))!));
 }
 

@@ -19,9 +19,9 @@ import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { utf8 } from '../../src/base/bytes.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { seededRandom } from '../../src/base/random.ts';
+import { restore } from '../../src/cli/store/formats.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
 import { type Token, tokenAt } from '../../src/model/token.ts';
-import { restore } from '../../src/storage/file/restore.ts';
 
 export const experiment: Experiment = {
   about: 'restore older backups; every later token is above every token ever issued',

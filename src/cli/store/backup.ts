@@ -1,10 +1,13 @@
 /** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
 import { createReadStream } from 'node:fs';
-import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
+import { DirectoryEngine } from '../../engine/directory/engine.ts';
 import { parseEtcdUrl } from '../../kv/etcd/config.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
-import { readBackup } from '../../kv/mvcc/backup.ts';
+import { openFileKv } from '../../kv/file/kv.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { readBackup } from '../../storage/backup.ts';
 import { pathOf } from '../../storage/directory-url.ts';
+import { readFormatName } from '../../storage/file/checkpoint/format.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { saveFile } from '../save-file.ts';
@@ -36,8 +39,20 @@ async function* source(from: string): AsyncGenerator<Uint8Array> {
     yield* engine.snapshot();
     return;
   }
-  await using engine = await MultiProcessEngine.open(pathOf(from), { create: false });
-  yield* engine.operator.backup();
+  const path = pathOf(from);
+  if (readFormatName(path) === 'server') {
+    await using kv = await openFileKv(path, { create: false }).catch(adviseUrl);
+    yield* kv.operator.backup();
+    return;
+  }
+  await using engine = await DirectoryEngine.open(path, { create: false });
+  yield* engine.backup();
+}
+
+function adviseUrl(error: unknown): never {
+  if (!HoldfastError.is(error, 'store-in-use')) throw error;
+  const text = `${error.message}, or pass the etcd:// URL of that server as --from`;
+  throw new HoldfastError('store-in-use', text, error.details);
 }
 
 async function verify(path: string): Promise<void> {

@@ -2,9 +2,9 @@
 import { open } from 'node:fs/promises';
 import { HoldfastError } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
-import { restore } from '../../storage/file/restore.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult } from '../options.ts';
+import { restore } from './formats.ts';
 
 export const command = new Command('restore')
   .description(`replace or create a store by a backup

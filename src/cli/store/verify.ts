@@ -2,11 +2,11 @@
 import { statSync } from 'node:fs';
 import { invalidArgument } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
-import { verifyStore } from '../../storage/file/verify.ts';
 import { verifyProof } from '../../witness/verify.ts';
 import { Command } from '../command.ts';
 import { checkOptionDependencies, printResult } from '../options.ts';
 import { readFile } from '../read-file.ts';
+import { verifyStore } from './formats.ts';
 
 export const command = new Command('verify')
   .description(`check every record of a store, or the proof that an entry is in a log

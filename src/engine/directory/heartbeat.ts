@@ -25,6 +25,8 @@ export interface HeartbeatOptions {
    * loop.
    */
   readonly processorWaitMs?: () => number;
+  /** Whether this process cannot afford to wait. The other one then gets the time of a stopped process, and no excuse. */
+  readonly isUrgent?: () => boolean;
   /** Sends a request. */
   ask(): Promise<unknown>;
   /** Called once, when a request was refused or had no answer. */
@@ -66,12 +68,13 @@ export function startHeartbeat(options: HeartbeatOptions): () => void {
   const tick = (): void => {
     if (!isWaiting) {
       quietMs += tickMs(options);
-      if (quietMs >= pauseMs || options.isStopped?.()) beat();
+      if (quietMs >= pauseMs || options.isUrgent?.() || options.isStopped?.()) beat();
     } else {
       askedMs += tickMs(options);
       const waitedMs = (options.processorWaitMs?.() ?? 0) - processorWaitMs;
       const excusedMs = Math.min(waitedMs, (BUSY_FACTOR - 1) * options.timeoutMs);
-      if (isTimeout(askedMs - excusedMs, options)) end('unresponsive');
+      const isOverdue = askedMs >= STOPPED_MS && options.isUrgent?.();
+      if (isOverdue || isTimeout(askedMs - excusedMs, options)) end('unresponsive');
     }
     if (!isOver) cancel = clock.wakeAt(clock.now() + tickMs(options), tick, true);
   };

@@ -1,25 +1,19 @@
-import type { Kv } from '../../kv/contract.ts';
-import { EMBEDDED_OPTIONS } from '../../kv/embedded-options.ts';
-import { openFileKv } from '../../kv/file/kv.ts';
+/** Opens the engine of `./path` and `file:` URLs. */
 import type { OptionNames } from '../../model/options.ts';
 import { pathOf } from '../../storage/directory-url.ts';
-import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
+import type { Engine } from '../contract.ts';
+import { DirectoryEngine } from './engine.ts';
+import type { DirectoryOptions } from './options.ts';
 
-export interface FileUrlOptions extends MultiProcessOptions {
-  /** Fail if another process owns the directory, instead of sharing it. @default false */
-  readonly exclusive?: boolean | undefined;
-}
-
-export const URL_OPTIONS: OptionNames<FileUrlOptions> = {
-  ...EMBEDDED_OPTIONS,
+export const URL_OPTIONS: OptionNames<DirectoryOptions> = {
   create: 'boolean',
   allowFuse: 'boolean',
+  quotaBytes: 'number',
   ownerTimeout: true,
-  exclusive: 'boolean',
+  clock: true,
+  random: true,
 };
 
-export async function open(url: string, options: FileUrlOptions = {}): Promise<Kv> {
-  const { exclusive = false, ...rest } = options;
-  if (exclusive) return await openFileKv(pathOf(url), rest);
-  return await MultiProcessEngine.open(pathOf(url), rest);
+export async function open(url: string, options: DirectoryOptions = {}): Promise<Engine> {
+  return await DirectoryEngine.open(pathOf(url), options);
 }

@@ -10,6 +10,7 @@ import {
   type HistoryRequest,
   type Notice,
   type OpenedSession,
+  type Operation,
   type Page,
   type Properties,
   type Query,
@@ -17,14 +18,13 @@ import {
   type RecordUpdate,
   type Result,
   type SessionId,
-  type SessionRequest,
   type Status,
   type StoredRecord,
   sessionEnded,
 } from '../contract.ts';
 import { Mailbox } from '../mailbox.ts';
-import { type Event, Machine } from './machine.ts';
-import type { LocalStore, Saved, Tables } from './tables.ts';
+import { type Event, Machine, NO_SPACE } from './machine.ts';
+import type { LocalSessionRequest, LocalStore, Saved, Tables } from './tables.ts';
 
 export interface LocalEngineOptions {
   readonly properties: Properties;
@@ -81,11 +81,12 @@ export class LocalEngine implements Engine {
     this.#clock = clock;
     this.#random = random;
     this.#machine = new Machine(store, saved, (event) => this.#tell(event));
-    for (const { id, ttlMs } of saved.sessions) this.#startCountdown(id, ttlMs);
+    for (const { id, ttlMs } of saved.sessions) this.#startCountdown(id, ttlMs, store.leftMs?.(id));
   }
 
-  async open(request: SessionRequest): Promise<OpenedSession> {
-    const session = await this.#commit(() => this.#machine.open(request));
+  async open(request: LocalSessionRequest): Promise<OpenedSession> {
+    const session = await this.#commit(() => this.#machine.canOpen && this.#machine.open(request));
+    if (!session) throw new HoldfastError(NO_SPACE.code, NO_SPACE.message);
     this.#startCountdown(session.id, session.ttlMs);
     return session;
   }
@@ -93,8 +94,10 @@ export class LocalEngine implements Engine {
   async renew(session: SessionId): Promise<void> {
     if (this.#isClosed) throw engineClosed();
     const countdown = this.#countdowns.get(session);
-    if (countdown && this.#machine.isLive(session))
-      return this.#startCountdown(session, countdown.ttlMs);
+    if (countdown && this.#machine.isLive(session)) {
+      this.#startCountdown(session, countdown.ttlMs);
+      return await this.#store.confirmRenewal?.(session);
+    }
     // The end is reported only when it is durable.
     await this.#commit(() => {});
     throw sessionEnded(session);
@@ -108,7 +111,10 @@ export class LocalEngine implements Engine {
   }
 
   async apply(batch: Batch): Promise<readonly Result[]> {
-    const results = await this.#commit(() => this.#machine.apply(batch, this.#clock.wall()));
+    const results = await this.#commit(
+      () => this.#machine.apply(batch, this.#clock.wall()),
+      batch.operations,
+    );
     if (!results) throw sessionEnded(batch.session);
     return results;
   }
@@ -164,8 +170,13 @@ export class LocalEngine implements Engine {
       const { history, items } = await this.records({ prefix, limit: Number.POSITIVE_INFINITY });
       yield { history, isWhole: true, records: items, deleted: [] };
       // Keys are taken and read in one step, so that no write is split.
-      while (await mailbox.wait(signal))
-        yield await this.#commit(() => this.#readChanged(mailbox.take()));
+      while (await mailbox.wait(signal)) {
+        const update = await this.#commit(
+          () => mailbox.failure ?? this.#readChanged(mailbox.take()),
+        );
+        if (update instanceof Error) throw update;
+        yield update;
+      }
     } finally {
       this.#ofPrefixes.leave(prefix, mailbox);
     }
@@ -196,13 +207,14 @@ export class LocalEngine implements Engine {
   }
 
   /** Reads come this way too, because the machine is ahead of the disk. */
-  #commit<T>(work: () => T): Promise<T> {
-    return this.#isClosed ? Promise.reject(engineClosed()) : this.#store.commit(work);
+  #commit<T>(work: () => T, operations?: readonly Operation[]): Promise<T> {
+    return this.#isClosed ? Promise.reject(engineClosed()) : this.#store.commit(work, operations);
   }
 
-  #startCountdown(session: SessionId, ttlMs: number): void {
+  #startCountdown(session: SessionId, ttlMs: number, leftMs = ttlMs): void {
+    if (this.#isClosed) return;
     this.#countdowns.get(session)?.cancel();
-    const untilMs = this.#clock.now() + ttlMs;
+    const untilMs = this.#clock.now() + leftMs;
     // A store that has failed reports that to its callers.
     const cancel = this.#clock.wakeAt(untilMs, () => void this.end(session).catch(() => {}), true);
     this.#countdowns.set(session, { ttlMs, untilMs, cancel });

@@ -19,12 +19,11 @@ import type {
   Queue,
   Result,
   SessionId,
-  SessionRequest,
   Status,
   StoredRecord,
   WriteOperation,
 } from '../contract.ts';
-import type { Counters, Place, Saved, SessionRow, Tables } from './tables.ts';
+import type { Counters, LocalSessionRequest, Place, Saved, SessionRow, Tables } from './tables.ts';
 
 /** What followers must hear of, once it is durable. */
 export type Event =
@@ -46,11 +45,13 @@ interface QueueState {
 
 const DONE: Result = { type: 'done' };
 const NOT_HELD: Result = { type: 'not-held' };
-const NO_SPACE: Result = {
+export const NO_SPACE = {
   type: 'refused',
   code: 'no-space',
   message: 'the store is full: release locks, delete records, or make room on the disk',
-};
+} as const;
+/** A full store still opens sessions, because deletes need one. This bounds the room that they take. */
+const EMPTY_SESSIONS_MAX = 128;
 
 export class Machine {
   readonly #tables: Tables;
@@ -68,10 +69,18 @@ export class Machine {
     for (const { session, key } of saved.ephemeral) this.#session(session).ephemeralKeys.add(key);
   }
 
-  open({ ttlMs, life, by }: SessionRequest): OpenedSession {
+  get canOpen(): boolean {
+    if (!this.#tables.isFull) return true;
+    const empty = [...this.#sessions.values()].filter(
+      ({ claims, ephemeralKeys }) => claims.size + ephemeralKeys.size === 0,
+    );
+    return empty.length < EMPTY_SESSIONS_MAX;
+  }
+
+  open({ ttlMs, life, by, opener }: LocalSessionRequest): OpenedSession {
     const { authority, history } = this.#counters;
     const id = `${history}-${++this.#counters.lastSession}`;
-    const row = { id, history, ttlMs, life, by, number: 0, results: [] };
+    const row = { id, history, ttlMs, life, by, opener, number: 0, results: [] };
     this.#addSession(row);
     this.#tables.saveSession(row);
     this.#tables.saveCounters(this.#counters);

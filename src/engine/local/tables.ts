@@ -3,6 +3,7 @@ import type { Token } from '../../model/token.ts';
 import type {
   ClaimId,
   Mode,
+  Operation,
   PrefixQuery,
   Result,
   SessionId,
@@ -17,7 +18,12 @@ export interface Counters {
   lastSession: number;
 }
 
-export interface SessionRow extends Omit<SessionRequest, 'namespace'> {
+export interface LocalSessionRequest extends SessionRequest {
+  /** Tells the owner of a directory with which process the session ends. */
+  readonly opener?: string | undefined;
+}
+
+export interface SessionRow extends Omit<LocalSessionRequest, 'namespace'> {
   readonly id: SessionId;
   readonly history: string;
   /** The number and the results of the last batch. */
@@ -69,7 +75,14 @@ export interface Tables {
 }
 
 export interface LocalStore {
-  /** Runs `work` as one atomic step. Resolves when its changes, and all earlier ones, are durable. */
-  commit<T>(work: () => T): Promise<T>;
+  /**
+   * Runs `work` as one atomic step. Resolves when its changes, and all earlier ones, are durable. An exception from
+   * `work` stops the store. `operations` are those that it will apply, so that the store can make room.
+   */
+  commit<T>(work: () => T, operations?: readonly Operation[]): Promise<T>;
+  /** Resolves when no later owner of the store can end the session before a whole TTL from now. */
+  confirmRenewal?(session: SessionId): Promise<void>;
+  /** The time that a saved session had left when the store was opened. By default its TTL. */
+  leftMs?(session: SessionId): number;
   close(): Promise<void>;
 }

@@ -1,5 +1,4 @@
 /** The embedded engine on files: `mvcc` on a durable store that this process owns. */
-import { totalmem } from 'node:os';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { checkRaise, revisionByClock } from '../../model/new-history.ts';
@@ -12,17 +11,18 @@ import {
   type StoreTestOptions,
 } from '../../storage/file/open-store.ts';
 import type { OwnershipOptions } from '../../storage/file/take-directory.ts';
+import { defaultQuotaBytes } from '../../storage/quota.ts';
 import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
 import { detachLease, type EmbeddedKv, embeddedKv } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
-import type { Limits } from '../mvcc/check.ts';
 import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
+import { SERVER_FORMAT } from './format.ts';
 
 export interface FileOptions
   extends EmbeddedOptions,
     Pick<DirectoryOptions, 'create' | 'allowFuse'> {}
 
-/** Not part of the public API: options for the multi-process engine and for tests. */
+/** Not part of the public API: options for tests. */
 export interface InternalFileOptions
   extends FileOptions,
     Pick<OwnershipOptions, 'role' | 'unresponsiveSocket'>,
@@ -34,26 +34,17 @@ export interface FileKv extends EmbeddedKv {
   readonly socket: OpenedStore['socket'];
 }
 
-const DEFAULT_QUOTA_BYTES_MAX = 2 ** 31;
 const USER_KEY_BYTES_MAX = KEY_BYTES_MAX - ATTACHMENT_HEAD;
-
-/** Half of the memory of this machine or container, and at most 2 GiB. */
-export function defaultQuotaBytes(): number {
-  const allowed = process.constrainedMemory();
-  const bytes = allowed > 0 ? Math.min(allowed, totalmem()) : totalmem();
-  return Math.min(Math.floor(bytes / 2), DEFAULT_QUOTA_BYTES_MAX);
-}
-
-/** The limits of requests to a store with these options. */
-export function fileLimits(options: FileOptions): Limits {
-  return embeddedOptions(options, USER_KEY_BYTES_MAX).limits;
-}
 
 export async function openFileKv(path: string, options: InternalFileOptions = {}): Promise<FileKv> {
   const { quotaBytes = defaultQuotaBytes() } = options;
   const rules = embeddedOptions({ ...options, quotaBytes }, USER_KEY_BYTES_MAX);
   const limits = { quotaBytes: rules.quotaBytes, requestBytesMax: rules.limits.requestBytesMax };
-  const { store, term, socket } = await openStore(path, { ...options, ...limits });
+  const { store, term, socket } = await openStore(path, {
+    ...options,
+    ...limits,
+    format: SERVER_FORMAT,
+  });
   let engine: EmbeddedKv | undefined;
   try {
     // A new store may replace a lost one, so it begins at the clock, too.

@@ -3,8 +3,9 @@ import { expect, test } from 'vitest';
 import { type Bytes, concatBytes, putUint32, utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { type BackupEntry, readBackup } from '../../storage/backup.ts';
 import { OrderedTable } from '../../storage/table/ordered-table.ts';
-import { type BackupEntry, dump, readBackup } from './backup.ts';
+import { dump } from './backup.ts';
 import { encodeState, FRESH_STATE, STATE_KEY } from './layout.ts';
 
 const STATE = { ...FRESH_STATE, revision: 42, era: 3 };

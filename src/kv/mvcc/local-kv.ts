@@ -10,6 +10,7 @@ import { type Clock, waitAtMost } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import { checkRaise, revisionByClock } from '../../model/new-history.ts';
+import { backupTooSlow } from '../../storage/backup.ts';
 import type { Snapshot, Store } from '../../storage/table.ts';
 import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
 import type {
@@ -31,7 +32,7 @@ import type {
 } from '../model/transaction.ts';
 import { refusedWatch } from '../model/watch/queue.ts';
 import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/watch.ts';
-import { backupTooSlow, dump } from './backup.ts';
+import { dump } from './backup.ts';
 import { checkNumber, checkRange, checkTxn, type Limits } from './check.ts';
 import { Compactor, compactionPending, type Retention } from './compaction.ts';
 import { EventLoopYielder } from './event-loop-yielder.ts';

@@ -8,14 +8,12 @@ import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { isNoSpace, isOutOfResources } from './errors.ts';
 import type { Journal } from './journal/journal.ts';
 
-/** A batch takes no more commits when it has reached this size. */
-export const BATCH_BYTES: number = 2 ** 20;
 /** Bytes that the table may grow by for each byte of a change: the value, and its versions in the history. */
 const GROWTH_FACTOR = 3;
 /** The most growth to reserve for in one step, because writes wait for it. */
 const GROWTH_STEP_BYTES = 2 ** 25;
-/** Headers of changes, and records that a commit writes besides the keys and values of its requests. */
-const OVERHEAD_BYTES = 2 ** 16;
+/** Headers of changes, and records that a commit writes besides the keys and values of its requests, as a part of a batch. */
+const OVERHEAD_PART = 1 / 16;
 /** How often the store tries again to reserve space on a full disk, or without free file descriptors. */
 const RETRY_MS = 100;
 /**
@@ -29,19 +27,31 @@ export interface DiskReserveOptions {
   readonly table: OrderedTable;
   readonly journal: Journal;
   readonly checkpoints: Checkpoints;
+  readonly batchBytes: number;
   readonly requestBytesMax: number;
 }
 
 export class DiskReserve {
   readonly #options: DiskReserveOptions;
-  /** The largest possible batch: a full one, and one more request. */
-  readonly #batchBytesMax: number;
+  /** The room that the journal keeps. A larger batch extends its segment, or is written in a checkpoint. */
+  readonly #journalBytes: number;
+  #requestBytes: number;
   /** Space could not be reserved. Until this time, the store uses only the space that it has. */
   #retryAtMs = 0;
 
   constructor(options: DiskReserveOptions) {
     this.#options = options;
-    this.#batchBytesMax = batchBytesMax(options.requestBytesMax);
+    this.#journalBytes = batchBytesMax(options.batchBytes, options.requestBytesMax);
+    this.#requestBytes = options.requestBytesMax;
+  }
+
+  /** Announces the largest request of the next commit. */
+  expect(requestBytes: number): void {
+    this.#requestBytes = Math.max(requestBytes, this.#options.requestBytesMax);
+  }
+
+  get #batchBytesMax(): number {
+    return batchBytesMax(this.#options.batchBytes, this.#requestBytes);
   }
 
   /**
@@ -51,7 +61,7 @@ export class DiskReserve {
   get isReady(): boolean {
     if (this.#isBackingOff) return true;
     const { journal } = this.#options;
-    return journal.roomBytes >= this.#batchBytesMax && this.#covers(this.#batchBytesMax);
+    return journal.roomBytes >= this.#journalBytes && this.#covers(this.#batchBytesMax);
   }
 
   /** The reserve does not cover another batch and cannot be extended. */
@@ -61,7 +71,7 @@ export class DiskReserve {
 
   /** The reserve does not cover another request. */
   get isExhausted(): boolean {
-    return !this.#covers(this.#options.requestBytesMax);
+    return !this.#covers(this.#requestBytes);
   }
 
   /** Reserves space for a batch. If the disk is full, waits for `checkpointing`, which removes old segments. */
@@ -72,7 +82,7 @@ export class DiskReserve {
       this.#covers(this.#batchBytesMax) ||
       ((await this.#succeeds(journal.reserve())) && (await this.#extendCheckpoints()));
     const nextSegment = (): Promise<boolean> =>
-      this.#succeeds(journal.makeRoom(this.#batchBytesMax));
+      this.#succeeds(journal.makeRoom(this.#journalBytes));
     let hasSegment = await nextSegment();
     if (!hasSegment && checkpointing) {
       await checkpointing;
@@ -99,7 +109,9 @@ export class DiskReserve {
     const { checkpoints, table } = this.#options;
     const least = table.recordBytes + GROWTH_FACTOR * this.#batchBytesMax;
     const usual =
-      least + Math.ceil(Math.min(table.recordBytes / 4, GROWTH_STEP_BYTES)) + BATCH_BYTES;
+      least +
+      Math.ceil(Math.min(table.recordBytes / 4, GROWTH_STEP_BYTES)) +
+      this.#options.batchBytes;
     return (
       (await this.#succeeds(checkpoints.reserve(usual))) ||
       (await this.#succeeds(checkpoints.reserve(least)))
@@ -119,11 +131,12 @@ export class DiskReserve {
   }
 }
 
-function batchBytesMax(requestBytesMax: number): number {
-  return BATCH_BYTES + Math.ceil(1.25 * requestBytesMax) + OVERHEAD_BYTES;
+/** The largest possible batch: a full one, and one more request. */
+function batchBytesMax(batchBytes: number, requestBytes: number): number {
+  return Math.ceil((1 + OVERHEAD_PART) * batchBytes + 1.25 * requestBytes);
 }
 
 /** Size of the first journal segment: space for any batch, but small for stores with little use. */
-export function firstSegmentBytes(requestBytesMax: number): number {
-  return Math.ceil((1.3 * batchBytesMax(requestBytesMax)) / 2 ** 20) * 2 ** 20;
+export function firstSegmentBytes(batchBytes: number, requestBytesMax: number): number {
+  return Math.ceil((1.3 * batchBytesMax(batchBytes, requestBytesMax)) / batchBytes) * batchBytes;
 }

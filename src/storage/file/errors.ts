@@ -2,6 +2,7 @@
 
 import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { errorMessage, HoldfastError, type Outcome } from '../../model/errors.ts';
+import type { FormatName } from './format.ts';
 
 export function fencedOut(): HoldfastError {
   return new HoldfastError(
@@ -20,6 +21,18 @@ export function storeTooNew(found: number, known: number): HoldfastError {
     'unsupported',
     `the store has format ${found}, and this program reads formats up to ${known}: upgrade holdfast`,
   );
+}
+
+const FORMAT_ADVICE: Readonly<Record<FormatName, string>> = {
+  server: 'belongs to "holdfast serve": run the server on it and connect to its etcd:// URL',
+  locks: 'is shared by programs, without a server: connect to the directory itself',
+};
+
+/** Errors: `unsupported`. */
+export function checkFormat(path: string, found: FormatName | undefined, wanted: FormatName): void {
+  if (found === undefined || found === wanted) return;
+  const text = `the store at ${path} ${FORMAT_ADVICE[found]}, or use another directory. Nothing was changed`;
+  throw new HoldfastError('unsupported', text);
 }
 
 const KEEP = 'Nothing was changed. Keep the files, and restore a backup (holdfast restore)';

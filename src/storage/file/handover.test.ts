@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
+import { SERVER_FORMAT } from '../../kv/file/format.ts';
 import { type FileKv, openFileKv } from '../../kv/file/kv.ts';
 import { checkpointsIn } from './files.ts';
 import * as segment from './journal/segment.ts';
@@ -38,7 +39,11 @@ test('an owner that closes a large store ends its checkpoint early and writes no
   await first.close();
   const before = checkpointsIn(directory);
   // With this threshold the table counts as large, and a checkpoint is due immediately.
-  const { store, socket } = await openStore(directory, { ...SIZES, checkpointEveryBytes: 1 });
+  const { store, socket } = await openStore(directory, {
+    format: SERVER_FORMAT,
+    ...SIZES,
+    checkpointEveryBytes: 1,
+  });
   await store.close();
   await socket.close();
   expect(checkpointsIn(directory)).toEqual(before);

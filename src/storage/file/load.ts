@@ -1,10 +1,11 @@
 /** Loads a store from its newest checkpoint and the journal. Changes no file. */
-import { logBytes } from '../../kv/mvcc/layout.ts';
+
 import { OrderedTable } from '../table/ordered-table.ts';
 import { loadCheckpoint } from './checkpoint/format.ts';
 import { isOriginal, readDirectoryId, readEraFile } from './era-file.ts';
-import { missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
+import { checkFormat, missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn } from './files.ts';
+import type { Format } from './format.ts';
 import { applyChanges } from './journal/changes.ts';
 import { type Recovered, recover } from './journal/recovery.ts';
 
@@ -24,7 +25,11 @@ export interface Loaded extends Recovered {
 }
 
 /** With a `quotaBytes` of 0 there is no limit. */
-export async function loadStore(directory: string, quotaBytes: number): Promise<Loaded> {
+export async function loadStore(
+  directory: string,
+  { name, log }: Format,
+  quotaBytes = 0,
+): Promise<Loaded> {
   const table = new OrderedTable();
   const limit = quotaBytes === 0 ? Infinity : QUOTA_SLACK * quotaBytes + QUOTA_SLACK_BYTES;
   const ensureFits = (bytes: number, most = limit + HISTORY_BYTES_MAX): void => {
@@ -33,14 +38,15 @@ export async function loadStore(directory: string, quotaBytes: number): Promise<
   const newest = checkpointsIn(directory).at(-1);
   if (!newest) throw missingFile('the checkpoint');
   const start = await loadCheckpoint(directory, newest, table, ensureFits);
+  checkFormat(directory, start.format, name);
   const { directoryId } = start;
   const isForeign = directoryId !== 0 && directoryId !== readDirectoryId(directory);
   if (isForeign && isOriginal(directory)) throw mixedFiles(directory);
   const recovered = await recover(directory, start, (changes) => {
-    applyChanges(table, changes);
+    applyChanges(table, changes, log);
     ensureFits(table.usedBytes);
   });
-  ensureFits(table.usedBytes - logBytes(table), limit);
+  ensureFits(table.usedBytes - (log?.bytes(table) ?? 0), limit);
   const known = readEraFile(directory);
   const isOlder =
     known && (known.term > recovered.term || known.sequence > recovered.position.sequence);

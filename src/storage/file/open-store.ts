@@ -3,7 +3,6 @@ import { randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/clock.ts';
 import type { LocalSocket } from '../../base/node/local-socket.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { STATE_KEY } from '../../kv/mvcc/layout.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
 import { hasStore } from './directory.ts';
@@ -23,7 +22,6 @@ import { Journal } from './journal/journal.ts';
 import { rewriteLastBatch, startWithoutJournal } from './journal/recovery.ts';
 import type { SyncThread } from './journal/sync-policy.ts';
 import { type Loaded, loadStore } from './load.ts';
-import { beginNewHistory } from './new-history.ts';
 import { isOwned } from './owner.ts';
 import { FileStore } from './store.ts';
 import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
@@ -40,7 +38,9 @@ export interface StoreTestOptions {
 
 export interface OpenStoreOptions extends OwnershipOptions, StoreTestOptions {
   readonly quotaBytes: number;
+  /** The store is always prepared for a request of this size. A commit must announce a larger one. */
   readonly requestBytesMax: number;
+  readonly segmentBytesMax?: number | undefined;
   /** Dates the new history of a copied directory. Ownership always uses the machine's clock. */
   readonly clock?: Clock | undefined;
 }
@@ -80,6 +80,7 @@ async function openOwned(
   options: OpenStoreOptions,
 ): Promise<FileStore> {
   const { directory, ownership, areFormerOwnersGone } = owned;
+  const { format } = options;
   const takeLeftovers = async (): Promise<void> => {
     await checkpoints.adoptSpare();
     removeLeftovers(directory, ownership.term);
@@ -89,19 +90,19 @@ async function openOwned(
   if (!(await areFormerOwnersGone())) await takeLeftovers();
   if (!hasStore(directory)) {
     const start = startWithoutJournal(ownership.term, START);
-    await checkpoints.write(new OrderedTable(), start);
+    await checkpoints.write(new OrderedTable(), { ...start, format: format.name });
     await checkpoints.reserve(0);
   }
-  const loaded = await load(owned, options.quotaBytes);
+  const loaded = await load(owned, options);
   ownership.ensureOwned();
   rewriteLastBatch(directory, loaded);
   await takeLeftovers();
   await checkpoints.prepareSpare();
   // A store without a state has granted no token.
-  const isCopy = !isOriginal(directory) && loaded.table.get(STATE_KEY) !== undefined;
+  const isCopy = !isOriginal(directory) && format.progress(loaded.table) !== undefined;
   if (isCopy) {
     const known = { ...NO_RECORD, ...readEraFile(directory), atMs: eraFileWrittenAtMs(directory) };
-    const { era, revision } = beginNewHistory(
+    const { era, revision } = format.beginHistory(
       loaded.table,
       known,
       (options.clock ?? systemClock).wall(),
@@ -134,10 +135,10 @@ async function openOwned(
  */
 async function load(
   { path, areFormerOwnersGone }: OwnedDirectory,
-  quotaBytes: number,
+  { format, quotaBytes }: OpenStoreOptions,
 ): Promise<Loaded> {
-  if (await areFormerOwnersGone()) return await loadStore(path, quotaBytes);
-  return await loadStore(path, quotaBytes).catch(() => loadStore(path, quotaBytes));
+  if (await areFormerOwnersGone()) return await loadStore(path, format, quotaBytes);
+  return await loadStore(path, format, quotaBytes).catch(() => loadStore(path, format, quotaBytes));
 }
 
 /**
@@ -151,14 +152,25 @@ async function openJournal(
   { loaded, checkpoints, isCopy }: JournalContext,
   {
     requestBytesMax,
-    segmentBytes = firstSegmentBytes(requestBytesMax),
+    format,
+    segmentBytesMax,
+    segmentBytes = firstSegmentBytes(format.batchBytes, requestBytesMax),
     role = 'exclusive',
   }: OpenStoreOptions,
 ): Promise<Journal> {
   const { position, table } = loaded;
   const salt = randomBytes(4).readUInt32BE();
   const isShared = role !== 'exclusive';
-  const options = { path, directory, ownership, salt, segmentBytes, isShared, areFormerOwnersGone };
+  const options = {
+    path,
+    directory,
+    ownership,
+    salt,
+    segmentBytes,
+    segmentBytesMax,
+    isShared,
+    areFormerOwnersGone,
+  };
   const segments = segmentsIn(directory);
   const newest = segments.at(-1);
   const old = (await areFormerOwnersGone(newest?.term)) ? newest : undefined;
@@ -170,7 +182,7 @@ async function openJournal(
     if (!isNoSpace(error) || !old) throw error;
   }
   const start = startWithoutJournal(ownership.term, position);
-  await checkpoints.write(table, start);
+  await checkpoints.write(table, { ...start, format: format.name });
   const journal = await Journal.open(options, position, old);
   // The next checkpoint tries again.
   await journal.removeBefore(start.segment).catch(() => {});

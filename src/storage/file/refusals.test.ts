@@ -23,14 +23,14 @@ import { crc32 } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
 import { putUint32, utf8 } from '../../base/bytes.ts';
+import { restore, verifyStore } from '../../cli/store/formats.ts';
+import { SERVER_FORMAT } from '../../kv/file/format.ts';
 import { type FileKv, type InternalFileOptions, openFileKv } from '../../kv/file/kv.ts';
 import { pathOf } from '../directory-url.ts';
 import { isOriginal } from './era-file.ts';
 import { checkpointFile, checkpointsIn, segmentFile, segmentsIn } from './files.ts';
 import { BATCH_HEAD } from './journal/format.ts';
 import { loadStore } from './load.ts';
-import { restore } from './restore.ts';
-import { verifyStore } from './verify.ts';
 
 const SIZES: InternalFileOptions = {
   requestBytesMax: 2 ** 16,
@@ -481,7 +481,7 @@ test('the copy of a store without writes can be loaded again directly after its 
   const copy = join(scratch, 'copy');
   cpSync(path, copy, { recursive: true, filter: (name) => !/\.sock|owner-/.test(name) });
   await using _ = await openFileKv(copy);
-  expect(await loadStore(copy, 0)).toMatchObject({ isForeign: false });
+  expect(await loadStore(copy, SERVER_FORMAT)).toMatchObject({ isForeign: false });
 });
 
 test('a call that has recorded an era is not reported as rejected', async () => {

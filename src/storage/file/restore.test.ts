@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
+import { restore } from '../../cli/store/formats.ts';
 import { connect } from '../../client/client.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
 import { dump } from '../../kv/mvcc/backup.ts';
@@ -12,7 +13,6 @@ import { ERA_MAX } from '../../model/new-history.ts';
 import { OrderedTable } from '../table/ordered-table.ts';
 import { ERA_FILE, raiseEraFile, readEraFile } from './era-file.ts';
 import { checkpointsIn } from './files.ts';
-import { restore } from './restore.ts';
 
 /** Later than the time of any file, so that the clock is never taken to be behind. */
 const clock = new ManualClock({ wallMs: Date.now() + 3_600_000 });

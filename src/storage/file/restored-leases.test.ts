@@ -8,13 +8,13 @@ import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { restore } from '../../cli/store/formats.ts';
 import { connect } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { copy } from '../../kv/copy.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { raiseEraFile, readEraFile } from './era-file.ts';
-import { restore } from './restore.ts';
 
 async function backUp({ operator }: Kv): Promise<Uint8Array[]> {
   const chunks: Uint8Array[] = [];

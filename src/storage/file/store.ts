@@ -8,16 +8,16 @@
 import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { decodeState, STATE_KEY } from '../../kv/mvcc/layout.ts';
-import { storeStoppedError } from '../../kv/mvcc/write/committer.ts';
 import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
+import { storeStoppedError } from '../stopped.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Snapshot, Store, Table, TableReader } from '../table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import type { Pace } from './checkpoint/format.ts';
-import { BATCH_BYTES, DiskReserve } from './disk-reserve.ts';
+import { DiskReserve } from './disk-reserve.ts';
 import { type EraRecord, raiseEraFile } from './era-file.ts';
 import { fencedOut, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
+import type { Format } from './format.ts';
 import { Batch, type PendingCommit } from './journal/batch.ts';
 import type { Position } from './journal/format.ts';
 import type { Journal } from './journal/journal.ts';
@@ -51,6 +51,7 @@ const ERA_FILE_LAG_MS = 1_000;
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions extends OwnedDirectory {
+  readonly format: Format;
   readonly clock: Clock;
   readonly table: OrderedTable;
   readonly journal: Journal;
@@ -99,7 +100,7 @@ export class FileStore implements Store {
   constructor(options: FileStoreOptions) {
     this.#options = options;
     this.#syncPolicy = new SyncPolicy(options.clock, options.syncThread);
-    this.#reserve = new DiskReserve(options);
+    this.#reserve = new DiskReserve({ ...options, batchBytes: options.format.batchBytes });
     this.#checkpointedBytes = -options.olderJournalBytes;
     this.#acknowledged = options.journal.position;
     // Former owners may have left a long journal.
@@ -134,7 +135,7 @@ export class FileStore implements Store {
   }
 
   get isBatchFull(): boolean {
-    return (this.#open?.length ?? 0) >= BATCH_BYTES;
+    return (this.#open?.length ?? 0) >= this.#options.format.batchBytes;
   }
 
   get isDiskReserveLow(): boolean {
@@ -155,9 +156,11 @@ export class FileStore implements Store {
     return this.#durable.snapshot();
   }
 
-  commit<T>(work: (table: Table) => T): Promise<T> {
+  /** Reserves disk space for a request of `requestBytes` first. If that fails, `work` sees `isDiskFull`. */
+  commit<T>(work: (table: Table) => T, requestBytes = 0): Promise<T> {
     if (this.#failure) return Promise.reject(withOutcome(this.#failure, 'rejected'));
     if (this.#closing) return Promise.reject(engineClosed());
+    this.#reserve.expect(requestBytes);
     return new Promise<T>((resolve, reject) => {
       let result: T;
       const run = (table: Table): void => {
@@ -256,7 +259,7 @@ export class FileStore implements Store {
     const { table } = this.#options;
     if (this.isBatchFull) return;
     this.#waiting = undefined;
-    this.#open ??= new Batch(table, this.#spareBuffer);
+    this.#open ??= new Batch(table, this.#options.format.log, this.#spareBuffer);
     this.#spareBuffer = undefined;
     // Readers run while the pool syncs, and need the state before this batch. It is cheapest to materialize
     // before the first change.
@@ -410,7 +413,7 @@ export class FileStore implements Store {
     };
     pace(0);
     try {
-      await checkpoints.write(table, start, pace);
+      await checkpoints.write(table, { ...start, format: this.#options.format.name }, pace);
     } finally {
       table.release();
       this.#usedBytesMax = Number.POSITIVE_INFINITY;
@@ -446,7 +449,8 @@ export class FileStore implements Store {
    */
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
     try {
-      const { revision } = decodeState(this.#options.table.get(STATE_KEY));
+      const { format, table } = this.#options;
+      const revision = format.progress(table)?.revision ?? 0;
       this.record({ sequence, revision }, options);
     } catch {
       // The data is safe. Only the check for older files is weaker until the next record.

@@ -16,9 +16,11 @@ import {
 } from '../../base/node/local-socket.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { readFormatName } from './checkpoint/format.ts';
 import { type DirectoryOptions, prepareDirectory, refuseRoot } from './directory.ts';
 import { settleDirectoryId } from './era-file.ts';
-import { openingFailed, ownedElsewhere } from './errors.ts';
+import { checkFormat, openingFailed, ownedElsewhere } from './errors.ts';
+import type { Format } from './format.ts';
 import {
   forgetEndedOwners,
   nextTerm,
@@ -51,13 +53,14 @@ export interface OwnedDirectory {
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
-  /** `shared` and `server` serve guests, and are replaced when unresponsive. A second `server` is refused. */
-  readonly role?: 'exclusive' | 'shared' | 'server' | undefined;
+  readonly format: Format;
+  /** A `shared` owner serves guests, and is replaced when it is unresponsive. */
+  readonly role?: 'exclusive' | 'shared' | undefined;
   /** The socket of a shared owner that does not answer. The store is taken over from it. */
   readonly unresponsiveSocket?: string | undefined;
 }
 
-const SOCKET = /^(server|shared|exclusive)-[0-9a-f]+\.sock~?$/;
+const SOCKET = /^(shared|exclusive)-[0-9a-f]+\.sock~?$/;
 
 /** Errors: `store-in-use` when another process owns the directory, and those of a bad directory. */
 export async function takeDirectory(
@@ -66,6 +69,7 @@ export async function takeDirectory(
 ): Promise<OwnedDirectory> {
   try {
     prepareDirectory(directory, options);
+    checkFormat(directory, readFormatName(directory), options.format.name);
     const term = nextTerm(directory);
     const former = ownerOf(directory);
     if (former) await ensureReplaceable(directory, former, options.unresponsiveSocket);
@@ -84,11 +88,6 @@ export function storeInUse(directory: string, owner: Owner): HoldfastError {
     `the store at ${directory} is in use by ${name}: stop that process first`,
     { owner: name },
   );
-}
-
-/** Whether the owner is `holdfast serve`. */
-export function isServer({ socket }: Owner): boolean {
-  return socket.startsWith('server-');
 }
 
 /** Throws `store-in-use`, unless the socket of the owner refuses connections, does not answer, or was deleted. */

@@ -1,13 +1,14 @@
 /** Reads a whole store and throws if something is wrong with it. Changes no file. */
 import { probeSocket } from '../../base/node/local-socket.ts';
-import { decodeState, STATE_KEY } from '../../kv/mvcc/layout.ts';
 import { prepareDirectory } from './directory.ts';
 import { openingFailed } from './errors.ts';
+import type { Format, FormatName } from './format.ts';
 import { loadStore } from './load.ts';
 import { ownerOf } from './owner.ts';
 import { storeInUse } from './take-directory.ts';
 
 export interface VerifiedStore {
+  readonly format: FormatName;
   readonly revision: number;
   readonly era: number;
   readonly records: number;
@@ -17,19 +18,20 @@ export interface VerifiedStore {
 }
 
 /** The store must not be in use. */
-export async function verifyStore(path: string): Promise<VerifiedStore> {
+export async function verifyFiles(path: string, format: Format): Promise<VerifiedStore> {
   try {
     prepareDirectory(path, { create: false, allowFuse: true });
     const owner = ownerOf(path);
     if (owner && (await probeSocket(path, owner.socket)) === 'alive') throw storeInUse(path, owner);
-    const { table, batches } = await loadStore(path, 0);
-    const { revision, era } = decodeState(table.get(STATE_KEY));
+    const { table, batches } = await loadStore(path, format);
+    const { revision, era } = format.progress(table) ?? { revision: 0, era: 0 };
     return {
       revision,
       era,
       records: table.count(new Uint8Array(0), undefined),
       bytes: table.recordBytes,
       journalBatches: batches,
+      format: format.name,
     };
   } catch (error) {
     throw openingFailed(path, error);

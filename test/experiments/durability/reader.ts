@@ -9,6 +9,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type Bytes, getUint32, getUint48 } from '../../../src/base/bytes.ts';
+import { SERVER_FORMAT } from '../../../src/kv/file/format.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
 import {
   checkpointFile,
@@ -55,7 +56,7 @@ function readCareless(path: string): OrderedTable {
     for (let at = 0; at < file.length && getUint32(file, at + 4) !== 0; ) {
       const length = getUint32(file, at + 8);
       const changes = file.subarray(at + BATCH_HEAD, at + BATCH_HEAD + length);
-      if (getUint48(file, at + 18) > sequence) applyChanges(table, changes);
+      if (getUint48(file, at + 18) > sequence) applyChanges(table, changes, SERVER_FORMAT.log);
       at += roundToSectors(BATCH_HEAD + length);
     }
   }
@@ -66,7 +67,8 @@ for await (const line of createInterface({ input: process.stdin })) {
   const [mode, path] = line.split(' ');
   let answer: string;
   try {
-    const table = mode === 'careless' ? readCareless(path!) : (await loadStore(path!, 0)).table;
+    const table =
+      mode === 'careless' ? readCareless(path!) : (await loadStore(path!, SERVER_FORMAT)).table;
     answer = `read ${digest(table)}`;
   } catch (error) {
     answer = HoldfastError.is(error) ? `refused ${error.code}` : `failed ${String(error)}`;

@@ -8,6 +8,7 @@
 import { writeSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { utf8 } from '../../../src/base/bytes.ts';
+import { SERVER_FORMAT } from '../../../src/kv/file/format.ts';
 import { type InternalFileOptions, openFileKv } from '../../../src/kv/file/kv.ts';
 import { openStore } from '../../../src/storage/file/open-store.ts';
 import type { Table } from '../../../src/storage/table.ts';
@@ -54,7 +55,11 @@ async function onEngine(): Promise<VisibilityTimes> {
 }
 
 async function onMemory(): Promise<VisibilityTimes> {
-  const { store, socket } = await openStore(path!, { ...OPTIONS, quotaBytes: 2 ** 30 });
+  const { store, socket } = await openStore(path!, {
+    format: SERVER_FORMAT,
+    ...OPTIONS,
+    quotaBytes: 2 ** 30,
+  });
   let memory!: Table;
   await store.commit((table) => {
     memory = table;

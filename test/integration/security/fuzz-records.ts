@@ -8,9 +8,10 @@ import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Bytes, concatBytes, getUint32, utf8 } from '../../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
+import { SERVER_FORMAT } from '../../../src/kv/file/format.ts';
 import { openFileKv } from '../../../src/kv/file/kv.ts';
-import { readBackup } from '../../../src/kv/mvcc/backup.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import { readBackup } from '../../../src/storage/backup.ts';
 import { loadCheckpoint, writeCheckpoint } from '../../../src/storage/file/checkpoint/format.ts';
 import { checkpointFile, segmentFile } from '../../../src/storage/file/files.ts';
 import { applyChanges } from '../../../src/storage/file/journal/changes.ts';
@@ -131,7 +132,7 @@ async function readCheckpointCarelessly([file]: readonly Bytes[]): Promise<strin
 /** Reads changes without checksums. Any bytes must be applied completely or refused. */
 async function readChanges([changes]: readonly Bytes[]): Promise<string> {
   const table = new OrderedTable();
-  applyChanges(table, changes!);
+  applyChanges(table, changes!, SERVER_FORMAT.log);
   contentOf(table);
   return 'applied';
 }
@@ -188,7 +189,11 @@ async function makeStore(path: string): Promise<SampleStore> {
   await recovery.recover(path, recovery.startWithoutJournal(TERM, START), (changes) => {
     if (changes.length > 0) batches.push(changes.slice());
   });
-  return { table: (await loadStore(path, 0)).table, batches, backup: concatBytes(...chunks) };
+  return {
+    table: (await loadStore(path, SERVER_FORMAT)).table,
+    batches,
+    backup: concatBytes(...chunks),
+  };
 }
 
 /** Makes the targets. `scratch` holds the store and the altered files. */

@@ -9,7 +9,8 @@
 
 import { onAbort } from '../../../base/abort.ts';
 import type { Clock } from '../../../base/clock.ts';
-import { abortError, errorMessage, HoldfastError, withOutcome } from '../../../model/errors.ts';
+import { abortError, HoldfastError, withOutcome } from '../../../model/errors.ts';
+import { storeStoppedError } from '../../../storage/stopped.ts';
 import type { Store, Table } from '../../../storage/table.ts';
 import type { CallOptions } from '../../contract.ts';
 import type { Revision } from '../../model/transaction.ts';
@@ -217,17 +218,6 @@ export class Committer {
     this.#queue.clear();
     if (isFirst) this.#options.onFailure(refusal);
   }
-}
-
-/** The error of a store that has stopped. An exception other than a HoldfastError is a fault in the software. */
-export function storeStoppedError(error: unknown): HoldfastError {
-  if (HoldfastError.is(error)) return error;
-  return new HoldfastError(
-    'internal',
-    `an internal error has stopped the store (${errorMessage(error)}). No acknowledged change is lost. ` +
-      'If calls keep failing, open the store again. Please report this bug',
-    { isStopped: true, cause: error },
-  );
 }
 
 /**

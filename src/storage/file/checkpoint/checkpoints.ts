@@ -12,11 +12,10 @@ import type { OrderedTable } from '../../table/ordered-table.ts';
 import { readDirectoryId } from '../era-file.ts';
 import { isNoSpace } from '../errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from '../files.ts';
-import type { JournalStart } from '../journal/recovery.ts';
 import { ensureFree, writeZeros, type ZerosOptions } from '../journal/segment.ts';
 import type { OwnerCheck } from '../owner.ts';
 import type { AreFormerOwnersGone } from '../take-directory.ts';
-import { checkpointBytes, type Pace, writeCheckpoint } from './format.ts';
+import { type CheckpointStart, checkpointBytes, type Pace, writeCheckpoint } from './format.ts';
 import { SpareFile } from './spare-file.ts';
 
 /** Space that is kept after a table has shrunk, so that it is not freed and reserved again and again. */
@@ -99,7 +98,7 @@ export class Checkpoints {
   }
 
   /** Writes a checkpoint and removes older ones. Throws after a takeover. */
-  async write(table: OrderedTable, start: JournalStart, pace?: Pace): Promise<void> {
+  async write(table: OrderedTable, start: CheckpointStart, pace?: Pace): Promise<void> {
     const directoryId = readDirectoryId(this.#directory);
     const file = await this.#resizing.next(() =>
       this.#openSpare(checkpointBytes(table.recordBytes)),

@@ -4,7 +4,8 @@
  * rest is reserved disk space.
  *
  *   head   magic and version (4) · position: term (6), sequence (6), sum (4) · next segment: term (6),
- *          number (6), whether it is pending (1) · bytes of all records (6) · checksum (4)
+ *          number (6), whether it is pending, plus twice the index of the table's format (1) ·
+ *          bytes of all records (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
  *   end    id of the directory, or 0 in a new store (4) · checksum (4)
  */
@@ -14,11 +15,12 @@ import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { crc32 } from 'node:zlib';
 import { type Bytes, getUint32, getUint48, putUint32, putUint48 } from '../../../base/bytes.ts';
-import { readFully } from '../../../base/node/directories.ts';
+import { readFully, withFile } from '../../../base/node/directories.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
 import { CHUNK_BYTES } from '../../table/record-heap.ts';
 import { damagedFile, storeTooNew } from '../errors.ts';
-import { type CheckpointName, checkpointFile } from '../files.ts';
+import { type CheckpointName, checkpointFile, checkpointsIn } from '../files.ts';
+import { FORMAT_NAMES, type FormatName } from '../format.ts';
 import type { JournalStart } from '../journal/recovery.ts';
 
 /** "Hfc". The lowest byte is the version of the format. */
@@ -30,7 +32,12 @@ const CHUNK_HEAD = 8;
 /** The file is synced at this interval, so that the sync of a journal batch never waits for the whole checkpoint. */
 const SYNC_BYTES = 2 ** 22;
 
-export interface CheckpointHead extends JournalStart {
+export interface CheckpointStart extends JournalStart {
+  /** @default 'server' */
+  readonly format?: FormatName;
+}
+
+export interface CheckpointHead extends CheckpointStart {
   /** Size of all records in memory. */
   readonly bytes: number;
 }
@@ -40,7 +47,13 @@ export function checkpointBytes(recordBytes: number): number {
   return recordBytes + (Math.ceil(recordBytes / (CHUNK_BYTES / 2)) + 3) * CHUNK_HEAD + HEAD_BYTES;
 }
 
-function encodeHead({ position, segment, isSegmentPending, bytes }: CheckpointHead): Bytes {
+function encodeHead({
+  position,
+  segment,
+  isSegmentPending,
+  bytes,
+  format = 'server',
+}: CheckpointHead): Bytes {
   const head = new Uint8Array(HEAD_BYTES);
   putUint32(head, 0, MAGIC + VERSION);
   putUint48(head, 4, position.term);
@@ -48,7 +61,7 @@ function encodeHead({ position, segment, isSegmentPending, bytes }: CheckpointHe
   putUint32(head, 16, position.sum);
   putUint48(head, 20, segment.term);
   putUint48(head, 26, segment.number);
-  head[32] = isSegmentPending ? 1 : 0;
+  head[32] = (isSegmentPending ? 1 : 0) + 2 * FORMAT_NAMES.indexOf(format);
   putUint48(head, 33, bytes);
   putUint32(head, HEAD_SUM_AT, crc32(head.subarray(0, HEAD_SUM_AT)));
   return head;
@@ -60,14 +73,17 @@ function decodeHead(head: Bytes, name: string): CheckpointHead {
   const sum = crc32(head.subarray(0, HEAD_SUM_AT));
   if (!isOurs || sum !== getUint32(head, HEAD_SUM_AT)) throw damagedFile(name);
   if (magic % 256 > VERSION) throw storeTooNew(magic % 256, VERSION);
+  const format = FORMAT_NAMES[head[32]! >> 1];
+  if (!format) throw damagedFile(name);
   return {
+    format,
     position: {
       term: getUint48(head, 4),
       sequence: getUint48(head, 10),
       sum: getUint32(head, 16),
     },
     segment: { term: getUint48(head, 20), number: getUint48(head, 26) },
-    isSegmentPending: head[32] === 1,
+    isSegmentPending: head[32]! % 2 === 1,
     bytes: getUint48(head, 33),
   };
 }
@@ -86,7 +102,7 @@ export type Pace = (part: number) => { readonly isBehind: boolean };
 export async function writeCheckpoint(
   file: FileHandle,
   table: OrderedTable,
-  start: JournalStart,
+  start: CheckpointStart,
   { directoryId = 0, signal, pace }: CheckpointOptions = {},
 ): Promise<void> {
   const { recordBytes } = table;
@@ -155,6 +171,19 @@ export async function loadCheckpoint(
     return { ...head, directoryId: getUint32(end, 0) };
   } finally {
     closeSync(fd);
+  }
+}
+
+/** The format of a store, which may be in use. `undefined` if it cannot be read; loading the store then says why. */
+export function readFormatName(directory: string): FormatName | undefined {
+  try {
+    const name = checkpointsIn(directory).at(-1);
+    if (!name) return undefined;
+    const file = checkpointFile(name);
+    const head = withFile(join(directory, file), 'r', (fd) => readExactly(fd, HEAD_BYTES, name));
+    return decodeHead(head, file).format;
+  } catch {
+    return undefined;
   }
 }
 

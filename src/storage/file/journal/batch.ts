@@ -6,7 +6,8 @@ import type { Bytes } from '../../../base/bytes.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
 import type { Savepoint } from '../../table/savepoint.ts';
 import type { ScanOptions, Snapshot, Table } from '../../table.ts';
-import { encodedBytes, writePut, writeRemove, writeRemoveRange } from './changes.ts';
+import type { LogEncoding } from '../format.ts';
+import { encodedBytes, writeLog, writePut, writeRemove, writeRemoveRange } from './changes.ts';
 import { BATCH_HEAD } from './format.ts';
 
 const BUFFER_BYTES = 2 ** 16;
@@ -24,11 +25,17 @@ export class Batch implements Table {
   /** The table before the batch. Readers see this until the batch is durable. */
   readonly before: Savepoint;
   readonly #table: OrderedTable;
+  readonly #log: LogEncoding | undefined;
   #buffer: Bytes;
   #length = BATCH_HEAD;
 
-  constructor(table: OrderedTable, buffer: Bytes = new Uint8Array(BUFFER_BYTES)) {
+  constructor(
+    table: OrderedTable,
+    log: LogEncoding | undefined,
+    buffer: Bytes = new Uint8Array(BUFFER_BYTES),
+  ) {
     this.#table = table;
+    this.#log = log;
     this.#buffer = buffer;
     this.before = table.savepoint();
   }
@@ -78,7 +85,9 @@ export class Batch implements Table {
 
   put(key: Bytes, value: Bytes): void {
     this.#makeRoom(encodedBytes(key, value));
-    this.#length = writePut(this.#buffer, this.#length, key, value);
+    this.#length = this.#log?.isLogKey(key)
+      ? writeLog(this.#buffer, this.#length, key, this.#log.count(value))
+      : writePut(this.#buffer, this.#length, key, value);
     this.#table.put(key, value);
   }
 

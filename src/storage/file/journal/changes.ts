@@ -3,22 +3,15 @@
  *
  *   kind (1 byte) · length of the key (3) · length of the value (4) · key · value
  *
- * The table has the live keys, and a log record for each revision (see `mvcc/layout.ts`). A log record
+ * A server's table has the live keys, and a log record for each revision (see `LogEncoding`). A log record
  * lists the changes of live keys in its revision. The journal stores only the number of these changes,
  * because the replay has just applied them and can rebuild the record.
  */
 import { writeBytes } from '../../../base/allocate.ts';
 import { type Bytes, getUint32, putUint32 } from '../../../base/bytes.ts';
-import {
-  countLogged,
-  encodeLog,
-  isLiveKey,
-  isLogKey,
-  keyOfLive,
-  type LoggedChange,
-} from '../../../kv/mvcc/layout.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import type { Table } from '../../table.ts';
+import type { KeyChange, LogEncoding } from '../format.ts';
 
 const CHANGE_HEAD = 8;
 
@@ -39,8 +32,11 @@ export function encodedBytes(key: Bytes, value: Bytes | undefined): number {
 
 /** Writes a change and returns the offset after it. */
 export function writePut(target: Bytes, at: number, key: Bytes, value: Bytes): number {
-  if (isLogKey(key)) return write(target, at, LOG, key, countLogged(value));
   return writeBytes(target, write(target, at, PUT, key, value.length), value);
+}
+
+export function writeLog(target: Bytes, at: number, key: Bytes, count: number): number {
+  return write(target, at, LOG, key, count);
 }
 
 export function writeRemove(target: Bytes, at: number, key: Bytes): number {
@@ -58,8 +54,8 @@ function write(target: Bytes, at: number, kind: number, key: Bytes, length: numb
 }
 
 /** Applies the changes of one batch, in order. */
-export function applyChanges(table: Table, changes: Bytes): void {
-  const logged: LoggedChange[] = [];
+export function applyChanges(table: Table, changes: Bytes, log: LogEncoding | undefined): void {
+  const logged: KeyChange[] = [];
   for (let at = 0; at < changes.length; ) {
     if (at + CHANGE_HEAD > changes.length) throw unreadable();
     const kind = changes[at]!;
@@ -70,13 +66,14 @@ export function applyChanges(table: Table, changes: Bytes): void {
     const key = changes.subarray(at + CHANGE_HEAD, keyEnd);
     const value = changes.subarray(keyEnd, end);
     if (kind === LOG) {
-      if (length > logged.length) throw unreadable();
-      table.put(key, encodeLog(logged.splice(logged.length - length)));
+      if (!log || length > logged.length) throw unreadable();
+      table.put(key, log.encode(logged.splice(logged.length - length)));
     } else if (kind === REMOVE_RANGE) {
       table.removeRange(key, value);
     } else if (kind === PUT || kind === REMOVE) {
       const after = kind === PUT ? value : undefined;
-      if (isLiveKey(key)) logged.push({ key: keyOfLive(key), after, before: table.get(key) });
+      const loggedKey = log?.loggedKey(key);
+      if (loggedKey) logged.push({ key: loggedKey, after, before: table.get(key) });
       if (after) table.put(key, after);
       else table.remove(key);
     } else throw unreadable();

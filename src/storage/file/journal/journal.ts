@@ -39,6 +39,7 @@ export interface JournalOptions extends SegmentOwner {
   readonly salt: number;
   /** Size of the first segment. */
   readonly segmentBytes: number;
+  readonly segmentBytesMax?: number | undefined;
   /** Other processes may take over while this one still has its files open. */
   readonly isShared?: boolean;
   readonly areFormerOwnersGone: AreFormerOwnersGone;
@@ -229,8 +230,8 @@ export class Journal {
   }
 
   async #createNext(): Promise<void> {
-    const { segmentBytes } = this.#options;
-    const bytes = Math.max(segmentBytes, Math.min(2 * this.#segment.bytes, SEGMENT_BYTES_MAX));
+    const { segmentBytes, segmentBytesMax = SEGMENT_BYTES_MAX } = this.#options;
+    const bytes = Math.max(segmentBytes, Math.min(2 * this.#segment.bytes, segmentBytesMax));
     this.#next = await createSegment(this.#options, this.#segment.number + 1, bytes);
     this.reserve().catch(() => {});
   }

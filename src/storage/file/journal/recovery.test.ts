@@ -20,6 +20,8 @@ import { owning } from '../../../../test/support/owning.ts';
 import { eventually } from '../../../../test/support/waiting.ts';
 import { putUint32, utf8 } from '../../../base/bytes.ts';
 import { ManualClock } from '../../../base/clock.ts';
+import { restore } from '../../../cli/store/formats.ts';
+import { SERVER_FORMAT } from '../../../kv/file/format.ts';
 import { type FileKv, openFileKv } from '../../../kv/file/kv.ts';
 import { eraByClock } from '../../../model/new-history.ts';
 import { type Token, tokenAt } from '../../../model/token.ts';
@@ -35,7 +37,6 @@ import {
 import { loadStore } from '../load.ts';
 import { openStore } from '../open-store.ts';
 import { Ownership } from '../owner.ts';
-import { restore } from '../restore.ts';
 import { BATCH_HEAD, isTornEnd, SECTOR_BYTES, START, writeBatchHead } from './format.ts';
 import { Journal, type JournalOptions } from './journal.ts';
 import { recover } from './recovery.ts';
@@ -66,7 +67,7 @@ async function countKeys(): Promise<number> {
 
 /** The state on a full disk, where the next segment reuses the current one after the checkpoint. */
 async function writeCheckpointBeforeSegment(): Promise<void> {
-  const { table, position } = await loadStore(directory, 0);
+  const { table, position } = await loadStore(directory, SERVER_FORMAT);
   const { term, number } = segmentsIn(directory).at(-1)!;
   const mark = { position, segment: { term, number: number + 1 }, isSegmentPending: true };
   await new Checkpoints(directory, owning(term), async () => true).write(table, mark);
@@ -93,7 +94,7 @@ test('the same where the segment before is gone, too', async () => {
 test('a checkpoint that a stopped owner publishes late, after its successor has begun', async () => {
   const first = await openFileKv(directory, { role: 'shared' });
   await put(first, 'k1');
-  const { table, position } = await loadStore(directory, 0);
+  const { table, position } = await loadStore(directory, SERVER_FORMAT);
   const mark = { position, segment: segmentsIn(directory).at(-1)! };
   const second = await openFileKv(directory, {
     role: 'shared',
@@ -164,7 +165,7 @@ test('an older copy of the data beside the present file "era" is refused, again 
 test('progress is recorded within a second, in case of a crash', async () => {
   const engine = await openFileKv(directory);
   await put(engine, 'k');
-  const { position } = await loadStore(directory, 0);
+  const { position } = await loadStore(directory, SERVER_FORMAT);
   const noted = (): number => readEraFile(directory)!.sequence;
   expect(noted()).toBeLessThan(position.sequence);
   await vi.waitFor(() => expect(noted()).toBe(position.sequence), 5_000);
@@ -249,7 +250,7 @@ test('a segment that is older than the checkpoint behind it is refused', async (
   const segment = join(directory, segmentFile(segmentsIn(directory).at(-1)!));
   const older = readFileSync(segment);
   await put(engine, 'k2');
-  const { table, position } = await loadStore(directory, 0);
+  const { table, position } = await loadStore(directory, SERVER_FORMAT);
   const mark = { position, segment: segmentsIn(directory).at(-1)! };
   await new Checkpoints(directory, owning(1), async () => true).write(table, mark);
   await engine.close();
@@ -436,7 +437,7 @@ test('a fault in the middle of a change leaves nothing of it on the disk', async
   const engine = await openFileKv(directory);
   await put(engine, 'k');
   await engine.close();
-  const { store, socket } = await openStore(directory, SIZES);
+  const { store, socket } = await openStore(directory, { ...SIZES, format: SERVER_FORMAT });
   const half = store.commit((table) => {
     table.put(utf8('half'), utf8('v'));
     throw new Error('a fault');
@@ -444,7 +445,7 @@ test('a fault in the middle of a change leaves nothing of it on the disk', async
   await expect(half).rejects.toMatchObject({ code: 'internal', details: { isStopped: true } });
   await store.close().catch(() => {});
   await socket.close();
-  const { table } = await loadStore(directory, 0);
+  const { table } = await loadStore(directory, SERVER_FORMAT);
   expect(table.get(utf8('half'))).toBeUndefined();
 });
 

@@ -1,33 +1,53 @@
-/** Begins a new history for data from a backup or a copied directory; see `model/new-history.ts`. */
+/** The format of a server's directory. Its records are described in `mvcc/layout.ts`. */
 import type { Bytes } from '../../base/bytes.ts';
-import { restoredState } from '../../kv/mvcc/backup.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import {
+  ERA_MAX,
+  eraByClock,
+  revisionAfterLoss,
+  revisionByClock,
+} from '../../model/new-history.ts';
+import type { Format, KnownHistory } from '../../storage/file/format.ts';
+import type { Table } from '../../storage/table.ts';
+import {
+  countLogged,
   decodeLease,
   decodeState,
   encodeLease,
+  encodeLog,
   encodeState,
+  isLiveKey,
+  isLogKey,
+  keyOfLive,
   LEASES_END,
   LEASES_START,
+  logBytes,
   STATE_KEY,
   type State,
-} from '../../kv/mvcc/layout.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import { ERA_MAX, eraByClock, revisionByClock } from '../../model/new-history.ts';
-import type { OrderedTable } from '../table/ordered-table.ts';
+} from '../mvcc/layout.ts';
 
-export interface KnownHistory {
-  /** The highest era that was in use. */
-  readonly era: number;
-  readonly revision: number;
-  /** Wall-clock time of the last record about the store. */
-  readonly atMs: number;
-}
+export const SERVER_FORMAT: Format = {
+  name: 'server',
+  batchBytes: 2 ** 20,
+  log: {
+    isLogKey,
+    loggedKey: (key) => (isLiveKey(key) ? keyOfLive(key) : undefined),
+    count: countLogged,
+    encode: encodeLog,
+    bytes: logBytes,
+  },
+  progress(table) {
+    const state = table.get(STATE_KEY);
+    return state && decodeState(state);
+  },
+  beginHistory,
+};
 
 /**
  * Raises revision and era so that every new token is above all earlier ones. If the clock is behind, new tokens are
  * above the known ones only. Errors: `invalid-argument` after the last era.
  */
-export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs: number): State {
+function beginHistory(table: Table, known: KnownHistory, wallMs: number): State {
   const state = decodeState(table.get(STATE_KEY));
   const revision = Math.max(state.revision, known.revision);
   const isClockBehind = revisionByClock(wallMs) <= revision || wallMs < known.atMs;
@@ -36,7 +56,9 @@ export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs
   if (era > ERA_MAX) {
     throw invalidArgument(`there is no era after ${ERA_MAX}`);
   }
-  const next = restoredState({ ...state, revision }, era, wallMs);
+  const first = revisionAfterLoss(revision, wallMs);
+  // A watch from the lost history then fails with `compacted`, instead of waiting for a revision with another meaning.
+  const next = { ...state, revision: first, compactRevision: first, era };
   table.put(STATE_KEY, encodeState(next));
   forbidRenewals(table);
   return next;
@@ -46,7 +68,7 @@ export function beginNewHistory(table: OrderedTable, known: KnownHistory, wallMs
  * Makes all leases non-renewable, so that they expire. Their locks may have been released or passed on in the
  * lost history. The era does not always reveal that, because a second restore on the same day keeps the era.
  */
-function forbidRenewals(table: OrderedTable): void {
+function forbidRenewals(table: Table): void {
   const records: [key: Bytes, record: Bytes][] = [];
   table.scan(LEASES_START, LEASES_END, (key, record) => records.push([key, record]) > 0);
   for (const [key, record] of records) {

@@ -1,0 +1,28 @@
+/** The format of a directory that programs share. Its records are described in `rows.ts`. */
+import { toHex } from '../../base/bytes.ts';
+import { systemRandom } from '../../base/node/system.ts';
+import { revisionAfterLoss } from '../../model/new-history.ts';
+import type { Format } from '../../storage/file/format.ts';
+import { Machine } from '../local/machine.ts';
+import { Rows, readCounters } from './rows.ts';
+
+export const LOCKS_FORMAT: Format = {
+  name: 'locks',
+  batchBytes: 2 ** 15,
+
+  progress(table) {
+    const counters = readCounters(table);
+    return counters && { era: 0, revision: counters.lastToken };
+  },
+
+  beginHistory(table, known, wallMs) {
+    const rows = new Rows(table);
+    const saved = rows.load();
+    const { history: after, lastToken } = saved.counters;
+    const above = revisionAfterLoss(Math.max(lastToken, known.revision), wallMs);
+    new Machine(rows, saved, () => {}).beginHistory({ after, above }, toHex(systemRandom.bytes(8)));
+    // A holder may have renewed its session in the lost history, so the countdown starts again.
+    for (const { id } of saved.sessions) rows.deleteCountdown(id);
+    return { era: 0, revision: above };
+  },
+};

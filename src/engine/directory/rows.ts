@@ -1,0 +1,142 @@
+/**
+ * The rows of the machine in an ordered table. Keys are text, and values are JSON.
+ *
+ *   C                           the counters
+ *   D <session>                 the countdown of a session; see `store.ts`
+ *   E <key>                     the session of an ephemeral record, so that opening need not read all records
+ *   I                           the id of the store
+ *   P <session> <claim> <name>  a place in a queue
+ *   R <key>                     a record
+ *   S <session>                 a session, with the results of its last batch
+ */
+import { type Bytes, concatBytes, text, utf8 } from '../../base/bytes.ts';
+import { compareText } from '../../base/text.ts';
+import type { Table, TableReader } from '../../storage/table.ts';
+import type { PrefixQuery, Result, SessionId } from '../contract.ts';
+import { NO_SPACE } from '../local/machine.ts';
+import type { Counters, Place, RecordRow, Saved, SessionRow, Tables } from '../local/tables.ts';
+import type { Countdown } from './countdown.ts';
+
+/** Refusals are stored as 0, because they are written when room is scarce. */
+type StoredSession = Omit<SessionRow, 'results'> & { readonly results: readonly (Result | 0)[] };
+
+/** No text contains this byte. */
+const AFTER_TEXT = Uint8Array.of(0xff);
+
+export function readCounters(table: TableReader): Counters | undefined {
+  return read(table, 'C');
+}
+
+export class Rows implements Tables {
+  isFull = false;
+  /** Each commit has its own. */
+  table: Table;
+
+  constructor(table: Table) {
+    this.table = table;
+  }
+
+  get bytes(): number {
+    return utf8('DEPRS').reduce((sum, section) => sum + this.table.bytesOf(section), 0);
+  }
+
+  /** The counters must have been saved. */
+  load(): Saved {
+    return {
+      counters: readCounters(this.table)!,
+      sessions: this.#list<StoredSession>('S').map((row) => ({
+        ...row,
+        results: row.results.map((result) => result || NO_SPACE),
+      })),
+      places: this.#list('P'),
+      ephemeral: this.#list('E'),
+    };
+  }
+
+  getStoreId(): string | undefined {
+    return read(this.table, 'I');
+  }
+
+  saveStoreId(id: string): void {
+    this.#put('I', id);
+  }
+
+  saveCounters(counters: Counters): void {
+    this.#put('C', counters);
+  }
+
+  saveSession(row: SessionRow): void {
+    const results = row.results.map((result) => (result === NO_SPACE ? 0 : result));
+    this.#put(`S${row.id}`, { ...row, results } satisfies StoredSession);
+  }
+
+  deleteSession(id: SessionId): void {
+    this.#remove(`S${id}`);
+    this.deleteCountdown(id);
+  }
+
+  getCountdown(id: SessionId): Countdown | undefined {
+    return read(this.table, `D${id}`);
+  }
+
+  saveCountdown(id: SessionId, countdown: Countdown): void {
+    this.#put(`D${id}`, countdown);
+  }
+
+  deleteCountdown(id: SessionId): void {
+    this.#remove(`D${id}`);
+  }
+
+  savePlace(place: Place): void {
+    this.#put(placeKey(place), place);
+  }
+
+  deletePlace(place: Place): void {
+    this.#remove(placeKey(place));
+  }
+
+  getRecord(key: string): RecordRow | undefined {
+    return read(this.table, `R${key}`);
+  }
+
+  listRecords({ prefix, after = '', limit }: PrefixQuery): RecordRow[] {
+    const start = compareText(after, prefix) < 0 ? prefix : `${after}\0`;
+    return this.#list(`R${prefix}`, `R${start}`, limit);
+  }
+
+  saveRecord(record: RecordRow): void {
+    const { key, session } = record;
+    this.#put(`R${key}`, record);
+    if (session === undefined) this.#remove(`E${key}`);
+    else this.#put(`E${key}`, { key, session });
+  }
+
+  deleteRecord(key: string): void {
+    this.#remove(`R${key}`);
+    this.#remove(`E${key}`);
+  }
+
+  #put(key: string, row: unknown): void {
+    this.table.put(utf8(key), utf8(JSON.stringify(row)));
+  }
+
+  #remove(key: string): void {
+    this.table.remove(utf8(key));
+  }
+
+  #list<T>(prefix: string, start = prefix, limit = Number.POSITIVE_INFINITY): T[] {
+    const rows: T[] = [];
+    const add = (_key: Bytes, value: Bytes): boolean => rows.push(JSON.parse(text(value))) < limit;
+    this.table.scan(utf8(start), concatBytes(utf8(prefix), AFTER_TEXT), add, { borrow: true });
+    return rows;
+  }
+}
+
+function read<T>(table: TableReader, key: string): T | undefined {
+  const value = table.get(utf8(key), true);
+  return value && JSON.parse(text(value));
+}
+
+function placeKey({ session, id, name }: Place): string {
+  return `P${session} ${id} ${name}`;
+}

@@ -1,0 +1,52 @@
+/** The owner's end of the connection to a guest. */
+import type { Socket } from 'node:net';
+import { onAbort } from '../../base/abort.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type Membership, type Request, receive, send } from './protocol.ts';
+
+interface Stream {
+  readonly items: AsyncIterator<unknown>;
+  readonly controller: AbortController;
+}
+
+/** The connection ends with the ownership. So the guest never sees the errors of a former owner, and asks the next. */
+export function serveGuest(socket: Socket, owner: Membership): void {
+  if (owner.lost.aborted) return void socket.destroy();
+  const streams = new Map<number, Stream>();
+  const forget = onAbort(owner.lost, () => socket.destroy());
+
+  function next({ id, method, topic }: Request & { type: 'next' }): Promise<unknown> {
+    if (!streams.has(id)) {
+      const controller = new AbortController();
+      const items = owner.follow(method, topic, controller.signal)[Symbol.asyncIterator]();
+      streams.set(id, { items, controller });
+    }
+    return streams.get(id)!.items.next();
+  }
+
+  function cancel(id: number): void {
+    const stream = streams.get(id);
+    streams.delete(id);
+    stream?.controller.abort();
+    stream?.items.return?.().catch(() => {});
+  }
+
+  receive<Request>(socket.unref(), (request) => {
+    if (request.type === 'cancel') cancel(request.id);
+    else if (request.type === 'next') void answer(socket, request.id, next(request));
+    else void answer(socket, request.id, owner.call(request.method, request.argument));
+  });
+  socket.once('close', () => {
+    forget();
+    for (const id of streams.keys()) cancel(id);
+  });
+}
+
+async function answer(socket: Socket, id: number, work: Promise<unknown>): Promise<void> {
+  try {
+    send(socket, { id, value: await work });
+  } catch (error) {
+    const { code, message, outcome } = HoldfastError.from(error);
+    send(socket, { id, error: { code, message, outcome } });
+  }
+}
