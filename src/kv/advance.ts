@@ -3,10 +3,20 @@
 import { eraByClock, revisionByClock } from '../model/new-history.ts';
 import { type Token, tokenAt } from '../model/token.ts';
 import type { Kv } from './contract.ts';
+import type { Header } from './model/transaction.ts';
 
 /** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
 export async function advanceTokens(engine: Kv, wallMs: number, above: Token): Promise<Token> {
   const { header } = await engine.status();
+  return await advanceFrom(engine, header, { wallMs, above });
+}
+
+/** Like `advanceTokens`, for a caller that has read the present era. */
+export async function advanceFrom(
+  engine: Kv,
+  header: Header,
+  { wallMs, above }: { readonly wallMs: number; readonly above: Token },
+): Promise<Token> {
   // Running clients accept only a higher era than they know, and a restored store has forgotten its later eras.
   const era = Math.max(header.era + 1, eraByClock(wallMs));
   const raised = await engine.raiseEra(era, { above: Math.max(above, revisionByClock(wallMs)) });

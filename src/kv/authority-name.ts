@@ -12,7 +12,7 @@ import type { Token } from '../model/token.ts';
 import { advanceTokens } from './advance.ts';
 import type { Kv } from './contract.ts';
 import { AUTHORITY_KEY } from './model/own-keys.ts';
-import type { Operation, RangeOperation } from './model/transaction.ts';
+import type { RangeOperation } from './model/transaction.ts';
 
 const NAME = /^[\w.:-]{1,64}$/;
 const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
@@ -21,7 +21,10 @@ const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
 export async function readOrCreateAuthorityName({
   engine,
   random,
-}: { readonly engine: Kv; readonly random: Random }): Promise<string> {
+}: {
+  readonly engine: Kv;
+  readonly random: Random;
+}): Promise<string> {
   const known = await engine.authorityName?.();
   if (known) return known;
   const { kvs } = await engine.range(READ);
@@ -53,7 +56,10 @@ export async function adoptAuthority(
     );
   }
   const reached = await advanceTokens(engine, wallMs, above);
-  const put: Operation = { type: 'put', key: AUTHORITY_KEY, value: utf8(name) };
-  await engine.txn({ success: [put] });
+  await writeAuthorityName(engine, name);
   return reached;
+}
+
+export async function writeAuthorityName(engine: Kv, name: string): Promise<void> {
+  await engine.txn({ success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }] });
 }

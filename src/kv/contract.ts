@@ -1,16 +1,16 @@
 /**
- * The engine contract: eleven operations on a revisioned store.
+ * The key-value contract, for the server and the etcd engine: eleven operations on a revisioned store.
  *
  * The data model is that of etcd. Each committed change gets the next revision. Keys have a create revision,
  * a mod revision, a version and a lease. Transactions compare, and then run one of two branches. Watches
- * resume from any revision that is not compacted. `testing/conformance` checks this contract.
+ * resume from any revision that is not compacted. `test/suites/kv` checks this contract.
  *
  * Rules for all operations:
  * - An acknowledged change is durable. No answer, read or event shows a change that a power cut could undo.
  * - Reads are linearizable unless the request sets `serializable`.
  * - Failures are `HoldfastError`s. With `outcome: 'rejected'` nothing changed. With `'unknown'` the change may
  *   have happened: the answer was lost, the deadline passed, or the caller aborted a request in progress.
- * - An engine never repeats a write with an unknown outcome. The recipes do, because they can check it first.
+ * - A store never repeats a write with an unknown outcome. The etcd engine does, because it can check it first.
  */
 import type { Bytes } from '../base/bytes.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -68,17 +68,7 @@ export interface LeaseKeys {
 }
 
 export interface TxnOptions extends CallOptions {
-  /**
-   * The transaction may share its revision with others that have this option and use different keys, so that
-   * an engine can send them together. Keys of different transactions can then have the same create revision.
-   * If the caller relies on the order of several keys, the transaction must also compare or read their range.
-   */
-  readonly shareRevision?: boolean | undefined;
-  /**
-   * The era in which the caller read the revisions that the transaction compares. If the era has risen
-   * since, an engine whose revisions can repeat after a restore refuses the transaction with `compacted`.
-   * Only for transactions that attach a lease, and not with `shareRevision`.
-   */
+  /** If the era has risen above this one, the transaction is refused with `compacted`. Only if it attaches a lease. */
   readonly readInEra?: number | undefined;
 }
 
@@ -89,7 +79,7 @@ export interface RaiseOptions extends CallOptions {
 
 /** The properties and limits of an engine. */
 export interface Capabilities {
-  /** A short name for messages: `memory`, `file`, `etcd`, `postgres`. */
+  /** A short name for messages: `memory`, `file`, `etcd`. */
   readonly name: string;
   /** The shortest TTL of a lease. Shorter ones are raised to it. */
   readonly leaseTtlMsMin: number;
@@ -101,8 +91,8 @@ export interface Capabilities {
   readonly requestBytesMax: number;
   /** More operations in one transaction are refused with `too-many-operations`. */
   readonly operationsMax: number;
-  /** Until the next compaction, each deleted key makes the reads and comparisons of a range around it slower. */
-  readonly scansDeletedKeys?: boolean | undefined;
+  /** The server may not check the permissions of this client in nested transactions (CVE-2026-33343). */
+  readonly skipsNestedPermissions?: boolean | undefined;
 }
 
 export interface Kv extends AsyncDisposable {

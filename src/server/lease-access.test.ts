@@ -169,7 +169,7 @@ test('two users cannot attach keys to a lease at the same time', async () => {
   await expect(attach('ann', 'ann/a1')).rejects.toThrow('permission denied');
 });
 
-/** Forbidden to `ann`. Her attempt keys come first in the same forbidden range, so the check must look past them. */
+/** Forbidden to `ann`. Her session keys come first in the same forbidden range, so the check must look past them. */
 const SECRET = 'ann/SECRET';
 
 describe.each(['this process', 'another process', 'another machine'])(
@@ -184,13 +184,13 @@ describe.each(['this process', 'another process', 'another machine'])(
       ['its own lease', 'ann'],
       ['a lease without an owner', 'root'],
     ])(
-      'the check finds a forbidden key that follows attempt keys, on %s',
+      'the check finds a forbidden key that follows session keys, on %s',
       async (_lease, owner) => {
         const own = await grant('ann', 0n);
         const lease = owner === 'ann' ? own : await grant('root');
-        // Each namespace is a prefix of the keys of `ann`, so she may write attempt keys in it.
+        // Each namespace is a prefix of the keys of `ann`, so she may write session keys in it.
         const namespaces = lease === own ? ['', 'a', 'ann', 'ann/'] : ['a'];
-        const attempts = namespaces.map((name) => `${name}.holdfast/attempt/${own.toString(16)}/0`);
+        const attempts = namespaces.map((name) => `${name}.holdfast/session/${own.toString(16)}/0`);
         await attachTo(lease, 'ann', ...attempts);
         if (lease === own) await attachTo(lease, 'ann', 'ann/a1');
         await attachTo(lease, 'root', SECRET);
@@ -203,19 +203,19 @@ describe.each(['this process', 'another process', 'another machine'])(
   },
 );
 
-test('the check of a lease ends after a few namespaces of attempt keys', async () => {
+test('the check of a lease ends after a few namespaces of session keys', async () => {
   const own = await grant('ann', 0n);
   const keys = Array.from(
     { length: 100 },
-    (_, i) => `ann/a${i}.holdfast/attempt/${own.toString(16)}/0`,
+    (_, i) => `ann/a${i}.holdfast/session/${own.toString(16)}/0`,
   );
   await attachTo(own, 'ann', ...keys);
   await expect(listKeys('ann', own)).rejects.toThrow('more than 16 namespaces');
 });
 
-test('a key that is attached behind attempt keys during the check is not deleted', async () => {
+test('a key that is attached behind session keys during the check is not deleted', async () => {
   const own = await grant('ann', 0n);
-  await attachTo(own, 'ann', `ann.holdfast/attempt/${own.toString(16)}/0`);
+  await attachTo(own, 'ann', `ann.holdfast/session/${own.toString(16)}/0`);
   duringCheck = async () => {
     duringCheck = async () => {};
     await attachTo(own, 'root', SECRET);

@@ -122,18 +122,18 @@ function slowed(engine: Kv): { readonly engine: Kv; most: number; delay: () => u
 
 describe('a user has a limited number of requests in flight to a remote engine', () => {
   const CALLS = 8 * SLOTS.remote.cheap;
-  const attemptKey = (lease: number): Uint8Array =>
-    utf8(`.holdfast/attempt/${lease.toString(16)}/0`);
+  const sessionKey = (lease: number): Uint8Array =>
+    utf8(`.holdfast/session/${lease.toString(16)}/0`);
   const compare = (i: number) =>
-    Array.from({ length: 8 }, (_, j) => ({ key: attemptKey(8 * i + j) }));
+    Array.from({ length: 8 }, (_, j) => ({ key: sessionKey(8 * i + j) }));
 
   test.for<[string, Method, (i: number) => object]>([
-    ['transactions with attempt keys', KVService.Txn, (i) => ({ compare: compare(i) })],
-    ['streamed reads of attempt keys', KVService.RangeStream, (i) => ({ key: attemptKey(i) })],
+    ['transactions with session keys', KVService.Txn, (i) => ({ compare: compare(i) })],
+    ['streamed reads of session keys', KVService.RangeStream, (i) => ({ key: sessionKey(i) })],
     [
-      'watches of attempt keys',
+      'watches of session keys',
       WatchService.Watch,
-      (i) => ({ createRequest: { key: attemptKey(i) } }),
+      (i) => ({ createRequest: { key: sessionKey(i) } }),
     ],
     [
       'locks with invented leases',

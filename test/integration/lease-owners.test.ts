@@ -12,14 +12,14 @@ import { ServerFixture } from './security/server-fixture.ts';
 
 const READ = 0;
 const READWRITE = 2;
-/** The permissions of each user. None has one for its own attempt keys. */
+/** The permissions of each user. None has one for its own session keys. */
 const USERS: Readonly<Record<string, readonly (readonly [type: number, prefix: string])[]>> = {
   owner: [[READWRITE, 'orders/']],
   mallory: [[READWRITE, 'reports/']],
   reader: [[READ, '']],
   releaser: [
     [READWRITE, 'orders/'],
-    [READWRITE, '.holdfast/attempt/'],
+    [READWRITE, '.holdfast/session/'],
   ],
   'acme/owner': [[READWRITE, 'orders/']],
   'acme/mallory': [[READWRITE, 'reports/']],
@@ -61,8 +61,8 @@ async function as(user: string, { port }: RunningServer = fixture.server): Promi
   return client;
 }
 
-function attemptKey(lease: LeaseId, rest: string): Uint8Array {
-  return utf8(`.holdfast/attempt/${leaseHex(lease)}/${rest}`);
+function sessionKey(lease: LeaseId, rest: string): Uint8Array {
+  return utf8(`.holdfast/session/${leaseHex(lease)}/${rest}`);
 }
 
 async function outcomeOf(answer: Promise<unknown>): Promise<string> {
@@ -78,12 +78,12 @@ const put = (engine: Kv, key: Uint8Array, lease?: LeaseId): Promise<unknown> =>
 
 /** What a user can do to a lease whose id it knows. */
 const USES: Readonly<Record<string, (engine: Kv, lease: LeaseId) => Promise<unknown>>> = {
-  'write an attempt key': (engine, lease) => put(engine, attemptKey(lease, '0')),
+  'write a session key': (engine, lease) => put(engine, sessionKey(lease, '0')),
   'write a note of a forced release': (engine, lease) =>
-    put(engine, attemptKey(lease, 'broken/7/8'), lease),
-  'read the attempt keys': (engine, lease) => engine.range(prefixRange(attemptKey(lease, ''))),
-  'watch the attempt keys': async (engine, lease) => {
-    await using watch = engine.watch(prefixRange(attemptKey(lease, '')));
+    put(engine, sessionKey(lease, 'broken/7/8'), lease),
+  'read the session keys': (engine, lease) => engine.range(prefixRange(sessionKey(lease, ''))),
+  'watch the session keys': async (engine, lease) => {
+    await using watch = engine.watch(prefixRange(sessionKey(lease, '')));
     await watch.created;
   },
   'attach a key': (engine, lease) =>
@@ -129,11 +129,11 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
     for (const what of ['renew it', 'attach a key']) {
       expect([what, await outcomeOf(USES[what]!(current, id))]).toEqual([what, 'done']);
     }
-    expect(await outcomeOf(put(former, attemptKey(id, '0')))).toBe('permission denied');
+    expect(await outcomeOf(put(former, sessionKey(id, '0')))).toBe('permission denied');
     expect(await outcomeOf(current.revokeLease(id))).toBe('done');
   });
 
-  it('a user with permission for all attempt keys can release locks by force', async () => {
+  it('a user with permission for all session keys can release locks by force', async () => {
     const holder = await as('owner');
     const releaser = await as('releaser', server());
     const { signal } = await holder.lock('orders/42').acquire();
@@ -192,16 +192,16 @@ test('a user without write permission cannot revoke an empty lease that has no o
   expect(await outcomeOf(engine.revokeLease(id))).toBe('done');
 });
 
-test('a user cannot write attempt keys of its own lease where it has no write permission', async () => {
+test('a user cannot write session keys of its own lease where it has no write permission', async () => {
   const { engine } = await as('owner');
   const { id } = await engine.grantLease({ ttlMs: 60_000 });
-  const elsewhere = utf8(`reports/${text(attemptKey(id, '0'))}`);
+  const elsewhere = utf8(`reports/${text(sessionKey(id, '0'))}`);
   expect(await outcomeOf(put(engine, elsewhere, id))).toBe('permission denied');
 });
 
-test('a client learns from its attempt keys that its lease has ended, also from a server that did not know it', async () => {
+test('a client learns from its session keys that its lease has ended, also from a server that did not know it', async () => {
   const { id } = await (await as('owner')).engine.grantLease({ ttlMs: 60_000 });
   await fixture.engine.revokeLease(id);
   const { engine } = await as('owner', other);
-  expect(await outcomeOf(put(engine, attemptKey(id, '0'), id))).toBe('lease not found');
+  expect(await outcomeOf(put(engine, sessionKey(id, '0'), id))).toBe('lease not found');
 });

@@ -82,7 +82,7 @@ it('an error names the prefixes of the recipe that was refused', async () => {
     expect(error).toMatchObject({ code: 'permission-denied', outcome: 'rejected' });
     expect(String(error)).toContain(JSON.stringify(documented.get(recipe)!.at(-1)).slice(0, -1));
     // With this permission, the user could end the locks of others.
-    expect(String(error)).not.toContain('.holdfast/attempt/');
+    expect(String(error)).not.toContain('.holdfast/session/');
   }
 });
 

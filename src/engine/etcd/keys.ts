@@ -1,95 +1,86 @@
 /**
- * The layout of the keys of recipes.
+ * The layout of keys. Queues use that of etcd, so that `etcdctl lock` and Go's `concurrency` package wait in them too.
  *
- * Locks and elections use etcd's layout, `<name>/<lease in hex>`, so that `etcdctl lock` and Go's `concurrency` package
- * wait in the same line. Read-write locks and semaphores use `<name>.holdfast/<kind>/…`. The namespace precedes the
- * name in both, so that clients of different namespaces exclude each other whenever guards see the same name. These
- * keys are deleted when their lease ends. A permanent key would block `etcdctl lock` on a parent name, so the keys of
- * all other recipes are below `.holdfast/` in the namespace. There, names are escaped, so that `a` and `a/b` never
- * share a prefix.
+ *   orders/42/7a3f                         a claim of an etcd client, named after its lease
+ *   orders/42/51c0-1                       a claim of ours; its value describes it (`claim.ts`)
+ *   orders/42/51c0-c2                      a candidate; its value is what it proclaims, as etcd's clients expect
+ *   orders/42.holdfast/candidate/51c0-c2   the description of that candidate
+ *   <namespace>.holdfast/session/51c0/…    the sequence of a session (`sequence.ts`), and the notes of forced releases
+ *
+ * All of these end with their lease. A record is stored under its own key, with its own value.
  */
-import { allocate } from '../../base/allocate.ts';
-import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
+import { type Bytes, binaryString, utf8 } from '../../base/bytes.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
 import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import { NAME_LENGTH_MAX } from '../../model/seal.ts';
+import type { SessionId } from '../contract.ts';
 
-const RESERVED = '.holdfast/';
+const CLAIM_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
+const SESSION_KEY = /^(.*?)\.holdfast\/session\/([1-9a-f][0-9a-f]{0,15})\//s;
+/** Long enough for any namespace. The limit is needed because a server passes keys of any length. */
+const SESSION_PREFIX_BYTES_MAX = 4_096;
 
-/** Whether keys below this name (including its namespace) can belong to other recipes. No lock has such a name. */
-export function isReservedName(name: string): boolean {
-  return name.includes(RESERVED);
+export interface ClaimKey {
+  readonly name: string;
+  /** The lease that made the claim. A moved claim keeps its key, and has another lease. */
+  readonly lease: LeaseId;
+  readonly isCandidate: boolean;
 }
 
-/** Guards and keys use the name with its namespace, so the checks for length and reserved names include it. */
-export function checkName(name: string, namespace: string): string {
-  const isValid =
-    typeof name === 'string' &&
-    name.length > 0 &&
-    namespace.length + name.length <= NAME_LENGTH_MAX &&
-    name.isWellFormed() &&
-    !name.includes('\0') &&
-    !name.startsWith('/') &&
-    !name.endsWith('/') &&
-    // The keys of a lock begin with its name and a slash.
-    !isReservedName(`${namespace}${name}/`);
-  if (isValid) return name;
-  throw invalidArgument(
-    `${JSON.stringify(name)} is not a name: expected 1 to ${NAME_LENGTH_MAX} characters of well-formed text with the namespace, without a slash at either end, and without "${RESERVED}"`,
-  );
+/** Contains the claims on a name, but also those on names below it, and any other data. */
+export function queueRange(name: string): KeyRange {
+  return prefixRange(utf8(`${name}/`));
 }
 
-/** Converts an argument of a caller. Callers from JavaScript may pass any type. */
-export function toBytes(given: string | Bytes): Bytes {
-  if (typeof given === 'string') return utf8(given);
-  if (given instanceof Uint8Array) return given;
-  throw invalidArgument(`expected text or bytes, got ${given}`);
+export function claimKey({ name, lease, isCandidate }: ClaimKey, number: number): string {
+  return `${name}/${leaseHex(lease)}-${isCandidate ? 'c' : ''}${number}`;
 }
 
-/** The prefix of all claims on a lock or an election. */
-export function linePrefix(namespace: string, name: string): Bytes {
-  return utf8(`${namespace}${checkName(name, namespace)}/`);
+/** Returns `undefined` if no claim can have this key. */
+export function parseClaimKey(key: string): ClaimKey | undefined {
+  const slash = key.lastIndexOf('/');
+  const match = slash > 0 && CLAIM_PART.exec(key.slice(slash + 1));
+  if (!match || isInternalKey(key)) return undefined;
+  return {
+    name: key.slice(0, slash),
+    lease: BigInt(`0x${match[1]}`),
+    isCandidate: match[2] === 'c',
+  };
 }
 
-/** A prefix of the claims on a read-write lock or a semaphore: `<namespace><name>.holdfast/<kind>/<rest>`. */
-export function sharedLockPrefix(
-  namespace: string,
-  name: string,
-  kind: 'read-write' | 'semaphore',
-  rest = '',
-): Bytes {
-  return utf8(`${namespace}${name}${RESERVED}${kind}/${rest}`);
+/** The key that describes the candidate with this claim. */
+export function candidateKey(claim: string): string {
+  const slash = claim.lastIndexOf('/');
+  return `${claim.slice(0, slash)}.holdfast/candidate${claim.slice(slash)}`;
 }
 
-/** A key that belongs to one namespace: `<namespace>.holdfast/<kind>/<name>[/<rest>]`. */
-export function reservedKey(namespace: string, kind: string, name: string, rest?: string): Bytes {
-  const place = `${namespace}${RESERVED}${kind}/${escapeName(name)}`;
-  return utf8(rest === undefined ? place : `${place}/${rest}`);
+export function isCandidateKey(key: string): boolean {
+  return key.includes('.holdfast/candidate/');
 }
 
-/**
- * The key of a note about a forced release, or the prefix of all notes for one lease. Notes are stored beside the
- * attempt keys. The holder may read and write there, while other users need an explicit permission.
- */
-export function forcedReleaseKey(namespace: string, leaseHex: string, note = ''): Bytes {
-  return reservedKey(namespace, 'attempt', leaseHex, `broken/${note}`);
+/** Whether a key is neither a claim nor a record. */
+export function isInternalKey(key: string): boolean {
+  return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(era|authority)$|\0/.test(key);
 }
 
-/** The keys in which a session records its attempts: `<namespace>.holdfast/attempt/<lease in hex>/…`. */
-export interface AttemptKeys {
+export function sessionKey(namespace: string, lease: LeaseId, rest: string): Bytes {
+  return utf8(`${namespace}.holdfast/session/${leaseHex(lease)}/${rest}`);
+}
+
+/** The key of a note about a forced release, or the prefix of all notes for one lease. */
+export function noteKey(namespace: string, lease: LeaseId, note = ''): Bytes {
+  return sessionKey(namespace, lease, `broken/${note}`);
+}
+
+/** All keys that `sessionKey` makes for one session. A Holdfast server lets the owner of the lease use them. */
+export interface SessionKeys {
   readonly lease: LeaseId;
   readonly namespace: Bytes;
   readonly range: KeyRange;
 }
 
-const ATTEMPT_KEY = /^(.*?)\.holdfast\/attempt\/([1-9a-f][0-9a-f]{0,15})\//s;
-/** Long enough for any namespace. The limit is needed because a server passes keys of any length. */
-const ATTEMPT_PREFIX_BYTES_MAX = 4_096;
-
-/** Returns the attempt keys to which a key belongs. */
-export function parseAttemptKey(key: Bytes): AttemptKeys | undefined {
-  const match = ATTEMPT_KEY.exec(binaryString(key.subarray(0, ATTEMPT_PREFIX_BYTES_MAX)));
+export function parseSessionKey(key: Bytes): SessionKeys | undefined {
+  const match = SESSION_KEY.exec(binaryString(key.subarray(0, SESSION_PREFIX_BYTES_MAX)));
   if (!match) return undefined;
   const [{ length }, namespace, hex] = match;
   return {
@@ -99,30 +90,13 @@ export function parseAttemptKey(key: Bytes): AttemptKeys | undefined {
   };
 }
 
-function escapeName(name: string): string {
-  try {
-    return encodeURIComponent(name);
-  } catch {
-    throw invalidArgument('a name must be well-formed text');
-  }
+/** The id contains the era, so that any process can tell whether the session is one of an older history. */
+export function formatSessionId(lease: LeaseId, era: number): SessionId {
+  return era === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${era}`;
 }
 
-/** Returns the lease that the last part of a claim's key begins with, in hex: `7a3f` or `7a3f-1`. */
-export function parseClaimName(name: string): LeaseId | undefined {
-  const match = /^([0-9a-f]{1,16})(?:[-~][^/]*)?$/.exec(name);
-  return match ? BigInt(`0x${match[1]}`) : undefined;
-}
-
-/** Returns `undefined` if the key is not a claim directly below `prefix`. */
-export function leaseOfClaim(prefix: Bytes, key: Bytes): LeaseId | undefined {
-  return parseClaimName(text(key.subarray(prefix.length)));
-}
-
-/** The key of a claim: the prefix of its line and the name of its attempt. */
-export function claimKey(prefix: Bytes, name: string): Bytes {
-  const key = allocate(prefix.length + name.length);
-  key.set(prefix);
-  // The name is ASCII: a lease in hex and a number.
-  for (let i = 0; i < name.length; i++) key[prefix.length + i] = name.charCodeAt(i);
-  return key;
+/** The lease is 0 if the id names none. */
+export function parseSessionId(id: SessionId): { readonly lease: LeaseId; readonly era: number } {
+  const [, hex = '0', era = '0'] = /^([0-7]?[0-9a-f]{1,15})(?:-(\d+))?$/.exec(id) ?? [];
+  return { lease: BigInt(`0x${hex}`), era: Number(era) };
 }

@@ -1,105 +1,137 @@
 /**
- * Reads the claims of a line. The keys of other locks and any other data may have the same prefix. So a long range is
- * first read without values, and then only the values of claims are fetched.
+ * Reads claims. Other locks and any other data may share their prefix. So a long range is first read without values, and
+ * then only the values of claims are fetched.
  */
-import type { Bytes } from '../../base/bytes.ts';
-import { keyAfter, prefixRange } from '../../kv/model/range.ts';
-import type {
-  Header,
-  KeyValue,
-  OperationResult,
-  RangeRequest,
-  TxnRequest,
-  TxnResult,
-} from '../../kv/model/transaction.ts';
-import { hasClaimForm, isClaim } from './claim.ts';
+import { type Bytes, text, utf8 } from '../../base/bytes.ts';
+import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
+import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/model/transaction.ts';
+import type { Hold } from '../contract.ts';
+import { parseClaim, type StoredClaim, toClaim } from './claim.ts';
+import { candidateKey, parseClaimKey, queueRange } from './keys.ts';
+import { describeCandidates, findClaims, findHolders } from './queues.ts';
+import { ignore, inChunks, isOutdated, read, type Txn } from './store.ts';
 
 /** A range with more keys is read in pages. */
 const WHOLE_KEYS_MAX = 64;
-const OLDEST_FIRST = { sortTarget: 'create', sortOrder: 'ascend' } as const;
 const PAGE_KEYS = 4_096;
-/** etcd accepts 128 operations in a transaction. */
-const VALUES_READ = 100;
 
-type Txn = (request: TxnRequest) => Promise<TxnResult>;
-
-export interface ClaimsRead {
-  /** The header of the first request, so that a watch from its revision misses no change. */
+export interface Snapshot {
   readonly header: Header;
-  /** Oldest first. May include keys that are not claims; see `isClaim`. */
-  readonly kvs: readonly KeyValue[];
+  /** Oldest first. */
+  readonly claims: readonly StoredClaim[];
+  readonly hasOtherKeys: boolean;
 }
 
-/**
- * `txn` sends a request. If a claim is in the result, so is each older one that still exists: no key can appear later with an
- * older create revision.
- */
-export async function readClaims(txn: Txn, prefix: Bytes): Promise<ClaimsRead> {
-  const whole = await read(txn, { ...prefixRange(prefix), ...OLDEST_FIRST, limit: WHOLE_KEYS_MAX });
-  if (!whole.more) return whole;
-  const claims: KeyValue[] = [];
-  for await (const page of candidatePages(txn, prefix)) claims.push(...page);
-  const kvs: KeyValue[] = [];
-  claims.sort((a, b) => a.createRevision - b.createRevision);
-  for (let i = 0; i < claims.length; i += VALUES_READ) {
-    const listed = claims.slice(i, i + VALUES_READ);
-    const part = await read(txn, ...listed.map(({ key }) => ({ key })));
-    // A key may belong to a newer claim by now, which has another place in the line.
-    const revisions = new Set(listed.map(({ createRevision }) => createRevision));
-    kvs.push(...part.kvs.filter((kv) => kv.lease !== 0n && revisions.has(kv.createRevision)));
+type IsWanted = (name: string) => boolean;
+
+export function readQueue(txn: Txn, name: string): Promise<Snapshot> {
+  return readClaims(txn, queueRange(name), (other) => other === name);
+}
+
+export async function readClaims(txn: Txn, range: KeyRange, isWanted: IsWanted): Promise<Snapshot> {
+  for (;;) {
+    const { header, kvs, more } = await read(txn, { ...range, limit: WHOLE_KEYS_MAX });
+    const { revision } = header;
+    try {
+      const all = more ? await readLongRange(txn, { ...range, revision }, isWanted) : kvs;
+      const claims = findClaims(all).filter(({ name }) => isWanted(name));
+      const keys = claims
+        .filter(({ isCandidate }) => isCandidate)
+        .map(({ key }) => utf8(candidateKey(key)));
+      // A user with rights only for the queue sees candidates as etcd's clients do.
+      const descriptions = await readKeys(txn, keys, revision).catch(ignore('permission-denied'));
+      const hasOtherKeys = more || claims.length < kvs.length;
+      return { header, claims: describeCandidates(claims, descriptions ?? []), hasOtherKeys };
+    } catch (error) {
+      if (!isOutdated(error)) throw error;
+    }
   }
-  return { header: whole.header, kvs };
 }
 
-/**
- * Reads one claim, and whether it waits for an older one. Keeps at most one page of keys and one other value in memory.
- */
+/** Also finds a holder of an older history. */
+export async function readHolder(txn: Txn, hold: Hold): Promise<StoredClaim | undefined> {
+  const { header, claims } = await readQueue(txn, hold.name);
+  return findHolders(claims).find((claim) => {
+    const { token, generation } = toClaim(claim, header);
+    return token === hold.token && generation === hold.generation;
+  });
+}
+
+/** Reads one claim, and whether an older one exists. For servers: it keeps only a page of keys and one other value in memory. */
 export async function readOneClaim(
   txn: Txn,
-  prefix: Bytes,
+  name: string,
   key: Bytes,
-): Promise<{
-  readonly header: Header;
-  readonly kv: KeyValue | undefined;
-  readonly isWaiting: boolean;
-}> {
-  const oldest = { ...prefixRange(prefix), ...OLDEST_FIRST, keysOnly: true, limit: 1 };
-  const { header, kvs } = await read(txn, { key }, oldest);
-  const [kv, first] = kvs;
-  if (!kv || !first || !isClaim(prefix, kv)) return { header, kv: undefined, isWaiting: false };
-  if (first.createRevision === kv.createRevision) return { header, kv, isWaiting: false };
-  for await (const page of candidatePages(txn, prefix)) {
+): Promise<{ readonly header: Header; readonly claim?: StoredClaim; readonly hasOlder?: boolean }> {
+  const range = queueRange(name);
+  const oldest = {
+    ...range,
+    sortTarget: 'create',
+    sortOrder: 'ascend',
+    keysOnly: true,
+    limit: 1,
+  } as const;
+  const {
+    header,
+    kvs: [kv, first],
+  } = await read(txn, { key }, oldest);
+  const claim = kv && first && parseClaim(kv);
+  if (!claim) return { header };
+  if (first.createRevision === kv.createRevision) return { header, claim };
+  for await (const page of listPossibleClaims(txn, range, (other) => other === name)) {
     for (const other of page) {
       if (other.createRevision >= kv.createRevision) continue;
       const [found] = (await read(txn, { key: other.key })).kvs;
-      const isOlder = found?.createRevision === other.createRevision && isClaim(prefix, found);
-      if (isOlder) return { header, kv, isWaiting: true };
+      if (found?.createRevision === other.createRevision && parseClaim(found))
+        return { header, claim, hasOlder: true };
     }
   }
-  // The claim may have left the line before the older ones did.
+  // The claim may have left the queue before the older ones did.
   const [again] = (await read(txn, { key })).kvs;
-  const remains = again?.createRevision === kv.createRevision;
-  return { header, kv: remains ? again : undefined, isWaiting: false };
+  return again?.createRevision === kv.createRevision && again.lease === kv.lease
+    ? { header, claim }
+    : { header };
 }
 
-async function read(txn: Txn, ...ranges: readonly RangeRequest[]) {
-  const { header, results } = await txn({
-    success: ranges.map((range) => ({ type: 'range', ...range })),
-  });
-  return { header, kvs: results.flatMap(kvsOf), more: results.some(hasMore) };
+async function readLongRange(
+  txn: Txn,
+  range: KeyRange & { readonly revision: Revision },
+  isWanted: IsWanted,
+): Promise<KeyValue[]> {
+  const kvs: KeyValue[] = [];
+  for await (const page of listPossibleClaims(txn, range, isWanted)) {
+    const found = await readKeys(
+      txn,
+      page.map(({ key }) => key),
+      range.revision,
+    );
+    kvs.push(...found.filter(({ lease }) => lease !== 0n));
+  }
+  return kvs;
 }
 
-/** Yields the keys that may be claims, without their values. */
-async function* candidatePages(txn: Txn, prefix: Bytes): AsyncGenerator<readonly KeyValue[]> {
-  const range = prefixRange(prefix);
+async function readKeys(txn: Txn, keys: readonly Bytes[], revision: Revision): Promise<KeyValue[]> {
+  const kvs: KeyValue[] = [];
+  for (const chunk of inChunks(keys))
+    kvs.push(...(await read(txn, ...chunk.map((key) => ({ key, revision })))).kvs);
+  return kvs;
+}
+
+/** Yields pages of keys without their values. */
+async function* listPossibleClaims(
+  txn: Txn,
+  range: RangeRequest,
+  isWanted: IsWanted,
+): AsyncGenerator<readonly KeyValue[]> {
   for (let { key } = range, more = true; more; ) {
     const page = await read(txn, { ...range, key, keysOnly: true, limit: PAGE_KEYS });
     more = page.more;
     if (more) key = keyAfter(page.kvs.at(-1)!.key);
-    yield await mayHaveLeases(
-      txn,
-      page.kvs.filter((kv) => hasClaimForm(prefix, kv)),
-    );
+    const named = page.kvs.filter((kv) => {
+      const parsed = parseClaimKey(text(kv.key));
+      return parsed && isWanted(parsed.name);
+    });
+    yield await mayHaveLeases(txn, named);
   }
 }
 
@@ -115,12 +147,4 @@ async function mayHaveLeases(txn: Txn, kvs: readonly KeyValue[]): Promise<readon
     compare: [{ ...range, target: 'lease', result: '=', value: 0n }],
   });
   return succeeded ? [] : kvs;
-}
-
-function kvsOf(result: OperationResult): readonly KeyValue[] {
-  return result.type === 'range' ? result.kvs : [];
-}
-
-function hasMore(result: OperationResult): boolean {
-  return result.type === 'range' && result.more;
 }

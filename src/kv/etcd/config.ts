@@ -56,14 +56,6 @@ export interface EtcdOptions {
   readonly operationsMax?: number | undefined;
   /** The limit of the server for the size of a request. @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
-  /**
-   * Sends transactions with the option `shareRevision`, such as those of locks, in batches with one revision.
-   * Locks with different names can then have equal tokens; grants of one lock never do. Off by default for
-   * clients whose rights may be restricted, because etcd before 3.4.42, 3.5.28 and 3.6.9 does not check
-   * permissions in nested transactions.
-   * @default true without user and client certificate
-   */
-  readonly shareRevisions?: boolean | undefined;
 }
 
 export const ETCD_OPTIONS: OptionNames<EtcdOptions> = {
@@ -83,7 +75,6 @@ export const ETCD_OPTIONS: OptionNames<EtcdOptions> = {
   watchBytesMax: 'number',
   operationsMax: 'number',
   requestBytesMax: 'number',
-  shareRevisions: 'boolean',
 };
 
 export interface EtcdConfig extends EtcdOptions {

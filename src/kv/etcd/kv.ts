@@ -65,9 +65,6 @@ import { attachesLease, mayWrite } from '../model/txn-contents.ts';
 import { QueueMemory, refusedWatch } from '../model/watch/queue.ts';
 import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/watch.ts';
 import { checkRange, checkTxn } from '../mvcc/check.ts';
-import type { Footprint } from './batch/footprint.ts';
-import { nestTxns, unnestResults } from './batch/nested-txns.ts';
-import { type SendOptions, TxnBatcher } from './batch/txn-batcher.ts';
 import { Channel } from './channel.ts';
 import { type EtcdConfig, hasRestrictedRights } from './config.ts';
 import { guardEra, isSerializableRead } from './era/era-guard.ts';
@@ -85,8 +82,6 @@ import { WatchGroups } from './watch/watch-groups.ts';
 
 const REQUEST_BYTES_MAX = 1.5 * 2 ** 20;
 const OPERATIONS_MAX = 128;
-/** The part of the server's size limit that a batch may use. The size of a batch is an estimate. */
-const BATCH_BYTES_SHARE = 1 / 3;
 
 export class EtcdKv implements Kv {
   readonly capabilities: Capabilities;
@@ -102,8 +97,6 @@ export class EtcdKv implements Kv {
   readonly #watches: WatchGroups;
   /** Absent for a Holdfast server, which compacts itself. */
   readonly #stopWatchingSpace: (() => void) | undefined;
-  /** Absent if each transaction is a request of its own. */
-  readonly #batcher: TxnBatcher | undefined;
   readonly #renewalLimits: RenewalLimits;
   #closed = false;
 
@@ -171,21 +164,11 @@ export class EtcdKv implements Kv {
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
       // The comparison of the era may need one more level of nesting (`era/era-guard.ts`).
       operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.serverSendsEra ? 0 : 1),
-      scansDeletedKeys: !history.serverSendsEra,
+      skipsNestedPermissions: !history.serverSendsEra && hasRestrictedRights(config),
     };
     if (!history.serverSendsEra) {
       const { onWarning = (text) => process.emitWarning(text) } = config;
       this.#stopWatchingSpace = watchSpace(channel, clock, onWarning);
-    }
-    if (!history.serverSendsEra && (config.shareRevisions ?? !hasRestrictedRights(config))) {
-      this.#batcher = new TxnBatcher({
-        clock,
-        operationsMax: config.operationsMax ?? OPERATIONS_MAX,
-        bytesMax: this.capabilities.requestBytesMax * BATCH_BYTES_SHARE,
-        callTimeoutMs: channel.callTimeoutMs,
-        sendOne: async (request, options) => this.#sendOne(request, options),
-        sendAll: (requests, footprints, options) => this.#sendAll(requests, footprints, options),
-      });
     }
   }
 
@@ -211,13 +194,10 @@ export class EtcdKv implements Kv {
 
   /** This method, `#sendOne` and `#txn` are not `async`, because the extra promises would slow down every write. */
   txn(request: TxnRequest, options: TxnOptions = {}): Promise<TxnResult> {
-    const { signal, shareRevision, readInEra } = options;
+    const { signal, readInEra } = options;
     try {
       this.#enter(signal);
       checkTxn(request, this.capabilities);
-      if (this.#batcher && shareRevision && mayWrite(request)) {
-        return this.#batcher.submit(request, signal);
-      }
       return this.#sendOne(request, { signal }, readInEra);
     } catch (error) {
       return Promise.reject(error);
@@ -377,7 +357,6 @@ export class EtcdKv implements Kv {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    this.#batcher?.close(engineClosed());
     this.#stopWatchingSpace?.();
     for (const watches of this.#watches.all) watches.close();
     this.#channel.close();
@@ -402,7 +381,7 @@ export class EtcdKv implements Kv {
   }
 
   /** May throw before anything is sent. */
-  #sendOne(request: TxnRequest, options: Partial<SendOptions>, era?: number): Promise<TxnResult> {
+  #sendOne(request: TxnRequest, options: CallOptions, era?: number): Promise<TxnResult> {
     const writes = mayWrite(request);
     const effect = writes ? 'write' : 'read';
     const send = (one: TxnRequest): Promise<TxnResult> => {
@@ -419,41 +398,25 @@ export class EtcdKv implements Kv {
     });
   }
 
-  async #sendAll(
-    requests: readonly TxnRequest[],
-    footprints: readonly Footprint[],
-    options: SendOptions,
-  ): Promise<readonly TxnResult[]> {
-    const put = footprints.find((one) => one.put !== undefined)?.put;
-    const attachesLease = footprints.some((one) => one.attachesLease);
-    return this.#eras.send(async (era) => {
-      const nesting = { era: attachesLease ? era : undefined, put };
-      const answer = await this.#txn(nestTxns(requests, nesting), 'write', options);
-      return unnestResults(answer, nesting);
-    });
-  }
-
-  #txn(request: TxnRequest, effect: CallEffect, options: Partial<SendOptions>): Promise<TxnResult> {
-    const { signal, timeoutMs } = options;
+  #txn(request: TxnRequest, effect: CallEffect, options: CallOptions): Promise<TxnResult> {
+    const { signal } = options;
     const start = this.#enter(signal);
-    return this.#channel
-      .unary(KVService.Txn, txnToWire(request), { effect, signal, timeoutMs })
-      .then(
-        (response) => {
-          const header =
-            effect === 'read' && isSerializableRead(request)
-              ? this.#history.header(response.header)
-              : this.#history.confirm(response.header, start);
-          return txnResultToModel(response, header);
-        },
-        (error) => {
-          // etcd applies the write that fills the quota, but answers it with the same error as the writes
-          // that it refuses.
-          const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
-          if (mayBeApplied && !this.#history.serverSendsEra) throw withOutcome(error, 'unknown');
-          throw nameRefusedKeys(error, request, this.#history.serverSendsEra);
-        },
-      );
+    return this.#channel.unary(KVService.Txn, txnToWire(request), { effect, signal }).then(
+      (response) => {
+        const header =
+          effect === 'read' && isSerializableRead(request)
+            ? this.#history.header(response.header)
+            : this.#history.confirm(response.header, start);
+        return txnResultToModel(response, header);
+      },
+      (error) => {
+        // etcd applies the write that fills the quota, but answers it with the same error as the writes
+        // that it refuses.
+        const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
+        if (mayBeApplied && !this.#history.serverSendsEra) throw withOutcome(error, 'unknown');
+        throw nameRefusedKeys(error, request, this.#history.serverSendsEra);
+      },
+    );
   }
 
   /** See `WatchesOptions`. Does not notice a key that was created and deleted again since the position. */

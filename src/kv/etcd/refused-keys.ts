@@ -4,26 +4,26 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { TxnRequest } from '../model/transaction.ts';
 import { flattenTxn } from '../model/txn-contents.ts';
 
-const PLACE = /^.*?\.holdfast\/((attempt|read-write|semaphore)\/|[^/]+(\/[^/]+\/?)?)|^.*\/|^.*/s;
+const PLACE = /^.*?\.holdfast\/((session|candidate)\/|[^/]+(\/[^/]+\/?)?)|^.*\/|^.*/s;
 
-/** The keys of a session's own attempts. Notes of forced releases are beside them. */
-const ATTEMPT_KEY = /\.holdfast\/attempt\/[^/]+\/\d+$/;
+/** The keys with which a session numbers its transactions. Notes of forced releases are beside them. */
+const SEQUENCE_KEY = /\.holdfast\/session\/[^/]+\/sequence/;
 
 /**
  * Adds the required key prefixes to a `permission-denied` error, and returns other errors unchanged.
- * `ownsAttempts` means that the server lets each user access the attempt keys of its own leases. The
- * message then omits those keys, because access to the attempt keys of all users would be dangerous.
+ * `ownsSessionKeys` means that the server lets each user access the session keys of its own leases. The
+ * message then omits those keys, because access to the session keys of all users would be dangerous.
  */
 export function nameRefusedKeys(
   error: unknown,
   request: TxnRequest,
-  ownsAttempts: boolean,
+  ownsSessionKeys: boolean,
 ): unknown {
   if (!HoldfastError.is(error, 'permission-denied')) return error;
   const { compare, operations } = flattenTxn(request);
   const keys = [...compare, ...operations]
     .map(({ key }) => key)
-    .filter((key) => !ownsAttempts || !ATTEMPT_KEY.test(text(key)));
+    .filter((key) => !ownsSessionKeys || !SEQUENCE_KEY.test(text(key)));
   if (keys.length === 0) return error;
   const places = new Set(keys.map(placeOf));
   const all = [...places].map((place) => JSON.stringify(place)).join(', ');
@@ -33,9 +33,8 @@ export function nameRefusedKeys(
 }
 
 /**
- * The prefix to permit: the claims of a lock are below its name, those of a read-write lock or a semaphore
- * below `<name>.holdfast/<kind>/`, and those of most other recipes below `.holdfast/<kind>/<name>/`. The
- * keys of attempts begin with the lease, which differs for each session.
+ * The prefix to permit: claims are below their name, and the records of most recipes below `.holdfast/<kind>/<name>/`.
+ * The keys of sessions and candidates go on with a lease, which differs for each session.
  */
 function placeOf(key: Bytes): string {
   const [place] = PLACE.exec(text(key))!;

@@ -6,7 +6,7 @@
 
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import { IdMap } from '../../base/collections/id-map.ts';
-import { parseAttemptKey } from '../../engine/etcd/keys.ts';
+import { parseSessionKey } from '../../engine/etcd/keys.ts';
 import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,
@@ -142,7 +142,7 @@ export class Authorizer {
     if (!user || isRoot(user)) return user !== undefined;
     return requirements.every((requirement) => {
       if (this.#isGranted(user, requirement)) return true;
-      const lease = this.#leaseOfAttempts(user, requirement);
+      const lease = this.#leaseOfSessionKeys(user, requirement);
       return lease !== undefined && this.owns(identity, lease);
     });
   }
@@ -169,7 +169,7 @@ export class Authorizer {
     const leases = new IdMap<LeaseId, LeaseId>();
     for (const requirement of requirements) {
       if (this.#isGranted(user, requirement)) continue;
-      const lease = this.#leaseOfAttempts(user, requirement);
+      const lease = this.#leaseOfSessionKeys(user, requirement);
       if (lease !== undefined && this.#ownerOf(lease) === undefined) leases.set(lease, lease);
     }
     return [...leases.values()];
@@ -184,15 +184,15 @@ export class Authorizer {
   }
 
   /**
-   * If the range contains only attempt keys of one lease, returns that lease: its owner needs no permission for them.
-   * This requires some write permission in the namespace. Users without it need no attempts, and could fill the store.
+   * If the range contains only session keys of one lease, returns that lease: its owner needs no permission for them.
+   * This requires some write permission in the namespace. Users without it need no session, and could fill the store.
    */
-  #leaseOfAttempts(user: User, { range }: Requirement): LeaseId | undefined {
-    const attempts = parseAttemptKey(range.key);
-    if (!attempts) return undefined;
-    if (!covers([interval(attempts.range)], requestedInterval(range))) return undefined;
-    const namespace = interval(prefixRange(attempts.namespace));
-    return overlaps(this.#intervalsOf(user, 'write'), namespace) ? attempts.lease : undefined;
+  #leaseOfSessionKeys(user: User, { range }: Requirement): LeaseId | undefined {
+    const keys = parseSessionKey(range.key);
+    if (!keys) return undefined;
+    if (!covers([interval(keys.range)], requestedInterval(range))) return undefined;
+    const namespace = interval(prefixRange(keys.namespace));
+    return overlaps(this.#intervalsOf(user, 'write'), namespace) ? keys.lease : undefined;
   }
 
   /** The result is cached until users or roles change, because a request can have thousands of keys. */
@@ -217,7 +217,7 @@ export class Authorizer {
 
   /**
    * Authorizes keys that are attached to a lease. Each key needs a permission, except that the owner may use the
-   * attempt keys of this lease. Attempt keys of other leases are not exempt: there could be so many that skipping them
+   * session keys of this lease. Session keys of other leases are not exempt: there could be so many that skipping them
    * would take long.
    */
   authorizeKeysOf(lease: LeaseId, keys: readonly Bytes[], right: Right, identity: Identity): void {
@@ -227,7 +227,7 @@ export class Authorizer {
       const requirement = { right, range: { key } };
       if (this.#isGranted(user, requirement)) continue;
       const isOwn =
-        this.#leaseOfAttempts(user, requirement) === lease && this.owns(identity, lease);
+        this.#leaseOfSessionKeys(user, requirement) === lease && this.owns(identity, lease);
       if (!isOwn) throw rpcError('permissionDenied');
     }
   }
@@ -276,21 +276,21 @@ function userOf(state: AccessState, { user: name, revision }: Identity): User | 
 /**
  * A session uses one namespace. The number is limited, because each costs a read and a client can invent any number.
  */
-const ATTEMPT_NAMESPACES_MAX = 16;
+const SESSION_NAMESPACES_MAX = 16;
 
 /**
  * Returns the parts of `ranges` that must still be searched for keys of a lease. The caller has no permission in
- * `ranges`, and `keys` includes the lease's first key in each. `keys` passed authorization, so that first key is an
- * attempt key, and the search continues after the attempt keys. Both lists are in key order. `round` counts the calls
+ * `ranges`, and `keys` includes the lease's first key in each. `keys` passed authorization, so that first key is a
+ * session key, and the search continues after the session keys. Both lists are in key order. `round` counts the calls
  * for one lease; each call skips one namespace.
  */
-export function rangesAfterAttempts(
+export function rangesAfterSessionKeys(
   ranges: readonly KeyRange[],
   keys: readonly Bytes[],
   round: number,
 ): readonly KeyRange[] {
-  if (round > ATTEMPT_NAMESPACES_MAX) {
-    const text = `the lease has attempt keys of more than ${ATTEMPT_NAMESPACES_MAX} namespaces`;
+  if (round > SESSION_NAMESPACES_MAX) {
+    const text = `the lease has session keys of more than ${SESSION_NAMESPACES_MAX} namespaces`;
     throw new HoldfastError('permission-denied', text);
   }
   let at = 0;
@@ -298,7 +298,7 @@ export function rangesAfterAttempts(
     while (at < keys.length && compareBytes(keys[at]!, range.key) < 0) at++;
     const first = keys[at];
     if (!first || !contains(interval(range), first)) return [];
-    const rest = { key: parseAttemptKey(first)!.range.end!, end: range.end };
+    const rest = { key: parseSessionKey(first)!.range.end!, end: range.end };
     return isEmptyInterval(interval(rest)) ? [] : [rest];
   });
 }

@@ -5,9 +5,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Bytes, utf8 } from '../../base/bytes.ts';
 import { SharedReads } from '../../base/shared-reads.ts';
-import { forcedReleaseKey } from '../../engine/etcd/keys.ts';
+import { noteKey } from '../../engine/etcd/keys.ts';
 import type { Kv, LeaseKeys } from '../../kv/contract.ts';
-import { type LeaseInfo, type LeaseKeysRequest, leaseHex } from '../../kv/model/lease.ts';
+import type { LeaseInfo, LeaseKeysRequest } from '../../kv/model/lease.ts';
 import { isServerKey } from '../../kv/model/own-keys.ts';
 import { interval, isEmptyInterval, type KeyRange, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
@@ -17,7 +17,7 @@ import type { Call } from '../call.ts';
 import type { Admission } from '../limits/admission.ts';
 import { PUBLIC_START } from '../tenants/namespace.ts';
 import { leaseNotFound } from '../tenants/tenants.ts';
-import { type Authorizer, type Requirement, rangesAfterAttempts } from './authorizer.ts';
+import { type Authorizer, type Requirement, rangesAfterSessionKeys } from './authorizer.ts';
 import type { LeaseOwners } from './lease-owners.ts';
 import type { Right } from './permission.ts';
 import type { AccessStore } from './store.ts';
@@ -53,7 +53,7 @@ export class LeaseAccess {
   }
 
   /**
-   * Call this before `Authorizer.authorize` for a request that may contain attempt keys, which belong to the owner of
+   * Call this before `Authorizer.authorize` for a request that may contain session keys, which belong to the owner of
    * their lease. Returns `undefined` if nothing has to be looked up. Errors: `lease-not-found`, from which a client
    * learns that it needs a new session.
    */
@@ -116,7 +116,7 @@ export class LeaseAccess {
       if (access.state !== state) return this.#lookUpAndAuthorize(id, use, call);
       this.#authorizeKeysOf(id, keys, right, call);
       // A remote engine has returned all keys.
-      ranges = engine.synchronous ? rangesAfterAttempts(ranges, keys, round) : [];
+      ranges = engine.synchronous ? rangesAfterSessionKeys(ranges, keys, round) : [];
     }
   }
 
@@ -128,7 +128,7 @@ export class LeaseAccess {
     const isOfTenant = tenantOf(owner) === this.#options.authorizer.tenantOf(identity);
     if (!isOfTenant || use === 'renew') throw leaseNotFound(id);
     if (use !== 'write') return;
-    const range = prefixRange(forcedReleaseKey('', leaseHex(id)));
+    const range = prefixRange(noteKey('', id));
     this.#options.authorizer.authorize(identity, [{ right: 'write', range }]);
   }
 
@@ -141,7 +141,7 @@ export class LeaseAccess {
       for (let left = ranges, round = 0; left.length > 0; round++) {
         const keys = present.firstKeys(id, left);
         this.#authorizeKeysOf(id, keys, 'write', call);
-        left = rangesAfterAttempts(left, keys, round);
+        left = rangesAfterSessionKeys(left, keys, round);
       }
     }
   }

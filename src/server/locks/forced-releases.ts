@@ -1,5 +1,5 @@
 /**
- * Detects transactions that take a lock or an election from its holder. The recipes mark them: the
+ * Detects transactions that take a lock or an election from its holder. Our clients mark them: the
  * transaction that deletes the claim also puts a note under the holder's lease, with the reason and
  * the user.
  */
@@ -7,10 +7,10 @@ import { EMPTY, printable, text } from '../../base/bytes.ts';
 import { parseObject } from '../../base/text.ts';
 import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 
-/** See `forcedReleaseKey`. */
-const NOTE_KEY = /\.holdfast\/attempt\/[^/]+\/broken\//;
+/** See `noteKey`. */
+const NOTE_KEY = /\.holdfast\/session\/[^/]+\/broken\//;
 /** Longer notes are not parsed, because deeply nested JSON would block the event loop. */
-const NOTE_BYTES_MAX = 2_048;
+const NOTE_BYTES_MAX = 4_096;
 
 /** A cheap filter before `detectForcedRelease`, because it runs for every transaction. */
 export function mayForceRelease({ success }: TxnRequest): boolean {
@@ -23,9 +23,8 @@ function reasonIn({ success = [] }: TxnRequest): string | undefined {
   if (note?.type !== 'put') return undefined;
   const { value = EMPTY } = note;
   if (value.length > NOTE_BYTES_MAX) return '(the reason is too long)';
-  const { reason, by } = parseObject(text(value)) ?? {};
-  const why = typeof reason === 'string' ? reason : '';
-  return typeof by === 'string' ? `${why} (by ${by})` : why;
+  const reason = parseObject(text(value))?.note;
+  return typeof reason === 'string' ? reason : '';
 }
 
 /**

@@ -6,7 +6,7 @@
  * that accepted it too early would reject the holder.
  */
 import { type Bytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
-import { isReservedName, leaseOfClaim } from '../../engine/etcd/keys.ts';
+import { parseClaimKey } from '../../engine/etcd/keys.ts';
 import { readOneClaim } from '../../engine/etcd/read-claims.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
@@ -33,7 +33,6 @@ export interface HeldClaim {
 }
 
 interface ParsedClaim {
-  readonly prefix: Bytes;
   readonly resource: string;
   readonly lease: LeaseId;
 }
@@ -58,12 +57,17 @@ export async function heldClaim(
     if (call.signal.aborted) throw abortError(call.signal, 'rejected');
     return await backend.txn(read, call);
   };
-  const { kv, header, isWaiting } = await readOneClaim(send, claim.prefix, key);
-  if (!kv || kv.lease !== claim.lease) throw notHeld('there is no claim of this lease');
-  if (isWaiting) {
+  const { claim: stored, header, hasOlder } = await readOneClaim(send, claim.resource, key);
+  if (stored?.kv.lease !== claim.lease) throw notHeld('there is no claim of this lease');
+  if (stored.description.mode !== 'exclusive') {
+    throw invalidArgument(
+      'only exclusive locks and elections can be sealed, not permits or read locks',
+    );
+  }
+  if (hasOlder) {
     throw notHeld('the claim is still waiting; only the holder’s token can be sealed');
   }
-  const token = tokenAt(header, kv.createRevision);
+  const token = tokenAt(header, stored.kv.createRevision);
   if (request.token !== 0 && request.token !== token) {
     throw notHeld(`the claim there has token ${token}, not ${request.token}`);
   }
@@ -82,17 +86,15 @@ async function requireOwner(backend: Backend, lease: LeaseId, call: Call): Promi
 
 function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
   const slash = key.lastIndexOf(SLASH);
-  const prefix = key.subarray(0, slash + 1);
-  const named = slash > 0 ? leaseOfClaim(prefix, key) : undefined;
+  const named = parseClaimKey(text(key))?.lease;
   if (named === undefined || named === 0n) {
     throw invalidArgument('not the key of a lock or an election: expected <name>/<lease in hex>');
   }
-  // Check the name before the lease, because the slot in the key of a permit looks like a lease.
   const resource = resourceOf(key.subarray(0, slash));
   if (lease !== 0n && lease !== named) {
     throw notHeld(`the claim belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`);
   }
-  return { prefix, resource, lease: named };
+  return { resource, lease: named };
 }
 
 /**
@@ -104,11 +106,6 @@ function resourceOf(name: Bytes): string {
   if (!equalBytes(utf8(resource), name) || resource.length > NAME_LENGTH_MAX) {
     throw invalidArgument(
       `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be sealed`,
-    );
-  }
-  if (isReservedName(resource)) {
-    throw invalidArgument(
-      'only locks and elections can be sealed, not permits or read-write locks',
     );
   }
   return resource;

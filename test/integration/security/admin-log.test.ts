@@ -55,7 +55,7 @@ test('a forced release is logged with its reason, and a pretended one is not', a
   }
   const success = [
     { requestDeleteRange: { key: utf8('nothing') } },
-    { requestPut: { key: utf8('.holdfast/attempt/1/broken/1'), value: utf8('{"reason":"x"}') } },
+    { requestPut: { key: utf8('.holdfast/session/1/broken/1'), value: utf8('{"reason":"x"}') } },
   ];
   await (await fixture.as('root')).unary(KVService.Txn, { success });
   const key = expect.stringMatching(/^orders\/42\//);

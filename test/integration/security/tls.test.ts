@@ -394,7 +394,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     const key = utf8('lock/a');
     await client.unary(KVService.Put, { key });
     const note = {
-      key: utf8(`.holdfast/attempt/${lease.toString(16)}/broken/1`),
+      key: utf8(`.holdfast/session/${lease.toString(16)}/broken/1`),
       value: utf8(JSON.stringify({ key: 'lock/a', reason: 'test' })),
       lease,
     };

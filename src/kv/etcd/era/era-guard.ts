@@ -19,16 +19,14 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../model/transaction.ts';
-import { countOperations } from '../../model/txn-contents.ts';
+import { countLongestPath } from '../../model/txn-contents.ts';
 
 /** The result of a request that failed because the era was raised, with the current value of the era key. */
 export interface EraRaised {
   readonly raisedEra: KeyValue | undefined;
 }
 
-/** The guard adds two comparisons and two operations. */
-const GUARD_OPERATIONS = 4;
-export const READ_ERA: RangeOperation = { type: 'range', key: ERA_KEY };
+const READ_ERA: RangeOperation = { type: 'range', key: ERA_KEY };
 
 export interface GuardedTxn {
   readonly request: TxnRequest;
@@ -41,8 +39,8 @@ export interface GuardedTxn {
  * close to the limit is nested as a whole, which costs only one operation.
  */
 export function guardEra(request: TxnRequest, era: Compare, operationsMax: number): GuardedTxn {
-  const isLong = countOperations(request) + GUARD_OPERATIONS > operationsMax;
-  return isLong ? guardNested(request, era) : guardFlat(request, era);
+  const flat = guardFlat(request, era);
+  return countLongestPath(flat.request) > operationsMax ? guardNested(request, era) : flat;
 }
 
 function guardFlat(
