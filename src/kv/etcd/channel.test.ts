@@ -113,7 +113,6 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const key = utf8('x');
     const running = [
       engine.txn({ success: [{ type: 'put', key }] }, { signal }),
-      engine.txn({ success: [{ type: 'put', key }] }, { signal, shareRevision: true }),
       engine.range({ key }, { signal }),
       engine.keepAlive(1n, { signal }),
       engine.raiseEra(1, { signal }),

@@ -29,6 +29,7 @@ type ResponseOf<M extends Method> = M['response'] extends MessageType<infer T, n
 export interface UnaryOptions {
   readonly effect: CallEffect;
   readonly signal?: AbortSignal | undefined;
+  readonly metadata?: readonly (readonly [string, string])[] | undefined;
   /** Replaces the time limit of the channel for a whole call. */
   readonly timeoutMs?: number | undefined;
 }

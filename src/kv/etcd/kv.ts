@@ -43,6 +43,7 @@ import type {
   TxnOptions,
   WatchOptions,
 } from '../contract.ts';
+import { checkEra, ERA_HEADER } from '../model/era.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -194,11 +195,10 @@ export class EtcdKv implements Kv {
 
   /** This method, `#sendOne` and `#txn` are not `async`, because the extra promises would slow down every write. */
   txn(request: TxnRequest, options: TxnOptions = {}): Promise<TxnResult> {
-    const { signal, readInEra } = options;
     try {
-      this.#enter(signal);
+      this.#enter(options.signal);
       checkTxn(request, this.capabilities);
-      return this.#sendOne(request, { signal }, readInEra);
+      return this.#sendOne(request, options);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -381,11 +381,11 @@ export class EtcdKv implements Kv {
   }
 
   /** May throw before anything is sent. */
-  #sendOne(request: TxnRequest, options: CallOptions, era?: number): Promise<TxnResult> {
+  #sendOne(request: TxnRequest, options: TxnOptions): Promise<TxnResult> {
     const writes = mayWrite(request);
     const effect = writes ? 'write' : 'read';
     const send = (one: TxnRequest): Promise<TxnResult> => {
-      this.#history.checkReadIn(era);
+      checkEra(options.readInEra, this.#history.era);
       return this.#txn(one, effect, options);
     };
     if (this.#history.serverSendsEra) return send(request);
@@ -398,25 +398,29 @@ export class EtcdKv implements Kv {
     });
   }
 
-  #txn(request: TxnRequest, effect: CallEffect, options: CallOptions): Promise<TxnResult> {
-    const { signal } = options;
+  #txn(request: TxnRequest, effect: CallEffect, options: TxnOptions): Promise<TxnResult> {
+    const { signal, readInEra } = options;
+    const sendsEra = readInEra !== undefined && this.#history.serverSendsEra;
+    const metadata = sendsEra ? [[ERA_HEADER, String(readInEra)] as const] : undefined;
     const start = this.#enter(signal);
-    return this.#channel.unary(KVService.Txn, txnToWire(request), { effect, signal }).then(
-      (response) => {
-        const header =
-          effect === 'read' && isSerializableRead(request)
-            ? this.#history.header(response.header)
-            : this.#history.confirm(response.header, start);
-        return txnResultToModel(response, header);
-      },
-      (error) => {
-        // etcd applies the write that fills the quota, but answers it with the same error as the writes
-        // that it refuses.
-        const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
-        if (mayBeApplied && !this.#history.serverSendsEra) throw withOutcome(error, 'unknown');
-        throw nameRefusedKeys(error, request, this.#history.serverSendsEra);
-      },
-    );
+    return this.#channel
+      .unary(KVService.Txn, txnToWire(request), { effect, signal, metadata })
+      .then(
+        (response) => {
+          const header =
+            effect === 'read' && isSerializableRead(request)
+              ? this.#history.header(response.header)
+              : this.#history.confirm(response.header, start);
+          return txnResultToModel(response, header);
+        },
+        (error) => {
+          // etcd applies the write that fills the quota, but answers it with the same error as the writes
+          // that it refuses.
+          const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
+          if (mayBeApplied && !this.#history.serverSendsEra) throw withOutcome(error, 'unknown');
+          throw nameRefusedKeys(error, request, this.#history.serverSendsEra);
+        },
+      );
   }
 
   /** See `WatchesOptions`. Does not notice a key that was created and deleted again since the position. */

@@ -13,6 +13,7 @@ import { checkRaise, revisionByClock } from '../../model/new-history.ts';
 import { backupTooSlow } from '../../storage/backup.ts';
 import type { Snapshot, Store } from '../../storage/table.ts';
 import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
+import { checkEra } from '../model/era.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
@@ -189,6 +190,7 @@ export class LocalKv {
       if (counts.writes === 0) return this.#reader.txn(request, call, counts.pastReads > 0);
       this.#ensureWritable(undefined);
       const write = (writer: Writer): TxnResult | Promise<TxnResult> => {
+        checkEra(call.readInEra, writer.era);
         if (counts.puts > 0) this.#requireSpace(writer, request);
         const { succeeded, results, revision, unfinished } = writer.txn(request, call.onlyIfCheap);
         const result = { header: { revision, era: writer.era }, succeeded, results };

@@ -58,7 +58,7 @@ export class LeaseOwners {
   async add(id: LeaseId, user: string, call: CallOptions): Promise<void> {
     const record = { type: 'put', key: ownerKey(id), value: utf8(user), lease: id } as const;
     try {
-      await this.#engine.txn({ success: [record] }, { ...call, shareRevision: true });
+      await this.#engine.txn({ success: [record] }, call);
       this.#remember(id, user);
     } catch (error) {
       this.#engine.revokeLease(id).catch(() => {});

@@ -5,6 +5,7 @@
 
 import { SharedReads } from '../../base/shared-reads.ts';
 import { type Kv, type Operator, TOO_COSTLY, type TxnOptions } from '../../kv/contract.ts';
+import { ERA_HEADER } from '../../kv/model/era.ts';
 import type { LeaseInfo } from '../../kv/model/lease.ts';
 import type { Status } from '../../kv/model/status.ts';
 import type {
@@ -86,14 +87,15 @@ export class KvCalls {
 
   /** Runs a transaction on `view`. Authorize it first; `options.authorize` runs again after each wait. */
   async txn(view: Kv, request: TxnRequest, call: Call, options?: Recheck): Promise<TxnResult> {
-    // The owner of a shared directory limits the work and the size of its answers itself.
     if (!this.#options.engine.synchronous)
       checkRemoteWork(request, view.capabilities.operationsMax);
     const authorize = options?.authorize;
+    const era = call.header(ERA_HEADER);
+    const readInEra = era === undefined ? undefined : Number(era);
     const send: Send<TxnResult> = (onlyIfCheap) => {
       authorize?.();
       // A signal would hide the outcome of a write that has begun. Quotas and clean-up need that outcome.
-      return view.txn(request, { authorize, onlyIfCheap });
+      return view.txn(request, { authorize, onlyIfCheap, readInEra });
     };
     const bytes = countOperations(request) * OPERATION_BYTES;
     try {

@@ -76,14 +76,6 @@ export class History {
     return this.regressed ? this.#era + 1 : 0;
   }
 
-  /** See `TxnOptions.readInEra`. */
-  checkReadIn(era: number | undefined): void {
-    if (era === undefined || era >= this.#era) return;
-    const text =
-      'the keys were read in an earlier era, whose revisions may repeat; read them again';
-    throw new HoldfastError('compacted', text);
-  }
-
   /** Call before a request is sent. */
   begin(): RequestStart {
     return { seen: this.#seen, accepted: this.#accepted, era: this.#era };

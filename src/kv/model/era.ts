@@ -1,0 +1,12 @@
+/** Ties a transaction to an era: see `TxnOptions.readInEra`. */
+import { HoldfastError } from '../../model/errors.ts';
+
+/** The metadata key under which a client sends that era to a Holdfast server. */
+export const ERA_HEADER = 'holdfast-era';
+
+/** Errors: `compacted`. */
+export function checkEra(readInEra: number | undefined, presentEra: number): void {
+  if (readInEra === undefined || readInEra >= presentEra) return;
+  const text = 'the keys were read in an earlier era, whose revisions may repeat; read them again';
+  throw new HoldfastError('compacted', text);
+}
