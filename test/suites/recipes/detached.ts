@@ -1,9 +1,10 @@
 /** Recipe cases for locks that pass from one process to another. */
 
 import type { Grant } from '../../../src/client/grant.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type { HoldfastError } from '../../../src/model/errors.ts';
+import { dropAnswer, onMethod } from '../../../src/testing/verdicts.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
-import { type RecipeCase, trackSettlement, type World } from './world.ts';
+import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function detachedCases(): readonly RecipeCase[] {
   return CASES.map((one) => ({ group: 'detached grants', ...one }));
@@ -123,7 +124,7 @@ const CASES = [
     run: async (world: World) => {
       const { client, connection } = world.connect('first');
       const second = world.connect('second');
-      await second.client.session();
+      await keepSession(second.client);
       let grant: Grant = await client.lock('a').acquire();
       for (let lost = 1; lost <= 3; lost++) {
         connection.loseAnswers = lost;
@@ -165,18 +166,12 @@ const CASES = [
     run: async (world: World) => {
       const text = await (await world.client('first').lock('a').acquire()).detach();
       const { client, connection } = world.connect('second');
-      await client.session();
-      const send = connection.txn;
-      connection.txn = async (...given) => {
-        await send.apply(connection, given);
-        connection.cut = true;
-        throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
-      };
+      await keepSession(client);
+      const lossy = connection.inject(onMethod('apply', dropAnswer()));
       const resuming = trackSettlement(client.resume(text, { wait: world.ttlMs / 5 }));
       await world.until(() => resuming.settled, 'the time limit');
       expectEqual((resuming.error as HoldfastError).outcome, 'unknown');
-      connection.txn = send;
-      connection.cut = false;
+      lossy.uninstall();
       await world.advance(2 * world.ttlMs);
       expectEqual(client.stats().sessions, 1);
       expectEqual(await isFree(world), true);

@@ -1,10 +1,9 @@
 /**
  * Recipe cases for elections: one leader per term, increasing terms, and no leader without a claim.
  */
-import { text } from '../../../src/base/bytes.ts';
 import type { Leader } from '../../../src/client/recipes/election.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
-import { type RecipeCase, trackSettlement, type World } from './world.ts';
+import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function electionCases(): readonly RecipeCase[] {
   return ELECTIONS.map((one) => ({ group: 'election', ...one }));
@@ -43,15 +42,15 @@ const ELECTIONS = [
     run: async (world: World) => {
       const first = await world.client('a').election('e').campaign();
       const { client, connection } = world.connect('b');
-      const session = await client.session();
+      const kept = await keepSession(client);
       const waiting = trackSettlement(client.election('e').campaign());
       await world.advance(world.ttlMs / 10);
       connection.cut = true;
-      await world.until(() => !session.alive, 'the session to be lost');
+      await world.until(() => !kept.held, 'the session to be lost');
       connection.cut = false;
       await first.resign();
       await world.until(() => waiting.settled, 'the candidate to lead');
-      expectTrue(waiting.value?.session !== session, 'the session is another');
+      expectTrue(waiting.value?.sessionId !== kept.sessionId, 'the session is another');
       waiting.value?.ensureHeld();
     },
   },
@@ -70,7 +69,7 @@ const ELECTIONS = [
       await world.until(() => seen.length === 4, 'the second leader');
       await world.until(() => second.settled, 'the second leader to know');
       expectEqual(
-        seen.map((leader) => leader && text(leader.value)),
+        seen.map((leader) => leader && leader.value),
         [undefined, 'A', 'A2', 'B'],
       );
       expectEqual(seen[3]?.token, second.value?.token);
@@ -83,7 +82,7 @@ const ELECTIONS = [
     name: 'a former leader cannot proclaim',
     run: async (world: World) => {
       const leader = await world.client('a').election('e').campaign();
-      await world.fixture.engine.txn({ success: [{ type: 'delete', key: leader.key }] });
+      await world.client('operator').lock('e').forceRelease({ reason: 'a test' });
       await expectError(leader.proclaim('x'), 'grant-lost');
       const other = await world.client('b').election('e').campaign();
       await other.resign();
@@ -98,14 +97,14 @@ const ELECTIONS = [
       connection.loseAnswers = 1;
       await world.finish(leader.proclaim('2'), 'the retry');
       const now = await world.client('b').election('e').leader();
-      expectEqual([now && text(now.value), now?.token], ['2', leader.token]);
+      expectEqual([now && now.value, now?.token], ['2', leader.token]);
     },
   },
   {
     name: 'a campaign whose answer was lost creates one candidacy',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
-      await client.session();
+      await keepSession(client);
       connection.loseAnswers = 1;
       const leader = await world.finish(client.election('e').campaign({ value: '1' }), 'the retry');
       await leader.resign();
@@ -121,7 +120,7 @@ const ELECTIONS = [
       await world.advance(world.ttlMs / 10);
       const third = trackSettlement(world.client('c').election('e').campaign({ value }));
       await world.advance(world.ttlMs / 10);
-      await world.fixture.engine.revokeLease(await leaseOfSecond(world));
+      await world.fixture.engine.end(await sessionOfSecond(world));
       await world.advance(world.ttlMs / 2);
       expectEqual(third.settled, false);
       await first.resign();
@@ -131,7 +130,7 @@ const ELECTIONS = [
   },
 ];
 
-async function leaseOfSecond(world: World): Promise<bigint> {
-  const { claims } = await world.client('looker').lock('e').inspect();
-  return claims[1]?.lease ?? 0n;
+async function sessionOfSecond(world: World): Promise<string> {
+  const { waiters } = await world.client('looker').lock('e').inspect();
+  return waiters[0]!.session;
 }

@@ -1,17 +1,17 @@
 /** Recipe cases for the lock, and for inspecting and breaking it. */
-import { utf8 } from '../../../src/base/bytes.ts';
-import type { WaitReport } from '../../../src/client/acquire.ts';
-import { leaseHex } from '../../../src/kv/model/lease.ts';
+
+import type { WaitReport } from '../../../src/client/waiting.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import { dropAnswer, onMethod } from '../../../src/testing/verdicts.ts';
+import { eventually } from '../../support/waiting.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
-import { type RecipeCase, trackSettlement, type World } from './world.ts';
+import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function lockCases(): readonly RecipeCase[] {
   return [
     ...LOCKS.map((one) => ({ group: 'lock', ...one })),
     ...RETRIES.map((one) => ({ group: 'lock under lost answers', ...one })),
     ...OPERATOR.map((one) => ({ group: 'lock, seen and broken by an operator', ...one })),
-    ...FOREIGN.map((one) => ({ group: 'lock beside foreign clients', ...one })),
   ];
 }
 
@@ -55,9 +55,9 @@ const LOCKS = [
     name: 'run throws when the grant was lost before the callback ended',
     run: async (world: World) => {
       const hf = world.client();
-      const work = hf.lock('a').run(async ({ session }) => {
-        await world.fixture.engine.revokeLease(session.id);
-        await world.until(() => !session.alive, 'the loss');
+      const work = hf.lock('a').run(async (grant) => {
+        await world.fixture.engine.end(grant.sessionId);
+        await world.until(() => !grant.held, 'the loss');
       });
       const error = await expectError(work, 'grant-lost');
       expectEqual(error.details.reason, 'revoked');
@@ -112,8 +112,8 @@ const LOCKS = [
       const grant = await world.client('first').lock('a').acquire();
       const second = world.client('second');
       expectEqual(await second.lock('a').tryAcquire(), undefined);
-      const { claims } = await second.lock('a').inspect();
-      expectEqual(claims.length, 1);
+      const { holders, waiters } = await second.lock('a').inspect();
+      expectEqual([holders.length, waiters.length], [1, 0]);
       await grant.release();
       expectTrue((await second.lock('a').tryAcquire()) !== undefined, 'free now');
     },
@@ -127,7 +127,7 @@ const LOCKS = [
       const error = await expectError(world.finish(attempt, 'the wait to end'), 'not-acquired');
       expectTrue(error.message.includes('holder'), 'the message names who holds');
       await world.advance(world.ttlMs / 10);
-      expectEqual((await second.lock('a').inspect()).claims.length, 1);
+      expectEqual((await second.lock('a').inspect()).waiters.length, 0);
       grant.ensureHeld();
     },
   },
@@ -156,7 +156,7 @@ const LOCKS = [
     run: async (world: World) => {
       const first = await world.client('first').lock('a').acquire();
       const { client, connection } = world.connect('second');
-      const session = await client.session();
+      const kept = await keepSession(client);
       const losses: unknown[] = [];
       const onWait = ({ lost }: WaitReport): void => {
         if (lost) losses.push(lost.details.reason);
@@ -164,7 +164,7 @@ const LOCKS = [
       const waiting = trackSettlement(client.lock('a').acquire({ onWait }));
       await world.advance(world.ttlMs / 10);
       connection.cut = true;
-      await world.until(() => !session.alive, 'the session to be lost');
+      await world.until(() => !kept.held, 'the session to be lost');
       await world.until(() => losses.length > 0, 'the report');
       expectEqual(losses, ['unreachable']);
       await world.advance(world.ttlMs * 2);
@@ -175,7 +175,7 @@ const LOCKS = [
       first.ensureHeld();
       await first.release();
       await world.until(() => waiting.settled, 'its turn');
-      expectTrue(waiting.value?.session !== session, 'the session is another');
+      expectTrue(waiting.value?.sessionId !== kept.sessionId, 'the session is another');
       expectTrue((waiting.value?.token ?? 0) > first.token, 'the token rose');
     },
   },
@@ -254,13 +254,14 @@ const LOCKS = [
     name: 'the ownership check of a transaction succeeds only while the grant is held',
     run: async (world: World) => {
       const grant = await world.client().lock('a').acquire();
-      const write = {
-        compare: [grant.ownership()],
-        success: [{ type: 'put' as const, key: utf8(`${world.fixture.namespace}row`) }],
-      };
-      expectEqual((await world.fixture.engine.txn(write)).succeeded, true);
+      const write = () =>
+        world.client('other').transact((transaction) => {
+          transaction.require(grant);
+          transaction.put('row', '');
+        });
+      await write();
       await grant.release();
-      expectEqual((await world.fixture.engine.txn(write)).succeeded, false);
+      await expectError(write(), 'grant-lost');
     },
   },
   {
@@ -294,12 +295,12 @@ const RETRIES = [
     name: 'an acquire whose answer was lost returns one grant with its original token',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
-      await client.session();
+      await keepSession(client);
       connection.loseAnswers = 1;
       const grant = await world.finish(client.lock('a').acquire(), 'the retry');
-      const { claims } = await world.client('other').lock('a').inspect();
-      expectEqual(claims.length, 1);
-      expectEqual(claims[0]?.token, grant.token);
+      const { holders, waiters } = await world.client('other').lock('a').inspect();
+      expectEqual([holders.length, waiters.length], [1, 0]);
+      expectEqual(holders[0]?.token, grant.token);
       await grant.release();
       await world.advance(world.ttlMs);
       expectTrue((await world.client('x').lock('a').tryAcquire()) !== undefined, 'free');
@@ -320,15 +321,17 @@ const RETRIES = [
     name: 'an acquire that is aborted while its answer is lost leaves no claim',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
-      await client.session();
-      connection.loseAnswers = 1;
+      await keepSession(client);
+      const lossy = connection.inject(onMethod('apply', dropAnswer()));
       const controller = new AbortController();
       const attempt = trackSettlement(client.lock('a').acquire({ signal: controller.signal }));
+      await eventually(() => lossy.hits > 0, 'the answer to be lost');
       controller.abort();
+      lossy.uninstall();
       await world.until(() => attempt.settled, 'the abort');
       await world.advance(world.ttlMs);
       const grant = await world.client('other').lock('a').tryAcquire();
-      expectTrue(grant !== undefined, 'the line is empty');
+      expectTrue(grant !== undefined, 'the queue is empty');
     },
   },
 ];
@@ -369,8 +372,8 @@ const OPERATOR = [
       expectTrue(typeof holder?.heldSinceMs === 'number', 'since when');
       expectTrue((holder?.ttlLeftMs ?? 0) > 0, 'what is left');
       expectEqual(
-        waiters.map(({ holder: who, position }) => [who, position]),
-        [['second', 1]],
+        waiters.map(({ holder: who }) => who),
+        ['second'],
       );
       await grant.release();
       await world.advance(world.ttlMs / 10);
@@ -392,47 +395,12 @@ const OPERATOR = [
     },
   },
   {
-    name: 'a holder whose key was deleted by hand notices it at its next renewal',
+    name: 'a holder whose claim was removed notices it by its next renewal',
     run: async (world: World) => {
       const grant = await world.client('holder').lock('a').acquire();
-      await world.fixture.engine.txn({ success: [{ type: 'delete', key: grant.key }] });
+      await world.client('operator').lock('a').forceRelease({ reason: '' });
       await world.until(() => !grant.held, 'the loss');
       expectEqual(grant.lossReason, 'broken');
-    },
-  },
-];
-
-const FOREIGN = [
-  {
-    name: 'the key has the format of other etcd clients',
-    run: async (world: World) => {
-      const grant = await world.client().lock('orders/42').acquire();
-      const wanted = `${world.fixture.namespace}orders/42/${leaseHex(grant.session.id)}`;
-      expectEqual(grant.key, utf8(wanted));
-      const { kvs, header } = await world.fixture.engine.range({ key: utf8(wanted) });
-      expectEqual(kvs[0]?.lease, grant.session.id);
-      expectEqual(grant.token, (kvs[0]?.createRevision ?? 0) + (header.tokenOffset ?? 0));
-    },
-  },
-  {
-    name: 'claims of other etcd clients are respected, for the holder and for waiters',
-    run: async (world: World) => {
-      const { engine, namespace, ttlMs } = world.fixture;
-      const keys: Uint8Array[] = [];
-      for (let i = 0; i < 2; i++) {
-        const { id } = await engine.grantLease({ ttlMs: ttlMs * 100 });
-        const key = utf8(`${namespace}a/${leaseHex(id)}`);
-        await engine.txn({ success: [{ type: 'put', key, value: utf8(''), lease: id }] });
-        keys.push(key);
-      }
-      const waiting = trackSettlement(world.client().lock('a').acquire());
-      await world.advance(ttlMs / 10);
-      await engine.txn({ success: [{ type: 'delete', key: keys[1]! }] });
-      await world.advance(ttlMs / 2);
-      expectEqual(waiting.settled, false);
-      await engine.txn({ success: [{ type: 'delete', key: keys[0]! }] });
-      await world.until(() => waiting.settled, 'its turn');
-      waiting.value?.ensureHeld();
     },
   },
 ];

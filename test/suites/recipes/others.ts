@@ -1,9 +1,9 @@
-/** Recipe cases for barriers, counter, stock, group, once, view, transactions and era. */
-import { text, utf8 } from '../../../src/base/bytes.ts';
+/** Recipe cases for barriers, counter, stock, group, unique claims, view, transactions and new histories. */
+
 import type { GroupEvent } from '../../../src/client/recipes/group.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
+import { dropAnswer, onMethod } from '../../../src/testing/verdicts.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
-import { type RecipeCase, trackSettlement, type World } from './world.ts';
+import { type FaultyConnection, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function otherCases(): readonly RecipeCase[] {
   return [
@@ -12,9 +12,19 @@ export function otherCases(): readonly RecipeCase[] {
     ...STOCKS.map((one) => ({ group: 'stock', ...one })),
     ...GROUPS.map((one) => ({ group: 'group', ...one })),
     ...DATA.map((one) => ({ group: 'once, view and transactions', ...one })),
-    ...ERAS.map((one) => ({ group: 'a restored authority', ...one })),
+    ...HISTORIES.map((one) => ({ group: 'a restored authority', ...one })),
     ...REFUSALS.map((one) => ({ group: 'refusals of guards', ...one })),
   ];
+}
+
+/** The reads before a write must not use up the losses. */
+function loseWriteAnswers(connection: FaultyConnection, count: number): void {
+  for (let nth = 1; nth <= count; nth++)
+    connection.inject(onMethod('apply', dropAnswer(), connection.calls('apply') + nth));
+}
+
+async function beginHistory({ fixture: { engine } }: World, above = 1): Promise<void> {
+  await engine.beginHistory({ after: (await engine.status()).history, above });
 }
 
 const BARRIERS = [
@@ -68,7 +78,7 @@ const COUNTERS = [
       await counter.add(10);
       for (const lost of [1, 2, 3]) {
         const before = await counter.get();
-        connection.loseAnswers = lost;
+        loseWriteAnswers(connection, lost);
         expectEqual(await world.finish(counter.add(5), 'the retry'), before + 5n);
         expectEqual(await counter.get(), before + 5n);
       }
@@ -111,6 +121,8 @@ const GROUPS = [
       const a = await world.client('a').group('g').join({ value: 'A' });
       const { client, connection } = world.connect('b');
       const b = await client.group('g').join({ value: 'B' });
+      // An observer may skip a value that is replaced quickly.
+      await world.until(() => events.length === 2, 'both members');
       await a.update('A2');
       await world.until(() => events.length === 3, 'the changes');
       await a.leave();
@@ -158,66 +170,58 @@ const DATA = [
   {
     name: 'a view contains all keys below its prefix and follows every change',
     run: async (world: World) => {
-      const { engine, namespace } = world.fixture;
-      const put = async (key: string, value: string): Promise<number> => {
-        const operation = { type: 'put' as const, key: utf8(namespace + key), value: utf8(value) };
-        return (await engine.txn({ success: [operation] })).header.revision;
-      };
+      const writer = world.client('writer');
+      const put = (key: string, value: string) => writer.cell(key).update(() => value);
       await put('v/a', '1');
       await put('w/other', 'x');
       const view = world.client().view('v/');
-      await world.finish(view.waitFor(), 'the first reading');
+      await world.finish(view.ready(), 'the first reading');
       expectEqual(view.size, 1);
-      const revision = await put('v/b', '2');
-      await world.finish(view.waitFor(revision), 'the change');
+      await put('v/b', '2');
+      await world.until(() => view.size === 2, 'the change');
       expectEqual(
-        view.entries().map(({ value }) => text(value)),
+        view.entries().map(({ value }) => value),
         ['1', '2'],
       );
-      expectEqual(text(view.get('v/b')?.value ?? utf8('')), '2');
-      const elsewhere = await put('w/other', 'y');
-      await world.finish(view.waitFor(elsewhere), 'a change elsewhere');
-      expectTrue(view.revision >= elsewhere, 'the view knows how far it is');
+      expectEqual(view.get('v/b')?.value, '2');
+      await put('w/other', 'y');
+      await world.finish(view.refresh(), 'a change elsewhere');
+      expectEqual(view.size, 2);
       await view.close();
-      await expectError(view.waitFor(elsewhere + 1_000_000), 'closed');
+      await expectError(view.refresh(), 'closed');
     },
   },
   {
     name: 'a transaction function applies once, also when its answer was lost',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
-      const key = `${world.fixture.namespace}account`;
       const deposit = (amount: number) =>
         client.transact(async (transaction) => {
-          const kv = await transaction.get('account');
-          transaction.put('account', String(Number(kv ? text(kv.value) : '0') + amount));
+          const record = await transaction.get('account');
+          transaction.put('account', String(Number(record?.value ?? 0) + amount));
         });
       await deposit(1);
       for (const lost of [1, 2]) {
-        connection.loseAnswers = lost;
+        loseWriteAnswers(connection, lost);
         await world.finish(deposit(10), 'the retry');
       }
-      const { kvs } = await world.fixture.engine.range({ key: utf8(key) });
-      expectEqual(text(kvs[0]?.value ?? utf8('')), '21');
-      expectEqual(kvs[0]?.version, 3);
+      expectEqual((await client.cell('account').get())?.value, '21');
     },
   },
   {
     name: 'conflicting transaction functions run again until each has taken effect',
     run: async (world: World) => {
-      const key = `${world.fixture.namespace}sum`;
       const clients = ['a', 'b', 'c'].map((name) => world.client(name));
       const works = clients.flatMap((client) =>
         Array.from({ length: 5 }, () =>
           client.transact(async (transaction) => {
-            const kv = await transaction.get('sum');
-            transaction.put('sum', String(Number(kv ? text(kv.value) : '0') + 1));
+            const record = await transaction.get('sum');
+            transaction.put('sum', String(Number(record?.value ?? 0) + 1));
           }),
         ),
       );
       await world.finish(Promise.all(works), 'all transactions', world.ttlMs * 100);
-      const { kvs } = await world.fixture.engine.range({ key: utf8(key) });
-      expectEqual(text(kvs[0]?.value ?? utf8('')), '15');
+      expectEqual((await world.client().cell('sum').get())?.value, '15');
     },
   },
   {
@@ -227,7 +231,7 @@ const DATA = [
       const grant = await hf.lock('a').acquire();
       const write = () =>
         hf.transact((transaction) => {
-          transaction.require(grant.ownership());
+          transaction.require(grant);
           transaction.put('row', 'x');
         });
       await write();
@@ -236,7 +240,7 @@ const DATA = [
     },
   },
   {
-    name: 'compare-and-set changes a key only from the revision it was read at',
+    name: 'compare-and-set changes a key only from the version it was read at',
     run: async (world: World) => {
       const cell = world.client().cell('cell');
       expectEqual(await cell.get(), undefined);
@@ -244,14 +248,14 @@ const DATA = [
       expectTrue(first !== undefined, 'created');
       expectEqual(await cell.compareAndSet(0, 'b'), undefined);
       expectTrue((await cell.compareAndSet(first ?? 0, 'b')) !== undefined, 'changed');
-      expectEqual(text(await cell.update((value) => `${text(value ?? utf8(''))}c`)), 'bc');
+      expectEqual(await cell.update((value) => `${value}c`), 'bc');
     },
   },
 ];
 
-const ERAS = [
+const HISTORIES = [
   {
-    name: 'a mark above all granted tokens raises the era, and the next token exceeds it',
+    name: 'a mark above all granted tokens begins a history, and the next token exceeds it',
     run: async (world: World) => {
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
@@ -261,48 +265,45 @@ const ERAS = [
       const report = await world.client('a').reportStale(mark, { trusted: true });
       expectEqual(report, { raised: true });
       await grant.release();
-      const next = await hf.lock('a').acquire();
+      const next = await world.finish(hf.lock('a').acquire(), 'the older session to end');
       expectTrue(next.token > mark, 'above the mark');
       expectEqual((await world.client('a').reportStale(mark)).raised, false);
     },
   },
   {
-    name: 'a view is refreshed after the era was raised',
+    name: 'a view is refreshed in a new history',
     run: async (world: World) => {
-      const { engine } = world.fixture;
       const view = world.client().view('v/');
-      await world.finish(view.waitFor(), 'the first reading');
-      const { header } = await engine.status();
-      await engine.raiseEra(header.era + 1);
+      await world.finish(view.ready(), 'the first reading');
+      await beginHistory(world);
       await world.finish(view.refresh(), 'the refresh');
       await view.close();
     },
   },
   {
-    name: 'a unique claim that is made again in a new era exceeds all marks of the old one',
+    name: 'a unique claim that is made again in a new history exceeds all marks of the old one',
     run: async (world: World) => {
       const unique = world.client('a').unique('name');
       const above = (await unique.claim('me')).token + 1_000;
-      const { engine } = world.fixture;
-      await engine.raiseEra((await engine.status()).header.era + 1, { above });
+      await beginHistory(world, above);
       const { token } = await unique.claim('me');
-      expectTrue(token > above, 'above all tokens of the old era');
+      expectTrue(token > above, 'above all tokens of the old history');
       expectEqual((await unique.claim('me')).token, token);
       expectEqual((await world.client('b').unique('name').owner())?.token, token);
     },
   },
   {
-    name: 'a grant ends with its era, and the next one has a higher token',
+    name: 'a grant ends with its history, and the next one has a higher token',
     run: async (world: World) => {
       const hf = world.client();
       const first = await hf.group('g').join({ value: 'a' });
       const lock = await hf.lock('a').acquire();
-      await world.fixture.engine.raiseEra(lock.session.era + 1);
+      await beginHistory(world);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
-      // Waits out the grace period in which holders stop before their lease is revoked.
-      await world.advance(lock.session.ttlMs / 4);
+      // Holders get the rest of their TTL to stop.
+      await world.advance(world.ttlMs);
       const again = await hf.group('g').join({ value: 'a' });
-      expectTrue(again.token > first.token, 'above the token of the former era');
+      expectTrue(again.token > first.token, 'above the token of the former history');
       expectTrue((await hf.lock('a').acquire()).token > lock.token, 'the lock as well');
       const members = await world.client('b').group('g').members();
       expectEqual(members.at(-1)?.token, again.token);
@@ -315,7 +316,7 @@ const ERAS = [
       const grant = await hf.lock('a').acquire();
       await expectError(world.client('a').reportStale(2 ** 47, { trusted: true }), 'era-regressed');
       const again = await hf.lock('b').acquire();
-      expectEqual(again.session.era, grant.session.era);
+      expectEqual(again.sessionId, grant.sessionId);
     },
   },
 ];
@@ -324,18 +325,24 @@ const REFUSALS = [
   {
     name: 'repeated refusals of one stale holder create one record, which expires',
     run: async (world: World) => {
-      const hf = world.client();
+      const { client: hf, connection } = world.connect('guard');
+      const sessions = new Set<string>();
+      connection.inject((call) => {
+        if (call.method === 'open') expectEqual(call.request.ttlMs, 86_400_000, 'it is kept a day');
+        if (call.method === 'apply') sessions.add(call.request.session);
+        return undefined;
+      });
       const refusal = { guard: 'file', resource: 'orders', token: 33, mark: 34 };
       for (let i = 0; i < 50; i++) hf.reportRefusal(refusal);
       await world.finish(hf.close(), 'the client to close');
       const { engine } = world.client('other');
-      const below = utf8(`${world.fixture.namespace}.holdfast/refused/33/`);
-      const { kvs } = await engine.range(prefixRange(below));
-      expectEqual(kvs.length, 1);
-      const { mark, times } = JSON.parse(text(kvs[0]!.value)) as { mark: number; times: number };
+      const query = { prefix: `${world.fixture.namespace}.holdfast/refused/33/`, limit: 10 };
+      const { items } = await engine.records(query);
+      expectEqual(items.length, 1);
+      const { mark, times } = JSON.parse(items[0]!.value) as { mark: number; times: number };
       expectEqual({ mark, times }, { mark: 34, times: 50 });
-      const { remainingTtlMs } = await engine.leaseInfo(kvs[0]!.lease);
-      expectTrue(remainingTtlMs > 80_000_000 && remainingTtlMs <= 86_400_000, 'it is kept a day');
+      for (const session of sessions) await engine.end(session);
+      expectEqual((await engine.records(query)).items, []);
     },
   },
   {

@@ -54,10 +54,10 @@ const SESSIONS = [
     run: async (world: World) => {
       const client = world.client();
       const grant = await client.lock('a').acquire();
-      await world.fixture.engine.revokeLease(grant.session.id);
+      await world.fixture.engine.end(grant.sessionId);
       await world.until(() => !grant.held, 'the loss');
       expectEqual(grant.lossReason, 'revoked');
-      expectEqual(grant.session.lossReason, 'revoked');
+      expectEqual(client.stats().sessions, 0);
     },
   },
   {
@@ -65,11 +65,11 @@ const SESSIONS = [
     run: async (world: World) => {
       const client = world.client();
       const grant = await client.lock('a').acquire();
-      await world.fixture.engine.revokeLease(grant.session.id);
+      await world.fixture.engine.end(grant.sessionId);
       await world.until(() => !grant.held, 'the loss');
       const again = await client.lock('a').acquire();
       expectTrue(again.token > grant.token, 'the token rose');
-      expectTrue(again.session.id !== grant.session.id, 'the session is another');
+      expectTrue(again.sessionId !== grant.sessionId, 'the session is another');
     },
   },
   {
@@ -91,10 +91,22 @@ const SESSIONS = [
       const client = world.client();
       const one = await client.lock('a').acquire();
       const other = await client.lock('b').acquire({ ttl: world.ttlMs * 2 });
-      expectTrue(one.session.id !== other.session.id, 'the sessions differ');
-      await one.session.close();
-      expectEqual(one.lossReason, 'closed');
+      expectTrue(one.sessionId !== other.sessionId, 'the sessions differ');
+      await world.fixture.engine.end(one.sessionId);
+      await world.until(() => !one.held, 'the loss');
+      expectEqual(one.lossReason, 'revoked');
       other.ensureHeld();
+    },
+  },
+  {
+    name: 'a client that holds nothing sends nothing after one TTL',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('idle');
+      await client.lock('a').run(() => {});
+      await world.advance(world.ttlMs);
+      const calls = connection.calls();
+      await world.advance(world.ttlMs);
+      expectEqual([connection.calls(), client.stats().sessions], [calls, 0]);
     },
   },
   {

@@ -1,9 +1,8 @@
 /** Recipe cases for the read-write lock, the semaphore and the multi-lock. */
 import type { Client } from '../../../src/client/client.ts';
 import type { Grant } from '../../../src/client/grant.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
-import { type RecipeCase, trackSettlement, type World } from './world.ts';
+import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function sharedLockCases(): readonly RecipeCase[] {
   return [
@@ -175,7 +174,7 @@ const SEMAPHORE = [
     name: 'an acquire whose answer was lost takes one permit',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
-      await client.session();
+      await keepSession(client);
       const semaphore = client.semaphore('s', 3);
       const attempt = semaphore.acquire();
       connection.loseAnswers = 2;
@@ -189,14 +188,12 @@ const SEMAPHORE = [
     },
   },
   {
-    name: 'a different number of permits for the same name is refused',
+    name: 'the number of permits may rise while permits are held',
     run: async (world: World) => {
-      await world.client().semaphore('s', 2).acquire();
-      const error = await expectError(
-        world.client('x').semaphore('s', 3).acquire(),
-        'invalid-argument',
-      );
-      expectTrue(HoldfastError.is(error), 'typed');
+      await world.client().semaphore('s', 1).acquire();
+      const raised = world.client('x').semaphore('s', 2);
+      expectEqual((await raised.acquire()).slot, 1);
+      expectEqual(await raised.tryAcquire(), undefined);
     },
   },
 ];
@@ -215,7 +212,7 @@ const MULTI_LOCK = [
       await single.release();
       await world.until(() => waiting.settled, 'its turn');
       expectTrue((waiting.value?.tokens.get('b') ?? 0) > single.token, 'a token per lock');
-      expectEqual(waiting.value?.ownerships().length, 2);
+      expectEqual(waiting.value?.lock.length, 2);
     },
   },
   {

@@ -2,32 +2,21 @@
  * The environment of a recipe case: several clients of one store, connections that can be cut, and
  * control over time. On a real server time is real, so a case takes as long as its leases.
  */
+
 import type { Clock } from '../../../src/base/clock.ts';
 import { seededRandom } from '../../../src/base/random.ts';
 import { Client, type ClientOptions } from '../../../src/client/client.ts';
-import type { CallOptions, Kv } from '../../../src/kv/contract.ts';
-import type {
-  LeaseGrant,
-  LeaseGrantRequest,
-  LeaseInfo,
-  LeaseRenewal,
-} from '../../../src/kv/model/lease.ts';
-import type {
-  LeaseId,
-  RangeRequest,
-  RangeResult,
-  TxnRequest,
-  TxnResult,
-} from '../../../src/kv/model/transaction.ts';
-import type { Watch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type { Grant } from '../../../src/client/grant.ts';
+import type { Engine } from '../../../src/engine/contract.ts';
+import type { Message, Send } from '../../../src/testing/engine-wrapper.ts';
+import { FaultyEngine } from '../../../src/testing/faults.ts';
+import { type InstalledFault, lost } from '../../../src/testing/injector.ts';
 import { turn } from '../../support/waiting.ts';
 import { fail } from '../kv/conformance/expect.ts';
-import { KvWrapper } from '../kv/kv-wrapper.ts';
 
 /** A store for one case. */
 export interface Fixture {
-  readonly engine: Kv;
+  readonly engine: Engine;
   readonly clock: Clock;
   /** The namespace of the case, because cases may share a store. */
   readonly namespace: string;
@@ -50,63 +39,30 @@ export interface RecipeCase {
 }
 
 /** The connection between a client and the store. It can be cut, and it can lose answers. */
-export class FaultyConnection extends KvWrapper {
-  #cut = false;
+export class FaultyConnection extends FaultyEngine {
+  #partition: InstalledFault | undefined;
   /** How many of the next answers are lost. Their requests are still executed. */
   loseAnswers = 0;
-  requests = 0;
   /** The number of requests that wait for their answer. */
   inflight = 0;
 
-  get cut(): boolean {
-    return this.#cut;
-  }
-
-  set cut(cut: boolean) {
-    this.#cut = cut;
-  }
-
-  override range(request: RangeRequest, options?: CallOptions): Promise<RangeResult> {
-    return this.#send(() => super.range(request, options));
-  }
-
-  override txn(request: TxnRequest, options?: CallOptions): Promise<TxnResult> {
-    return this.#send(() => super.txn(request, options));
-  }
-
-  override watch(request: WatchRequest, options?: CallOptions): Watch {
-    if (this.#cut) this.requests++;
-    return super.watch(request, options);
-  }
-
-  override grantLease(request: LeaseGrantRequest, options?: CallOptions): Promise<LeaseGrant> {
-    return this.#send(() => super.grantLease(request, options));
-  }
-
-  override keepAlive(id: LeaseId, options?: CallOptions): Promise<LeaseRenewal> {
-    return this.#send(() => super.keepAlive(id, options));
-  }
-
-  override leaseInfo(
-    id: LeaseId,
-    options?: CallOptions & { readonly keys?: boolean },
-  ): Promise<LeaseInfo> {
-    return this.#send(() => super.leaseInfo(id, options));
+  set cut(isCut: boolean) {
+    this.#partition?.uninstall();
+    this.#partition = isCut ? this.partition() : undefined;
   }
 
   override async close(): Promise<void> {}
 
-  async #send<T>(request: () => Promise<T>): Promise<T> {
-    this.requests++;
-    if (this.#cut)
-      throw new HoldfastError('unavailable', 'the connection is cut', { outcome: 'unknown' });
+  protected override async call<T>(
+    message: Message,
+    send: Send<T>,
+    signal?: AbortSignal,
+  ): Promise<T> {
     this.inflight++;
-    const answer = await request().finally(() => this.inflight--);
-    if (this.loseAnswers > 0) {
-      this.loseAnswers--;
-      throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
-    }
-    return answer;
+    const answer = await super.call(message, send, signal).finally(() => this.inflight--);
+    if (this.loseAnswers === 0) return answer;
+    this.loseAnswers--;
+    throw lost('the answer was lost');
   }
 }
 
@@ -135,7 +91,8 @@ export class World {
     const random = seededRandom(this.#clients.length + 1_000 * holder.length);
     const client = new Client(connection, {
       clock,
-      random: uniqueRandom(random.integer(0, 2 ** 31)),
+      random,
+      log: () => {},
       namespace,
       ttl: ttlMs,
       holder,
@@ -204,14 +161,9 @@ export class World {
   }
 }
 
-let worlds = 0;
-
-/**
- * A different seed for each client of this process, because clients that share a store need
- * different lease ids.
- */
-function uniqueRandom(seed: number): ReturnType<typeof seededRandom> {
-  return seededRandom(seed ^ (worlds++ * 0x9e3779b9));
+/** Makes the client open its session, and keep it while the returned grant is held. */
+export function keepSession(client: Client): Promise<Grant> {
+  return client.lock(`kept by ${client.identity.holder}`).acquire();
 }
 
 /** Records whether and how a promise settles, without waiting for it. */
