@@ -11,7 +11,8 @@ it.each([true, false])(
     await other.barrier('x').hold();
     link.inject(onMethod('followRecords', delayAnswer(100)));
     const waiting = trackSettlement(hf.barrier('x').wait());
-    await pass(50);
+    // The stream is open, and its first update is on its way.
+    await pass(150);
     if (wasOpen) await other.barrier('x').release();
     await other.barrier('x').hold();
     await pass(1_000);
