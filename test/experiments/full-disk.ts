@@ -20,14 +20,20 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { bundled } from '../../scripts/bundled.ts';
-import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
+import type { Experiment, Report } from '../../scripts/experiment.ts';
 import { binaryString } from '../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
 import { openFileKv } from '../../src/kv/file/kv.ts';
+import { isNoSpace } from '../../src/storage/file/errors.ts';
 import { segmentsIn } from '../../src/storage/file/files.ts';
 import { ownerOf } from '../../src/storage/file/owner.ts';
+import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import type { Command, Counts, Work } from './durability/full-disk-load.ts';
 
+const LOADS = {
+  server: 'test/experiments/durability/full-disk-load.ts',
+  locks: 'test/experiments/durability/full-disk-locks.ts',
+};
 const DISK_MIB = 64;
 const KINDS = ['tmpfs', 'ext4'] as const;
 type Kind = (typeof KINDS)[number];
@@ -42,12 +48,12 @@ const DELETES_MIN = 500;
 export const experiment: Experiment = {
   about: 'a full disk: puts are refused, all else goes on, nothing is lost (needs root)',
   needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount' },
-  run,
+  run: inEachFormat(run),
 };
 
-async function run(context: Context): Promise<Report> {
+async function run(context: FormatContext): Promise<Report> {
   if (process.getuid?.() !== 0) throw new Error('mounting a small disk needs root');
-  const program = bundled('test/experiments/durability/full-disk-load.ts');
+  const program = bundled(LOADS[context.format]);
   const results: Record<string, number> = {};
   let isRight = true;
   for (const kind of KINDS) {
@@ -55,6 +61,8 @@ async function run(context: Context): Promise<Report> {
     const counts = await new Trial(context, program, { disk, kind }).run();
     isRight &&=
       counts.lost === 0 && counts.deletes! >= DELETES_MIN && counts['puts afterwards'] === 100;
+    isRight &&=
+      counts['takeovers on the full disk']! > 0 && counts['times that the disk was full']! > 0;
     isRight &&= kind === 'ext4' || counts['segments of the journal used']! > 1;
     for (const [name, count] of Object.entries(counts)) results[`${kind}: ${name}`] = count;
   }
@@ -69,7 +77,7 @@ function must(command: string, ...args: string[]): void {
 
 let disks = 0;
 
-function mountDisk(context: Context, kind: Kind): string {
+function mountDisk(context: FormatContext, kind: Kind): string {
   const disk = join(context.scratch, `disk-${disks++}`);
   mkdirSync(disk);
   const size = kind === 'tmpfs' ? DISK_MIB : 2 * DISK_MIB;
@@ -89,7 +97,7 @@ function mountDisk(context: Context, kind: Kind): string {
 
 /** One store on one disk, with the acknowledged puts and deletions of its keys. */
 class Trial {
-  readonly #context: Context;
+  readonly #context: FormatContext;
   readonly #program: string;
   readonly #kind: Kind;
   readonly #random: Random;
@@ -103,7 +111,7 @@ class Trial {
   #waits = 0;
 
   constructor(
-    context: Context,
+    context: FormatContext,
     program: string,
     { disk, kind }: { readonly disk: string; readonly kind: Kind },
   ) {
@@ -144,6 +152,7 @@ class Trial {
         'kills on the full disk': Math.floor(kills / 2),
         'takeovers on the full disk': this.#takeovers,
         'takeovers that had to wait': this.#waits,
+        'times that the disk was full': this.#hog.fills,
         ...sums,
         deletes: this.#deleted.size,
         'segments of the journal used': segments,
@@ -188,13 +197,21 @@ class Trial {
     });
   }
 
-  async #countLost(): Promise<number> {
+  async #readIndexes(): Promise<Set<number>> {
+    if (this.#context.format === 'locks') {
+      const store = await openSubject('locks', this.#path);
+      return new Set((await store.history().finally(store.close)).keys());
+    }
     const engine = await openFileKv(this.#path, { quotaBytes: 0 });
     const end = Uint8Array.of(0);
     const { kvs } = await engine.range({ key: Uint8Array.of(0), end, keysOnly: true });
     await engine.close();
     const names = kvs.map(({ key }) => binaryString(key)).filter((name) => name.startsWith('key/'));
-    const there = new Set(names.map((name) => Number(name.slice('key/'.length))));
+    return new Set(names.map((name) => Number(name.slice('key/'.length))));
+  }
+
+  async #countLost(): Promise<number> {
+    const there = await this.#readIndexes();
     const isKept = (index: number): boolean => index >= this.#deletionsEnd;
     const gone = [...this.#put].filter((index) => isKept(index) && !there.has(index));
     const back = [...this.#deleted].filter((index) => there.has(index));
@@ -279,6 +296,7 @@ class Load {
  * free byte, and now and then releases those for a moment.
  */
 class DiskHog {
+  fills = 0;
   readonly #path: string;
   readonly #share: string;
   #timer: NodeJS.Timeout | undefined;
@@ -311,15 +329,15 @@ class DiskHog {
         const chunk = new Uint8Array(bytes);
         while (writeSync(fd, chunk) === bytes);
       }
-    } catch {
-      // The disk is full, as intended.
+    } catch (error) {
+      if (isNoSpace(error)) this.fills++;
     } finally {
       closeSync(fd);
     }
   }
 }
 
-async function withoutReserve(context: Context, program: string): Promise<Report['control']> {
+async function withoutReserve(context: FormatContext, program: string): Promise<Report['control']> {
   const disk = mountDisk(context, 'tmpfs');
   const path = join(disk, 'store');
   const hog = new DiskHog(join(disk, 'hog'));

@@ -11,11 +11,12 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { bundled } from '../../scripts/bundled.ts';
-import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { utf8 } from '../../src/base/bytes.ts';
-import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
+import type { Experiment, Report } from '../../scripts/experiment.ts';
+import type { InternalFileOptions } from '../../src/kv/file/kv.ts';
 import type { SyncThread } from '../../src/storage/file/journal/sync-policy.ts';
+import { ownerOf } from '../../src/storage/file/owner.ts';
 import type { Script } from './durability/child.ts';
+import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type RunResult, start, strace, verify } from './durability/supervisor.ts';
 
@@ -77,10 +78,10 @@ function newTally(): Tally {
 export const experiment: Experiment = {
   about: 'kill the process at every write and sync; nothing acknowledged is lost',
   needs: { strace: 'strace' },
-  run,
+  run: inEachFormat(run),
 };
 
-async function run(context: Context): Promise<Report> {
+async function run(context: FormatContext): Promise<Report> {
   const transactions = Number(context.options.transactions ?? (context.long ? 500 : 8));
   const killTest = new KillTest(context, transactions);
   const takeovers = newTally();
@@ -133,12 +134,12 @@ async function run(context: Context): Promise<Report> {
 }
 
 class KillTest {
-  readonly #context: Context;
+  readonly #context: FormatContext;
   readonly #transactions: number;
   readonly #program: string;
   #runs = 0;
 
-  constructor(context: Context, transactions: number) {
+  constructor(context: FormatContext, transactions: number) {
     this.#context = context;
     this.#transactions = transactions;
     this.#program = bundled('test/experiments/durability/child.ts');
@@ -166,17 +167,21 @@ class KillTest {
    */
   async takeOver(point: Point, ack: Script['ack'], tally: Tally): Promise<boolean> {
     const path = this.#directory();
-    const former = await openFileKv(path, { ...SIZES, quotaBytes: 0, role: 'shared' });
+    const former = await openSubject(this.#context.format, path, {
+      ...SIZES,
+      quotaBytes: 0,
+      role: 'shared',
+    });
     const acknowledged = new Map<number, number>();
-    for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await put(former, i));
-    const ran = await this.#run(path, point, { ack, unresponsiveSocket: former.socket.name });
+    for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await former.put(i));
+    const ran = await this.#run(path, point, { ack, unresponsiveSocket: ownerOf(path)!.socket });
     for (const [index, revision] of ran.acknowledged) acknowledged.set(index, revision);
     // This engine still owns the store if the other process was killed before its claim.
-    const late = await put(former, LATE_PUT).catch(() => undefined);
+    const late = await former.put(LATE_PUT).catch(() => undefined);
     if (late !== undefined) acknowledged.set(LATE_PUT, late);
     await former.close();
     await this.#verify(path, point, acknowledged, tally);
-    return !ran.ended;
+    return countKill(ran, tally);
   }
 
   /** Kills a process while it creates a store. Returns false if the script completed. */
@@ -184,11 +189,11 @@ class KillTest {
     const path = this.#directory();
     const ran = await this.#run(path, point, { ack: 'after' });
     // The next process to open the store completes the creation.
-    const opened = await openFileKv(path).catch((error: Error) => error);
+    const opened = await openSubject(this.#context.format, path).catch((error: Error) => error);
     if (opened instanceof Error) this.#context.log(opened.message);
     else await opened.close();
     await this.#verify(path, point, ran.acknowledged, tally);
-    return !ran.ended;
+    return countKill(ran, tally);
   }
 
   #run(
@@ -197,6 +202,7 @@ class KillTest {
     { ack, unresponsiveSocket }: { ack: Script['ack']; unresponsiveSocket?: string },
   ): Promise<RunResult> {
     const script: Script = {
+      format: this.#context.format,
       path,
       from: FORMER_PUTS,
       count: unresponsiveSocket ? this.#transactions : 2,
@@ -216,8 +222,7 @@ class KillTest {
     acknowledged: ReadonlyMap<number, number>,
     tally: Tally,
   ): Promise<void> {
-    const verdict = await verify(path, acknowledged);
-    tally.kills++;
+    const verdict = await verify(this.#context.format, path, acknowledged);
     tally.acknowledged += acknowledged.size;
     tally.lost += verdict.lost;
     tally.reused += verdict.reused;
@@ -238,9 +243,10 @@ class KillTest {
   }
 }
 
-async function put(engine: FileKv, index: number): Promise<number> {
-  const success = [
-    { type: 'put', key: utf8(`key/${index % 50}`), value: utf8(`${index} former`) },
-  ] as const;
-  return (await engine.txn({ success })).header.revision;
+/** Returns whether the process was killed. Throws if it has failed by itself. */
+function countKill({ ended, signal, stderr }: RunResult, tally: Tally): boolean {
+  if (ended) return false;
+  if (signal !== 'SIGKILL') throw new Error(`the process ended without a kill: ${stderr}`);
+  tally.kills++;
+  return true;
 }

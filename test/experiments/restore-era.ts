@@ -15,20 +15,19 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { utf8 } from '../../src/base/bytes.ts';
+import type { Experiment, Report } from '../../scripts/experiment.ts';
 import { ManualClock } from '../../src/base/clock.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { restore } from '../../src/cli/store/formats.ts';
-import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
-import { type Token, tokenAt } from '../../src/model/token.ts';
+import type { Token } from '../../src/model/token.ts';
+import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 
 export const experiment: Experiment = {
   about: 'restore older backups; every later token is above every token ever issued',
-  run,
+  run: inEachFormat(run),
 };
 
-async function run(context: Context): Promise<Report> {
+async function run(context: FormatContext): Promise<Report> {
   const random = seededRandom(context.seed);
   const path = join(context.scratch, 'store');
   const backups: Uint8Array[] = [];
@@ -40,15 +39,14 @@ async function run(context: Context): Promise<Report> {
   let restores = 0;
   let copiesUsed = 0;
   let copiesInPlace = 0;
-  let eras = 0;
   for (let round = 0; round < rounds; round++) {
-    const engine = await openFileKv(path);
+    const engine = await openSubject(context.format, path);
     for (let i = random.integer(1, 40); i > 0; i--) {
-      const token = await acquire(engine);
+      const token = await engine.put(0);
       tokens++;
       if (token <= highest) notAbove++;
       else highest = token;
-      if (random.chance(0.05)) backups.push(await backup(engine));
+      if (random.chance(0.05)) backups.push(await engine.backup());
     }
     await engine.close();
     if (random.chance(0.2)) copies.push(copyTo(path, join(context.scratch, `copy-${round}`)));
@@ -64,9 +62,8 @@ async function run(context: Context): Promise<Report> {
         copiesUsed++;
       }
     } else if (backups.length > 0 && random.chance(0.8)) {
-      const { era } = await restore([random.pick(backups)], path);
+      await restore([random.pick(backups)], path);
       restores++;
-      eras = era;
     }
   }
   const control = await runControl(context);
@@ -80,25 +77,10 @@ async function run(context: Context): Promise<Report> {
       'backups to choose from': backups.length,
       'tokens issued': tokens,
       'tokens not above all before': notAbove,
-      'last era': eras,
       'highest token': highest,
     },
     control,
   };
-}
-
-/** Acquires a token like a lock does: by a revision of its own. */
-async function acquire(engine: FileKv): Promise<Token> {
-  const { header } = await engine.txn({
-    success: [{ type: 'put', key: utf8('lock/a'), value: utf8('holder') }],
-  });
-  return tokenAt(header, header.revision);
-}
-
-async function backup(engine: FileKv): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = [];
-  for await (const chunk of engine.operator.backup()) chunks.push(chunk);
-  return Buffer.concat(chunks);
 }
 
 function copyTo(from: string, to: string): string {
@@ -117,12 +99,14 @@ function writeInto(path: string, older: string): void {
   }
 }
 
-async function runControl(context: Context): Promise<Report['control']> {
+async function runControl(context: FormatContext): Promise<Report['control']> {
   const path = join(context.scratch, 'control');
   const issue = async (count: number): Promise<Token[]> => {
-    const engine = await openFileKv(path, { clock: new ManualClock({ wallMs: 0 }) });
+    const engine = await openSubject(context.format, path, {
+      clock: new ManualClock({ wallMs: 0 }),
+    });
     const tokens: Token[] = [];
-    for (let i = 0; i < count; i++) tokens.push(await acquire(engine));
+    for (let i = 0; i < count; i++) tokens.push(await engine.put(0));
     await engine.close();
     return tokens;
   };

@@ -12,7 +12,6 @@
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { utf8 } from '../../src/base/bytes.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { openEngine } from '../../src/engine/open.ts';
 import { ownerOf } from '../../src/storage/file/owner.ts';
@@ -124,6 +123,7 @@ interface Faults {
 }
 
 async function report(context: Context, workers: WorkerPool, injected: Faults): Promise<Report> {
+  const takeovers = ownerOf(injected.directory)!.term - 1;
   const missing = await lostWrites(injected.directory, workers.acknowledged);
   for (const line of [...missing.slice(0, 5), ...workers.errors.slice(0, 5)]) context.log(line);
   const killed = summarize(injected.killed);
@@ -136,6 +136,7 @@ async function report(context: Context, workers: WorkerPool, injected: Faults): 
     'takeover ms from a stopped owner, median': stopped.median,
     'takeover ms from a stopped owner, max': stopped.max,
     'holders stopped past their lease': injected.holders,
+    takeovers,
     grants: workers.grants,
     'tokens that did not rise': workers.nonIncreasingTokens,
     'writes acknowledged': workers.acknowledged.length,
@@ -149,6 +150,7 @@ async function report(context: Context, workers: WorkerPool, injected: Faults): 
   };
   const control = { 'register updates lost without a guard': workers.lost.open };
   const ok =
+    takeovers >= injected.killed.length + injected.stopped.length &&
     missing.length === 0 &&
     workers.nonIncreasingTokens === 0 &&
     workers.lost.guarded === 0 &&
@@ -174,13 +176,13 @@ async function lostWrites(
   directory: string,
   acknowledged: readonly Acknowledged[],
 ): Promise<string[]> {
-  const engine = await openEngine(`file:${directory}`, { exclusive: true });
+  const engine = await openEngine(`file:${directory}`);
   const missing: string[] = [];
   try {
     for (const { key, revision } of acknowledged) {
-      const { kvs } = await engine.range({ key: utf8(key) });
-      if (kvs[0]?.modRevision === revision) continue;
-      missing.push(`${key} of revision ${revision}: ${kvs[0]?.modRevision ?? 'gone'}`);
+      const { items } = await engine.records({ exactly: [key] });
+      if (items[0]?.version === revision) continue;
+      missing.push(`${key} of revision ${revision}: ${items[0]?.version ?? 'gone'}`);
     }
   } finally {
     await engine.close();

@@ -10,11 +10,16 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { bundled } from '../../scripts/bundled.ts';
-import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { utf8 } from '../../src/base/bytes.ts';
-import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
+import type { Experiment, Report } from '../../scripts/experiment.ts';
+import type { InternalFileOptions } from '../../src/kv/file/kv.ts';
 import { ownerOf } from '../../src/storage/file/owner.ts';
 import type { Script } from './durability/child.ts';
+import {
+  type FormatContext,
+  inEachFormat,
+  openSubject,
+  type Subject,
+} from './durability/formats.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type Running, start, strace, verify } from './durability/supervisor.ts';
 
@@ -34,7 +39,7 @@ const SIZES: InternalFileOptions = {
 export const experiment: Experiment = {
   about: 'stop an owner anywhere, take over, let it go on; nothing acknowledged is lost',
   needs: { strace: 'strace' },
-  run,
+  run: inEachFormat(run),
 };
 
 interface Point {
@@ -56,7 +61,7 @@ function newTally(): Tally {
   return { stops: 0, acknowledged: 0, late: 0, lost: 0, reused: 0, refused: 0 };
 }
 
-async function run(context: Context): Promise<Report> {
+async function run(context: FormatContext): Promise<Report> {
   const takeoverTest = new TakeoverTest(context);
   const tally = newTally();
   const series: Omit<Point, 'index'>[] = CALLS.map((call) => ({ call }));
@@ -91,11 +96,11 @@ async function run(context: Context): Promise<Report> {
 }
 
 class TakeoverTest {
-  readonly #context: Context;
+  readonly #context: FormatContext;
   readonly #program: string;
   #runs = 0;
 
-  constructor(context: Context) {
+  constructor(context: FormatContext) {
     this.#context = context;
     this.#program = bundled('test/experiments/durability/child.ts');
   }
@@ -104,12 +109,16 @@ class TakeoverTest {
   async stop(point: Point, ignoresTakeover: boolean, tally: Tally): Promise<boolean> {
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
     const acknowledged = new Map<number, number>();
-    const first = await openFileKv(path, { ...SIZES, quotaBytes: 0, role: 'shared' });
+    const first = await openSubject(this.#context.format, path, {
+      ...SIZES,
+      quotaBytes: 0,
+      role: 'shared',
+    });
     await putAll(first, 0, acknowledged);
-    const second = this.#start(path, point, first.socket.name, ignoresTakeover);
+    const second = this.#start(path, point, ownerOf(path)!.socket, ignoresTakeover);
     const isStopped = await hasStopped(second);
     const unresponsiveSocket = ownerOf(path)!.socket;
-    const third = await openFileKv(path, {
+    const third = await openSubject(this.#context.format, path, {
       ...SIZES,
       quotaBytes: 0,
       role: 'shared',
@@ -127,7 +136,7 @@ class TakeoverTest {
     for (const [index, revision] of second.acknowledged) acknowledged.set(index, revision);
     await first.close();
     await third.close();
-    const verdict = await verify(path, acknowledged);
+    const verdict = await verify(this.#context.format, path, acknowledged);
     tally.stops += isStopped ? 1 : 0;
     tally.acknowledged += acknowledged.size;
     tally.late += second.acknowledged.size - before;
@@ -148,6 +157,7 @@ class TakeoverTest {
     ignoresTakeover: boolean,
   ): Running {
     const script: Script = {
+      format: this.#context.format,
       path,
       from: 100,
       count: this.#context.long ? 100 : 30,
@@ -168,17 +178,13 @@ class TakeoverTest {
 }
 
 async function putAll(
-  engine: FileKv,
+  engine: Subject,
   from: number,
   acknowledged: Map<number, number>,
   count = PUTS,
 ): Promise<void> {
   for (let index = from; index < from + count; index++) {
-    const value = utf8(`${index} ${'x'.repeat(200)}`);
-    const { header } = await engine.txn({
-      success: [{ type: 'put', key: utf8(`key/${index % 50}`), value }],
-    });
-    acknowledged.set(index, header.revision);
+    acknowledged.set(index, await engine.put(index, 'x'.repeat(200)));
   }
 }
 

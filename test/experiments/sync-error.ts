@@ -8,10 +8,11 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { bundled } from '../../scripts/bundled.ts';
-import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
+import type { Experiment, Report } from '../../scripts/experiment.ts';
+import type { InternalFileOptions } from '../../src/kv/file/kv.ts';
 import type { SyncThread } from '../../src/storage/file/journal/sync-policy.ts';
 import type { Script } from './durability/child.ts';
+import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type RunResult, start, strace, verify } from './durability/supervisor.ts';
 
@@ -40,7 +41,7 @@ const SIZES: InternalFileOptions = {
 export const experiment: Experiment = {
   about: 'the disk fails; nothing more is acknowledged, nothing acknowledged is lost',
   needs: { strace: 'strace' },
-  run,
+  run: inEachFormat(run),
 };
 
 interface Failure {
@@ -82,7 +83,7 @@ function newTally(): Tally {
   };
 }
 
-async function run(context: Context): Promise<Report> {
+async function run(context: FormatContext): Promise<Report> {
   const failureTest = new FailureTest(context);
   const tally = newTally();
   await inParallel(context.long ? allFailures() : fewFailures(), (failure) =>
@@ -91,7 +92,7 @@ async function run(context: Context): Promise<Report> {
   const control = newTally();
   // Opening syncs the last batch of the previous owner, the new segment, the first batch and the
   // file "era".
-  for (const when of ['4', '5', '6', '7']) {
+  for (const when of ['4', '5', '6', '7', '8', '9']) {
     if (control.lost > 0 && !context.long) break;
     const failure = { call: 'fdatasync', error: 'EIO', when, syncThread: 'main' } as const;
     await failureTest.run(failure, 'swallow', control);
@@ -148,11 +149,11 @@ function* fewFailures(): Generator<Failure> {
 }
 
 class FailureTest {
-  readonly #context: Context;
+  readonly #context: FormatContext;
   readonly #program: string;
   #runs = 0;
 
-  constructor(context: Context) {
+  constructor(context: FormatContext) {
     this.#context = context;
     this.#program = bundled('test/experiments/durability/child.ts');
   }
@@ -160,8 +161,9 @@ class FailureTest {
   async run(failure: Failure, ack: Script['ack'], tally: Tally): Promise<void> {
     const { call, error, when, syncThread } = failure;
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
-    await openFileKv(path, SIZES).then((engine) => engine.close());
+    await openSubject(this.#context.format, path, SIZES).then((engine) => engine.close());
     const script: Script = {
+      format: this.#context.format,
       path,
       from: 0,
       count: call === 'unlink' ? PUTS_FOR_UNLINK : PUTS,
@@ -181,7 +183,7 @@ class FailureTest {
     const hangs = ran.signal === 'SIGKILL';
     if (hangs) tally.hung++;
     else if (hasDied(ran)) tally.died++;
-    const verdict = await verify(path, ran.acknowledged);
+    const verdict = await verify(this.#context.format, path, ran.acknowledged);
     tally.acknowledged += ran.acknowledged.size;
     tally.lost += verdict.lost;
     tally.reused += verdict.reused;

@@ -6,24 +6,24 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
+import { put, SESSION, versions } from '../../../test/support/directory.ts';
 import { isStopped, stopProcess } from '../../../test/support/servers/daemon.ts';
-import { text, utf8 } from '../../base/bytes.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { verifyStore } from '../../cli/store/formats.ts';
 import { type Client, connect } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
-import type { Kv } from '../../kv/contract.ts';
-import { joinDirectory } from './membership.ts';
-import { MultiProcessEngine, type MultiProcessOptions } from './multi-process-engine.ts';
-import { open } from './open.ts';
+import type { Engine } from '../contract.ts';
+import { DirectoryEngine } from './engine.ts';
+import type { DirectoryOptions } from './options.ts';
 
 /** The longest allowed time from stopping the owner to the next successful write, on a busy machine. */
 const TAKEOVER_MS_MAX = 10_000;
 const TEST_MS_MAX = 90_000;
 
 let directory: string;
-const opened: Kv[] = [];
+const opened: Engine[] = [];
 const clients: Client[] = [];
 const children: Peer[] = [];
 
@@ -38,32 +38,18 @@ afterEach(async () => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-async function member(options: MultiProcessOptions = {}): Promise<MultiProcessEngine> {
-  const engine = await MultiProcessEngine.open(directory, options);
+async function member(options: DirectoryOptions = {}): Promise<DirectoryEngine> {
+  const engine = await DirectoryEngine.open(directory, options);
   opened.push(engine);
   return engine;
 }
 
-const put = (engine: Kv, key: string): ReturnType<Kv['txn']> =>
-  engine.txn({ success: [{ type: 'put', key: utf8(key) }] });
-
-/** Retries a put after any error, for up to `TAKEOVER_MS_MAX`. Returns the elapsed milliseconds. */
-async function putWithRetries(engine: Kv, key: string): Promise<number> {
+/** Returns the elapsed milliseconds. */
+async function timedPut(engine: Engine, key: string): Promise<number> {
   const beganMs = performance.now();
-  for (;;) {
-    try {
-      await put(engine, key);
-      return performance.now() - beganMs;
-    } catch (error) {
-      if (performance.now() - beganMs > TAKEOVER_MS_MAX) throw error;
-    }
-  }
+  await put(engine, key);
+  return performance.now() - beganMs;
 }
-
-const keys = async (engine: Kv): Promise<Map<string, number>> => {
-  const { kvs } = await engine.range({ key: utf8('a'), end: utf8('{') });
-  return new Map(kvs.map((kv) => [text(kv.key), kv.modRevision]));
-};
 
 /** A program in a separate process. It answers each line with a line. */
 class Peer {
@@ -119,11 +105,12 @@ import { createInterface } from 'node:readline';
 const { connect } = await import(${JSON.stringify(bundled('src/client/client.ts'))});
 const client = await connect('file:' + process.env.DIRECTORY, { ttl: 60_000 });
 const grant = await client.lock('thing').acquire();
-const key = (name) => new TextEncoder().encode(name);
 const put = async (name) => {
   try {
-    const { header } = await client.engine.txn({ success: [{ type: 'put', key: key(name) }] });
-    return 'acknowledged ' + header.revision;
+    const { id: session } = await client.engine.open(${JSON.stringify(SESSION)});
+    const write = { type: 'write', expect: [], holds: [], changes: [{ key: name, value: '' }] };
+    const [{ version }] = await client.engine.apply({ session, number: 1, operations: [write] });
+    return 'acknowledged ' + version;
   } catch (error) {
     return error.outcome + ' ' + error.code;
   }
@@ -139,7 +126,7 @@ const flood = async (line) => {
 };
 let floods = [];
 const commands = {
-  role: () => client.engine.role(),
+  role: () => client.engine.status().then(() => client.engine.role),
   put,
   block: (ms) => {
     console.log('blocked');
@@ -149,8 +136,8 @@ const commands = {
   held: async () => {
     try {
       grant.ensureHeld();
-      const { succeeded } = await client.engine.txn({ compare: [grant.ownership()] });
-      return succeeded ? 'held ' + grant.token : 'gone';
+      const { holder } = await client.lock('thing').inspect();
+      return holder?.token === grant.token ? 'held ' + grant.token : 'gone';
     } catch (error) {
       return 'lost ' + error.code;
     }
@@ -174,7 +161,7 @@ for await (const line of createInterface({ input: process.stdin })) {
 const NEWCOMER = `
 const { connect } = await import(${JSON.stringify(bundled('src/client/client.ts'))});
 const client = await connect('file:' + process.env.DIRECTORY);
-console.log(await client.engine.role());
+console.log(client.engine.role);
 `;
 
 async function peer(program: string): Promise<Peer> {
@@ -198,18 +185,18 @@ describe('an owner that was stopped', () => {
     async () => {
       const owner = await peer(CLIENT);
       const guest = await member();
-      expect(await guest.role()).toBe('guest');
+      expect(guest.role).toBe('guest');
       const held = await owner.ask('held');
       await owner.stop();
-      expect(await putWithRetries(guest, 'while-it-stands')).toBeLessThan(TAKEOVER_MS_MAX);
+      expect(await timedPut(guest, 'while-it-stands')).toBeLessThan(TAKEOVER_MS_MAX);
       expect(owner.isStopped).toBe(true);
-      expect(await guest.role()).toBe('owner');
+      expect(guest.role).toBe('owner');
 
       owner.kill('SIGCONT');
       await becomes(owner, 'guest');
       expect(await owner.ask('held')).toBe(held);
       expect(await owner.ask('put afterwards')).toMatch(/^acknowledged /);
-      const there = await keys(guest);
+      const there = await versions(guest);
       expect(there.has('afterwards') && there.has('while-it-stands')).toBe(true);
     },
     TEST_MS_MAX,
@@ -221,13 +208,13 @@ describe('an owner that was stopped', () => {
       const owner = await peer(CLIENT);
       const guest = await member();
       await owner.ask('flood');
-      await putWithRetries(guest, 'before');
+      await timedPut(guest, 'before');
       await owner.stop();
-      await putWithRetries(guest, 'taken');
+      await timedPut(guest, 'taken');
       owner.kill('SIGCONT');
       await becomes(owner, 'guest');
       const outcomes = JSON.parse(await owner.ask('outcomes')) as [string, string][];
-      const there = await keys(guest);
+      const there = await versions(guest);
       for (const [name, outcome] of outcomes) {
         const [what, revision] = outcome.split(' ');
         if (what === 'acknowledged')
@@ -248,8 +235,8 @@ describe('an owner that was stopped', () => {
       const beganMs = performance.now();
       const newcomer = await member();
       expect(performance.now() - beganMs).toBeLessThan(TAKEOVER_MS_MAX);
-      expect(await newcomer.role()).toBe('owner');
-      expect((await keys(newcomer)).has('before')).toBe(true);
+      expect(newcomer.role).toBe('owner');
+      expect((await versions(newcomer)).has('before')).toBe(true);
       owner.kill('SIGCONT');
       await becomes(owner, 'guest');
       expect(await owner.ask('held')).toMatch(/^held /);
@@ -258,13 +245,10 @@ describe('an owner that was stopped', () => {
   );
 
   test(
-    'is not replaced by a process that opens the store exclusively',
+    'is not replaced by a process that verifies the store',
     async () => {
       const owner = await peer(CLIENT);
       await owner.stop();
-      await expect(open(`file:${directory}`, { exclusive: true })).rejects.toMatchObject({
-        code: 'store-in-use',
-      });
       await expect(verifyStore(directory)).rejects.toMatchObject({ code: 'store-in-use' });
     },
     TEST_MS_MAX,
@@ -284,25 +268,34 @@ describe('an owner with a blocked event loop', () => {
       const owner = await peer(CLIENT);
       const { client, grant } = await connected(1_000);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
-      await putWithRetries(client.engine, 'taken');
+      await timedPut(client.engine, 'taken');
       expect(grant.held).toBe(true);
-      expect(await client.engine.txn({ compare: [grant.ownership()] })).toMatchObject({
-        succeeded: true,
-      });
+      expect((await client.lock('other').inspect()).holder?.token).toBe(grant.token);
+    },
+    TEST_MS_MAX,
+  );
+
+  test.each([{ ttl: 5_000 }, { ttl: 5_000, lockDelay: 60_000 }])(
+    'is replaced before the deadline of a guest, however long `ownerTimeout` is: %o',
+    async ({ ttl, ...options }) => {
+      const owner = await peer(CLIENT);
+      const guest = await member({ ownerTimeout: TEST_MS_MAX });
+      await using client = await connect(guest, { ttl });
+      const grant = await client.lock('other', options).acquire();
+      expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
+      await pause(ttl);
+      expect([grant.held, guest.role]).toEqual([true, 'owner']);
     },
     TEST_MS_MAX,
   );
 
   test(
-    'is not given up because a renewal takes long, so that pending writes stay known',
+    'does not keep a guest from getting a free lock at its first try',
     async () => {
       const owner = await peer(CLIENT);
-      const guest = await member({ ownerTimeout: 30_000 });
-      const { id } = await guest.grantLease({ ttlMs: 2_000 });
-      expect(await owner.ask('block 1000')).toBe('blocked');
-      const renewal = guest.keepAlive(id).catch(() => {});
-      await guest.txn({ success: [{ type: 'put', key: utf8('pending') }] });
-      await renewal;
+      await using client = await connect(directory);
+      expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
+      expect(await client.lock('free').tryAcquire()).toBeDefined();
     },
     TEST_MS_MAX,
   );
@@ -324,23 +317,22 @@ describe('an owner with a blocked event loop', () => {
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
-      const options = { store: {}, unresponsiveMs: 500, untilMs: Number.NEGATIVE_INFINITY };
-      const joined = await joinDirectory(directory, options);
-      expect(joined.role).toBe('owner');
-      await joined.close();
+      // The first reading of the clock sets the deadline.
+      using _ = vi.spyOn(systemClock, 'now').mockReturnValueOnce(Number.NEGATIVE_INFINITY);
+      expect((await member({ ownerTimeout: 500 })).role).toBe('owner');
     },
     TEST_MS_MAX,
   );
 
   test(
-    'is not given up before `ownerTimeout`, although it answers no renewal',
+    'is not given up before `ownerTimeout`, while no session is in danger',
     async () => {
       const owner = await peer(CLIENT);
-      const { client, grant } = await connected(TEST_MS_MAX);
+      const { client } = await connected(TEST_MS_MAX);
       expect(await owner.ask('block 3000')).toBe('blocked');
-      const writing = put(client.engine, 'meanwhile');
-      await Promise.all([writing, client.engine.keepAlive(grant.session.id)]);
+      await put(client.engine, 'meanwhile');
       expect(await owner.answer()).toBe('continued');
+      expect(await owner.ask('role')).toBe('owner');
     },
     TEST_MS_MAX,
   );
@@ -348,7 +340,7 @@ describe('an owner with a blocked event loop', () => {
 
 test('a timeout that is too short for any process is refused', async () => {
   for (const ownerTimeout of [0, -1, 99, Number.NaN, Number.POSITIVE_INFINITY]) {
-    await expect(MultiProcessEngine.open(directory, { ownerTimeout })).rejects.toMatchObject({
+    await expect(DirectoryEngine.open(directory, { ownerTimeout })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
   }

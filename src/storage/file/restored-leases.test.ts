@@ -3,13 +3,11 @@ import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setTimeout as pause } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { restore } from '../../cli/store/formats.ts';
-import { connect } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { copy } from '../../kv/copy.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
@@ -22,27 +20,22 @@ async function backUp({ operator }: Kv): Promise<Uint8Array[]> {
   return chunks;
 }
 
-test('a restored lock stays taken, but cannot be renewed or resumed', async () => {
+test('a restored lease keeps its keys, but cannot be renewed', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
-  const before = await connect(path, { ttl: '10m' });
-  const { session } = await before.lock('held').acquire();
-  const text = await (await before.lock('detached').acquire()).detach();
-  const backup = await backUp(before.engine);
-  // Control: the text is valid without a restore.
-  await before.resume(text);
+  const before = await openFileKv(path);
+  const { id } = await before.grantLease({ ttlMs: 600_000 });
+  await before.txn({ success: [{ type: 'put', key: utf8('held'), lease: id }] });
+  const backup = await backUp(before);
   await before.close();
 
   await restore(backup, path);
-  await using after = await connect(path, { engine: { exclusive: true } });
-  await expect(after.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
-  const renewal = after.engine.keepAlive(session.id);
-  await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
-  expect(await after.lock('held').tryAcquire()).toBeUndefined();
-  expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+  await using after = await openFileKv(path);
+  await expect(after.keepAlive(id)).rejects.toMatchObject({ code: 'lease-not-found' });
+  expect((await after.range({ key: utf8('held') })).count).toBe(1);
   await using target = await openMemoryKv();
-  await copy(after.engine, target);
-  expect((await target.leaseInfo(session.id)).remainingTtlMs).toBeGreaterThan(60_000);
+  await copy(after, target);
+  expect((await target.leaseInfo(id)).remainingTtlMs).toBeGreaterThan(60_000);
 });
 
 test('after an interrupted restore, the era does not pass that of the next restore on that day', async () => {
@@ -59,8 +52,8 @@ test('tokens rise after a second restore, although the clock was ahead in betwee
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   const nextToken = async (): Promise<number> => {
-    await using hf = await connect(path);
-    return await hf.lock('x').run(({ token }) => token);
+    await using kv = await openFileKv(path);
+    return (await kv.txn({ success: [{ type: 'put', key: utf8('x') }] })).header.revision;
   };
   await nextToken();
   const first = await openFileKv(path);
@@ -103,18 +96,3 @@ test('a store acknowledges nothing after a copy has taken the place of its direc
   await expect(put()).rejects.toMatchObject({ code: 'storage-failed' });
   await engine.close().catch(() => {});
 });
-
-test.each([true, false])(
-  'a cooldown passes while the store is closed (exclusive: %s)',
-  async (exclusive) => {
-    const path = mkdtempSync(join(tmpdir(), 'holdfast-cooldown-'));
-    onTestFinished(() => rmSync(path, { recursive: true, force: true }));
-    const begins = async (): Promise<boolean> => {
-      await using hf = await connect(path, { engine: { exclusive } });
-      return await hf.lock('a').cooldown('2s');
-    };
-    expect(await begins()).toBe(true);
-    await pause(4_000);
-    expect(await begins()).toBe(true);
-  },
-);

@@ -15,20 +15,22 @@
  */
 
 import { writeSync } from 'node:fs';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { type InternalFileOptions, openFileKv } from '../../../src/kv/file/kv.ts';
+import type { InternalFileOptions } from '../../../src/kv/file/kv.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import type { FormatName } from '../../../src/storage/file/format.ts';
 import { Journal } from '../../../src/storage/file/journal/journal.ts';
 import { Ownership } from '../../../src/storage/file/owner.ts';
+import { openSubject } from './formats.ts';
 
 export interface Script {
+  readonly format: FormatName;
   readonly path: string;
   readonly from: number;
   readonly count: number;
   readonly outstanding: number;
   readonly ack: 'after' | 'early' | 'swallow';
   readonly valueBytes: number;
-  /** Options for opening the store: sizes, the thread that syncThread, the owner to take over from. */
+  /** Options for opening the store: sizes, the thread that syncs, the owner to take over from. */
   readonly options?: InternalFileOptions;
   /** For a control: the process ignores that another one has taken over the store. */
   readonly ignoresTakeover?: boolean;
@@ -47,13 +49,7 @@ async function run(): Promise<void> {
     // An owner also notices a takeover when its successor has removed its journal.
     Object.defineProperty(Journal.prototype, 'isDeleted', { value: false });
   }
-  const { path, options } = script;
-  const engine = await openFileKv(path, {
-    retainRevisions: 0,
-    retainBytes: 0,
-    quotaBytes: 0,
-    ...options,
-  });
+  const engine = await openSubject(script.format, script.path, script.options);
   report('open');
   const padding = 'x'.repeat(script.valueBytes);
   const last = script.from + script.count;
@@ -62,12 +58,10 @@ async function run(): Promise<void> {
   const worker = async (): Promise<void> => {
     while (next < last && !(hasFailed && script.ack === 'after')) {
       const index = next++;
-      const key = utf8(`key/${index % 50}`);
-      const value = utf8(`${index} ${padding}`);
       if (script.ack === 'early') report(`a ${index} 0`);
       try {
-        const { header } = await engine.txn({ success: [{ type: 'put', key, value }] });
-        if (script.ack !== 'early') report(`a ${index} ${header.revision}`);
+        const revision = await engine.put(index, padding);
+        if (script.ack !== 'early') report(`a ${index} ${revision}`);
       } catch (error) {
         hasFailed = true;
         report(`e ${HoldfastError.from(error).code}`);

@@ -3,10 +3,10 @@
  * store afterwards.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { text, utf8 } from '../../../src/base/bytes.ts';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import type { FormatName } from '../../../src/storage/file/format.ts';
 import type { Script } from './child.ts';
+import { openSubject } from './formats.ts';
 
 export interface RunResult {
   /** Index → revision; 0 if the process did not know the revision. */
@@ -89,11 +89,12 @@ export interface Verdict {
 
 /** Opens the store and compares its history with the acknowledged writes. */
 export async function verify(
+  format: FormatName,
   path: string,
   acknowledged: ReadonlyMap<number, number>,
 ): Promise<Verdict> {
   try {
-    const { history, next } = await readHistory(path);
+    const { history, next } = await readHistory(format, path);
     let lost = 0;
     let reused = 0;
     for (const [index, revision] of acknowledged) {
@@ -111,27 +112,13 @@ export async function verify(
 }
 
 /** The revision of every put in the store, by index, and the revision of the next change. */
-async function readHistory(path: string): Promise<{ history: Map<number, number>; next: number }> {
-  const options = { create: false, retainRevisions: 0, retainBytes: 0, quotaBytes: 0 };
-  const engine = await openFileKv(path, options);
-  const history = new Map<number, number>();
+async function readHistory(
+  format: FormatName,
+  path: string,
+): Promise<{ history: Map<number, number>; next: number }> {
+  const engine = await openSubject(format, path, { create: false });
   try {
-    const everything = { key: utf8('key/'), end: utf8('key0') };
-    const { header, count } = await engine.range({ ...everything, countOnly: true });
-    if (count > 0) {
-      for await (const batch of engine.watch({ ...everything, startRevision: 1 })) {
-        for (const { kv } of batch.events) {
-          history.set(Number.parseInt(text(kv.value), 10), kv.modRevision);
-        }
-        if (batch.header.revision >= header.revision) break;
-      }
-    }
-    // A full disk raises an alarm, which stays until an operator clears it.
-    await engine.operator.disarm('no-space');
-    const put = await engine.txn({
-      success: [{ type: 'put', key: utf8('after'), value: utf8('') }],
-    });
-    return { history, next: put.header.revision };
+    return { history: await engine.history(), next: await engine.put(-1) };
   } finally {
     await engine.close();
   }

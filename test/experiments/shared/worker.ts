@@ -4,10 +4,11 @@
  * and reports the answers of the store.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { utf8 } from '../../../src/base/bytes.ts';
 import { type Client, connect } from '../../../src/client/client.ts';
-import { MultiProcessEngine } from '../../../src/engine/directory/multi-process-engine.ts';
+import { isTransient } from '../../../src/engine/contract.ts';
+import { DirectoryEngine } from '../../../src/engine/directory/engine.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
+import { SESSION } from '../durability/locks-writer.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 const [directory = '', name = '', ttl = '1500'] = process.argv.slice(2);
@@ -39,17 +40,23 @@ async function lockAndWrite(client: Client): Promise<void> {
   await grant.release();
 }
 
-async function putOne(client: Client, round: number): Promise<void> {
+/** Repeats the batch until it is answered. It creates its key, so a second application would be a conflict. */
+async function putOne(session: string, round: number): Promise<void> {
   const key = `acked/${name}/${round}`;
+  const operations = [
+    { type: 'write', expect: [{ key, version: 0 }], holds: [], changes: [{ key, value: name }] },
+  ] as const;
   const startedAtMs = nowMs();
-  try {
-    const { header } = await client.engine.txn({
-      success: [{ type: 'put', key: utf8(key), value: utf8(name) }],
-    });
-    send({ type: 'outcome', key, revision: header.revision, startedAtMs });
-  } catch (error) {
-    if (!HoldfastError.is(error)) throw error;
-    if (error.outcome === 'unknown') send({ type: 'outcome', key, startedAtMs });
+  for (;;) {
+    try {
+      const [result] = await engine.apply({ session, number: round + 1, operations });
+      if (result?.type !== 'written') throw new Error(`the answer is ${result?.type}`);
+      send({ type: 'outcome', key, revision: result.version, startedAtMs });
+      break;
+    } catch (error) {
+      if (!isTransient(error)) throw new Error(`${key}: ${error}`);
+      send({ type: 'outcome', key, startedAtMs });
+    }
   }
   await pause(WRITE_EVERY_MS);
 }
@@ -75,10 +82,11 @@ process.on('message', (message: ToWorker) => {
 process.on('disconnect', () => process.exit());
 process.on('unhandledRejection', (error) => send({ type: 'error', message: `lost: ${error}` }));
 
-const engine = await MultiProcessEngine.open(directory, { checkpointEveryBytes: CHECKPOINT_BYTES });
+const engine = await DirectoryEngine.open(directory, { checkpointEveryBytes: CHECKPOINT_BYTES });
 const client = await connect(engine, { ttl: Number(ttl), holder: name });
+const { id } = await engine.open(SESSION);
 send({ type: 'running' });
-await Promise.all([repeat(() => lockAndWrite(client)), repeat((round) => putOne(client, round))]);
+await Promise.all([repeat(() => lockAndWrite(client)), repeat((round) => putOne(id, round))]);
 await client.close();
 await engine.close();
 process.disconnect();

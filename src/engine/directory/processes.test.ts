@@ -2,22 +2,16 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync } from 'node:fs';
-import { mkdir, mkdtemp, readlink, rm, symlink, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { basename, join } from 'node:path';
-import { expect, it, onTestFinished, vi } from 'vitest';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
 import { eventually } from '../../../test/support/waiting.ts';
-import { utf8 } from '../../base/bytes.ts';
-import { ManualClock, sleep } from '../../base/clock.ts';
+import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { type Client, connect } from '../../client/client.ts';
-import type { Kv } from '../../kv/contract.ts';
-import { openFileKv } from '../../kv/file/kv.ts';
-import { serve } from '../../server/serve.ts';
-import { openEngine } from '../open.ts';
-import { MultiProcessEngine } from './multi-process-engine.ts';
-import { mayHaveChildren } from './process-leases.ts';
+import { mayHaveChildren } from './processes.ts';
 
 const CLIENT = JSON.stringify(bundled('src/client/client.ts'));
 const TTL = '5m';
@@ -129,7 +123,7 @@ it('is free after the TTL, also if a child of it still works', async () => {
   await grant.release();
 });
 
-it('a socket that a dead process left without a lease is removed', async () => {
+it('a socket that a dead process left without a session is removed', async () => {
   const path = await directory();
   await (await open(path)).lock('a').acquire();
   const left = join(path, 'process-00');
@@ -137,38 +131,6 @@ it('a socket that a dead process left without a lease is removed', async () => {
   await writeFile(left, '');
   await eventually(() => !existsSync(left), 'the socket to be removed');
   expect(readdirSync(path).filter((name) => name.startsWith('process-'))).toHaveLength(1);
-});
-
-it('the owner reads one key for each process, however many leases the process has', async () => {
-  const engine = await MultiProcessEngine.open(await directory());
-  onTestFinished(() => engine.close());
-  for (let i = 0; i < 20; i++) {
-    await engine.bindLease((await engine.grantLease({ ttlMs: 60_000 })).id);
-  }
-  const reads = vi.spyOn(engine, 'range');
-  await eventually(() => reads.mock.calls.length >= 4, 'the owner to look twice');
-  const results = await Promise.all(reads.mock.results.map(({ value }) => value));
-  expect(Math.max(...results.map(({ kvs }) => kvs.length))).toBe(1);
-});
-
-it('a client of a server cannot cause the removal of files', async () => {
-  const path = await directory();
-  const victim = `${path}-victim`;
-  await writeFile(victim, 'precious');
-  onTestFinished(() => rm(victim));
-  const namespace = await readlink('/proc/self/ns/pid').catch(() => '');
-  const value = utf8(`../${basename(victim)} ${namespace} 9000000000000000`);
-  const engine = await openEngine(`file:${path}`);
-  const server = await serve({ engine });
-  onTestFinished(() => server.close());
-  const client = await openEngine(`etcd://127.0.0.1:${server.port}`);
-  onTestFinished(() => client.close());
-  const put = (on: Kv, key: string) =>
-    on.txn({ success: [{ type: 'put', key: utf8(key), value }] });
-  await expect(put(client, '\0process/x')).rejects.toMatchObject({ code: 'invalid-argument' });
-  await put(engine, '\0process/x');
-  const gone = eventually(() => !existsSync(victim), 'the file to be removed', 1_000);
-  await expect(gone).rejects.toThrow();
 });
 
 /** Adds a process of another user to a directory that looks like `/proc`. */
@@ -226,24 +188,13 @@ it('a detached lock is free after its TTL, also if no process has used the store
   expect(await second.lock('long').tryAcquire()).toBeUndefined();
 });
 
-it('a detached lease counts from its last renewal, by any process, and only if both clocks agree', async () => {
+it('a cooldown passes while the store is closed', async () => {
   const path = await directory();
-  const clock = new ManualClock({ nowMs: 100_000 });
-  const first = await MultiProcessEngine.open(path, { clock });
-  const { id } = await first.grantLease({ ttlMs: 10_000 });
-  await first.detachLease(id);
-  await first.close();
-  /** Opens the store `seconds` after the grant, and returns whether the lease is alive. */
-  const isAlive = async (seconds: number, uptimeMs: number, renew = false): Promise<boolean> => {
-    const later = new ManualClock({ nowMs: uptimeMs, wallMs: clock.wall() + seconds * 1_000 });
-    await using engine = await openFileKv(path, { clock: later });
-    if (renew) await engine.keepAlive(id);
-    return await engine.leaseInfo(id).then(Boolean, () => false);
+  const begins = async (): Promise<boolean> => {
+    await using hf = await connect(path);
+    return await hf.lock('a').cooldown('1s');
   };
-  expect(await isAlive(9, 109_000, true)).toBe(true);
-  expect(await isAlive(18, 118_000)).toBe(true);
-  expect(await isAlive(900, 118_000)).toBe(true);
-  expect(await isAlive(18, 900_000)).toBe(true);
-  // The machine has restarted.
-  expect(await isAlive(900, 10_000)).toBe(false);
+  expect(await begins()).toBe(true);
+  await sleep(systemClock, 1_500);
+  expect(await begins()).toBe(true);
 });

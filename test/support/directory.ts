@@ -1,0 +1,47 @@
+/** Helpers for the tests of a shared directory. They clean up when the test has finished. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { onTestFinished } from 'vitest';
+import type { Engine, Operation, Result, SessionRequest } from '../../src/engine/contract.ts';
+import { DirectoryEngine } from '../../src/engine/directory/engine.ts';
+
+export const SESSION: SessionRequest = {
+  ttlMs: 60_000,
+  life: 'process',
+  by: { holder: 'test', host: 'here', pid: 1 },
+  namespace: '',
+};
+
+export function temporaryDirectory(): string {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-directory-'));
+  onTestFinished(() => rmSync(path, { recursive: true, force: true, maxRetries: 5 }));
+  return path;
+}
+
+export async function member(
+  ...args: Parameters<typeof DirectoryEngine.open>
+): Promise<DirectoryEngine> {
+  const engine = await DirectoryEngine.open(...args);
+  onTestFinished(() => engine.close());
+  return engine;
+}
+
+export function claim(name: string): Operation {
+  return { type: 'claim', id: 1, names: [name], mode: 'exclusive', wait: true };
+}
+
+/** Writes in a session of its own. */
+export async function put(engine: Engine, key: string, value: string | null = ''): Promise<Result> {
+  const { id: session } = await engine.open(SESSION);
+  const write: Operation = { type: 'write', expect: [], holds: [], changes: [{ key, value }] };
+  const [result] = await engine.apply({ session, number: 1, operations: [write] });
+  await engine.end(session);
+  return result!;
+}
+
+/** The version of each record. */
+export async function versions(engine: Engine): Promise<Map<string, number>> {
+  const { items } = await engine.records({ prefix: '', limit: Number.POSITIVE_INFINITY });
+  return new Map(items.map(({ key, version }) => [key, version]));
+}
