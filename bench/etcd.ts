@@ -9,7 +9,7 @@
 import { Etcd3 } from 'etcd3';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { connect } from '../src/client/client.ts';
-import { openEngine } from '../src/engine/open.ts';
+import { openKv } from '../src/kv/open.ts';
 import { type Etcd, startEtcd } from '../test/support/servers/etcd.ts';
 import {
   type Cycle,
@@ -36,7 +36,7 @@ export const experiment: Experiment = {
     const url = `etcd://${new URL(server.url).host}`;
     const client = await connect(url, { ttl: 10_000 });
     context.cleanup(() => client.close());
-    const unbatched = await openEngine(url);
+    const unbatched = await openKv(url);
     context.cleanup(() => unbatched.close());
     const contenders: readonly (readonly [string, Cycle])[] = [
       [THEIRS, theirs(context, server)],

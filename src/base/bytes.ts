@@ -6,7 +6,8 @@ export type Bytes = Uint8Array;
 export const EMPTY: Bytes = new Uint8Array(0);
 
 const encoder = new TextEncoder();
-const decoder = new TextDecoder();
+/** By default it would drop U+FEFF at the start, so that two keys could have the same text. */
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 
 /** Short text is encoded here and then copied: `encode` costs several times as much. */
 const scratch = new Uint8Array(768);

@@ -1,7 +1,9 @@
 /** How a client finds the name of its authority, and how a new store takes over a name. */
+
 import { expect, it } from 'vitest';
 import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
 import { connect } from '../client/client.ts';
+import { etcdEngine } from '../engine/etcd/engine.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { FIRST_MS } from '../model/new-history.ts';
 import { adoptAuthority } from './authority-name.ts';
@@ -13,7 +15,9 @@ it('a client that may not read the name gets grants without it, and a warning', 
     authorityName: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
   });
   const warnings: string[] = [];
-  await using hf = await connect(refusing, { log: (_, text) => void warnings.push(text) });
+  await using hf = await connect(etcdEngine(refusing), {
+    log: (_, text) => void warnings.push(text),
+  });
   expect((await hf.lock('x').acquire()).authorityName).toBeUndefined();
   expect(warnings).toEqual([expect.stringContaining('no authority name')]);
 });
@@ -25,7 +29,7 @@ it.each([
   await using engine = await openMemoryKv();
   expect(await adoptAuthority(engine, 'lost-store', FIRST_MS + 1_000, above)).toBe(expected);
   expect((await engine.status()).header).toEqual({ era: 1, revision: expected + 1 });
-  await using hf = await connect(engine);
+  await using hf = await connect(etcdEngine(engine));
   expect((await hf.lock('x').acquire()).authorityName).toBe('lost-store');
 });
 

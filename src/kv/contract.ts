@@ -163,15 +163,6 @@ export interface Kv extends AsyncDisposable {
   /** Fails if a server hides data from this client that a copy of the store would need: its users and tenants. */
   checkCopy?(options?: CallOptions): Promise<void>;
 
-  /** Ends a lease as soon as this process has ended. Absent if the authority cannot detect that. */
-  readonly bindLease?: (id: LeaseId) => Promise<void>;
-
-  /** Makes a lease count down even while no process uses the store. Absent if the authority always runs. */
-  readonly detachLease?: (id: LeaseId) => Promise<void>;
-
-  /** Whether another process currently owns the store. If so, the `synchronous` operations return `undefined`. */
-  readonly isForwarding?: () => boolean;
-
   /** Does work that makes the next start faster, while calls go on. `close` need not wait for it. Never fails. */
   readonly prepareClose?: () => Promise<void>;
 

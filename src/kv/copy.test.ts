@@ -1,17 +1,11 @@
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { installed } from '../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../test/support/servers/etcd.ts';
-import {
-  type Postgres,
-  postgresCommands,
-  startPostgres,
-} from '../../test/support/servers/postgres.ts';
 import { eventually } from '../../test/support/waiting.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { type Client, connect } from '../client/client.ts';
-import { openPostgresEngine } from '../engine/postgres/open.ts';
+import { etcdEngine } from '../engine/etcd/engine.ts';
 import { open as openEtcd } from '../kv/etcd/open.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { Kv } from './contract.ts';
@@ -170,63 +164,43 @@ describe('copy', () => {
     },
   );
 
-  describe.skipIf(!installed(...postgresCommands))('with a real PostgreSQL', () => {
-    let server: Postgres;
-    let pool: pg.Pool;
-
-    beforeAll(async () => {
-      server = await startPostgres();
-      pool = new pg.Pool({ connectionString: server.url, max: 6, connectionTimeoutMillis: 10_000 });
-    });
-
-    afterAll(async () => {
-      await pool?.end();
-      await server?.stop();
-    });
-
-    test('over several engines, tokens only rise and the line keeps its order', async () => {
-      const memory = await openMemoryKv();
-      const stores = [
-        memory,
-        await openPostgresEngine({ pool }),
-        await openMemoryKv(),
-        await openPostgresEngine({ pool, schema: 'second' }),
-      ];
-      const clients: Client[] = [];
-      const queue = async (engine: Kv, holder: string): Promise<Client> => {
-        const client = await connect(engine, { holder, ttl: 60_000 });
-        clients.push(client);
-        return client;
-      };
-      const first = await (await queue(memory, 'first')).lock('chair').acquire();
-      for (const holder of ['second', 'third']) {
-        const client = await queue(memory, holder);
-        const lock = client.lock('chair');
-        lock.acquire().catch(() => {});
-        const isLast = async () => (await lock.inspect()).claims.at(-1)?.holder === holder;
-        await eventually(isLast, 'the waiter');
-      }
-      const line = await contents(memory);
-      const tokens = [first.token];
-      const moves: Copied[] = [];
-      for (let i = 1; i < stores.length; i++) {
-        const [from, to] = [stores[i - 1]!, stores[i]!];
-        moves.push(await copy(from, to));
-        expect(await contents(to)).toEqual(line);
-        const newcomer = await queue(to, `newcomer-${i}`);
-        expect(await newcomer.lock('chair').tryAcquire()).toBeUndefined();
-        const { kvs } = await to.range({ ...prefixRange(utf8('chair/')), sortTarget: 'create' });
-        tokens.push(kvs[0]!.createRevision);
-        const other = await newcomer.lock(`other-${i}`).acquire();
-        tokens.push(other.token);
-        await other.release();
-        await newcomer.close();
-      }
-      expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
-      expect(new Set(tokens).size).toBe(tokens.length);
-      expect(moves.map(({ target }) => target.era)).toEqual([1, 2, 3]);
-      await Promise.all(clients.map((client) => client.close().catch(() => {})));
-      await Promise.all(stores.map((store) => store.close()));
-    });
+  test('over several stores, tokens only rise and the queue keeps its order', async () => {
+    const memory = await openMemoryKv();
+    const stores = [memory, ...(await Promise.all([1, 2, 3].map(() => openMemoryKv())))];
+    const clients: Client[] = [];
+    const queue = async (engine: Kv, holder: string): Promise<Client> => {
+      const client = await connect(etcdEngine(engine), { holder, ttl: 60_000 });
+      clients.push(client);
+      return client;
+    };
+    const first = await (await queue(memory, 'first')).lock('chair').acquire();
+    for (const holder of ['second', 'third']) {
+      const client = await queue(memory, holder);
+      const lock = client.lock('chair');
+      lock.acquire().catch(() => {});
+      const isLast = async () => (await lock.inspect()).waiters.at(-1)?.holder === holder;
+      await eventually(isLast, 'the waiter');
+    }
+    const line = await contents(memory);
+    const tokens = [first.token];
+    const moves: Copied[] = [];
+    for (let i = 1; i < stores.length; i++) {
+      const [from, to] = [stores[i - 1]!, stores[i]!];
+      moves.push(await copy(from, to));
+      expect(await contents(to)).toEqual(line);
+      const newcomer = await queue(to, `newcomer-${i}`);
+      expect(await newcomer.lock('chair').tryAcquire()).toBeUndefined();
+      const { kvs } = await to.range({ ...prefixRange(utf8('chair/')), sortTarget: 'create' });
+      tokens.push(kvs[0]!.createRevision);
+      const other = await newcomer.lock(`other-${i}`).acquire();
+      tokens.push(other.token);
+      await other.release();
+      await newcomer.close();
+    }
+    expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
+    expect(new Set(tokens).size).toBe(tokens.length);
+    expect(moves.map(({ target }) => target.era)).toEqual([1, 2, 3]);
+    await Promise.all(clients.map((client) => client.close().catch(() => {})));
+    await Promise.all(stores.map((store) => store.close()));
   });
 });

@@ -1,9 +1,5 @@
-/** Makes an `Kv` from a `LocalKv`. Each embedded engine adds only its store. */
-import { concatBytes, utf8 } from '../base/bytes.ts';
+/** Makes a `Kv` from a `LocalKv`. Each embedded engine adds only its store. */
 import type { Kv, Operator, SynchronousKv } from './contract.ts';
-import { leaseHex } from './model/lease.ts';
-import { DETACHED_LEASES } from './model/own-keys.ts';
-import type { LeaseId } from './model/transaction.ts';
 import { LocalKv, type LocalKvOptions } from './mvcc/local-kv.ts';
 
 export interface EmbeddedKv extends Kv {
@@ -49,10 +45,4 @@ export async function embeddedKv(options: LocalKvOptions, name: string): Promise
       backup: () => local.backup(),
     },
   };
-}
-
-/** Marks a lease, so that it also counts down while the store is closed. */
-export async function detachLease(engine: Pick<Kv, 'txn'>, lease: LeaseId): Promise<void> {
-  const key = concatBytes(DETACHED_LEASES, utf8(leaseHex(lease)));
-  await engine.txn({ success: [{ type: 'put', key, lease }] });
 }

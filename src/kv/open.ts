@@ -19,10 +19,10 @@ export async function openKv(url: string, options: KvOptions = {}, onRetry?: OnR
   // A single letter is a Windows drive.
   switch (/^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'file') {
     case 'memory':
-      checkOptions(options, LOCAL_OPTIONS);
+      checkOptions<object>(options, LOCAL_OPTIONS);
       return await openMemoryKv(options);
     case 'file':
-      checkOptions(options, { ...LOCAL_OPTIONS, create: 'boolean', allowFuse: 'boolean' });
+      checkOptions<object>(options, { ...LOCAL_OPTIONS, create: 'boolean', allowFuse: 'boolean' });
       return await openFileKv(pathOf(url), options);
     case 'etcd':
     case 'etcds':

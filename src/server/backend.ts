@@ -27,7 +27,6 @@ import { AccessMonitor } from './access/monitor.ts';
 import { PasswordHasher } from './access/passwords.ts';
 import { AccessStore } from './access/store.ts';
 import type { AuthTokens } from './access/tokens.ts';
-import { NO_ACCESS_CONTROL } from './access/users.ts';
 import { AdminLog } from './admin-log.ts';
 import { Availability } from './availability.ts';
 import type { Call } from './call.ts';
@@ -48,8 +47,6 @@ const ACCESS_KEY: Bytes = utf8('\0auth');
 export interface ServiceOptions {
   readonly engine: Kv;
   readonly tenantLimits?: TenantLimits | undefined;
-  /** Every client may do everything. For a socket that only the owner of the data can open. */
-  readonly trusted?: boolean | undefined;
   /** Minimum length of new passwords. @default 1 */
   readonly passwordLengthMin?: number | undefined;
   /** The parameter N of scrypt for new passwords. Tests lower it to save time. @default 16,384 */
@@ -121,7 +118,7 @@ export class Backend {
     this.memberIdentity = memberIdentity;
     this.leaseOwners = new LeaseOwners(options.engine);
     this.authorizer = new Authorizer(
-      () => (options.trusted ? NO_ACCESS_CONTROL : access.state),
+      () => access.state,
       (lease) => this.leaseOwners.known(lease),
     );
     this.clientMemory = new ClientMemoryBudget(options.clientMemoryBytesMax);
@@ -180,8 +177,6 @@ export class Backend {
   }
 
   #view(call: Pick<Call, 'identity'>): Kv {
-    // Processes that share a directory have all rights of its owner.
-    if (this.options.trusted) return this.#engine;
     return this.tenants.view(this.authorizer.tenantOf(call.identity));
   }
 

@@ -2,14 +2,16 @@
  * Runs the recipe suite through our own client and server. The server uses the real clock, so the
  * cases run concurrently to wait for their leases at the same time.
  */
+
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { recipeCases } from '../../test/suites/recipes/cases.ts';
 import { advanceRealTime } from '../../test/suites/recipes/real-time.ts';
 import { runRecipeCase } from '../../test/suites/recipes/run.ts';
 import type { Fixture, OpenFixture } from '../../test/suites/recipes/world.ts';
 import { systemClock } from '../base/node/system.ts';
+import type { Engine } from '../engine/contract.ts';
+import { open as openEtcd } from '../engine/etcd/open.ts';
 import type { Kv } from '../kv/contract.ts';
-import { open as openEtcd } from '../kv/etcd/open.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
@@ -66,7 +68,7 @@ function register({ name, open, oneEngine = false, skip = {} }: Suite): void {
   // The cases wait for leases in real time, so they wait together.
   describe.concurrent(`recipes on ${name}`, () => {
     let shared: Served;
-    let engine: Kv | undefined;
+    let engine: Engine | undefined;
     beforeAll(async () => {
       shared = await open();
       if (oneEngine) engine = await openEtcd(shared.url);
@@ -98,7 +100,7 @@ function register({ name, open, oneEngine = false, skip = {} }: Suite): void {
   });
 }
 
-function fixtureOn(engine: Kv, dispose: () => Promise<void>): Fixture {
+function fixtureOn(engine: Engine, dispose: () => Promise<void>): Fixture {
   const namespace = `case-${++fixtures}/`;
   return {
     engine,

@@ -1,7 +1,4 @@
 /** One client must not delay the others on a server whose engine is an etcd. */
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { refusedCall, ServerFixture } from '../../test/integration/security/server-fixture.ts';
@@ -10,7 +7,6 @@ import { type Etcd, startEtcd } from '../../test/support/servers/etcd.ts';
 import { eventually } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { deferred } from '../base/deferred.ts';
-import { MultiProcessEngine } from '../engine/directory/multi-process-engine.ts';
 import type { Kv } from '../kv/contract.ts';
 import { open } from '../kv/etcd/open.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
@@ -52,25 +48,6 @@ async function startGateway(engine: Kv): Promise<Gateway> {
 
 const times = <T>(length: number, call: () => Promise<T>): Promise<T[]> =>
   Promise.all(Array.from({ length }, call));
-
-test('a server that is a guest of its directory passes a limited number of reads on at a time', async () => {
-  const path = mkdtempSync(join(tmpdir(), 'holdfast-guest-'));
-  onTestFinished(() => rmSync(path, { recursive: true }));
-  const owner = await MultiProcessEngine.open(path);
-  onTestFinished(() => owner.close());
-  const guest = await MultiProcessEngine.open(path, { role: 'server' });
-  onTestFinished(() => guest.close());
-  const { client } = await startGateway(guest);
-  const range = guest.range.bind(guest);
-  let [running, most] = [0, 0];
-  guest.range = async (...given) => {
-    most = Math.max(most, ++running);
-    await pause(100);
-    return await range(...given).finally(() => running--);
-  };
-  await times(40, () => client.unary(KVService.Range, { key: utf8('k') }));
-  expect(most).toBeLessThan(SLOTS.forwarded.cheap + 5);
-});
 
 test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {
   await using engine = await openMemoryKv();

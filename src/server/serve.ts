@@ -27,7 +27,7 @@ import { listenForProbes, PROBE_CONNECTIONS_MAX, type ProbesOptions } from './ht
 import { LimitedLog } from './limited-log.ts';
 import { readConnectionLimit } from './limits/descriptors.ts';
 import type { Log } from './log.ts';
-import type { ServerMetrics } from './metrics/server-metrics.ts';
+import { ServerMetrics } from './metrics/server-metrics.ts';
 import { services } from './services/index.ts';
 import { traced } from './tracing.ts';
 
@@ -54,8 +54,6 @@ export interface ServeOptions extends ServiceOptions {
   readonly advertise?: readonly string[] | undefined;
   /** Listen on a public address even without TLS and access control. */
   readonly insecure?: boolean | undefined;
-  /** Do not listen. Connections are passed to `accept`. */
-  readonly silent?: boolean;
   readonly messageBytesMax?: number;
   readonly maxConnections?: number | undefined;
   readonly maxConnectionsPerAddress?: number | undefined;
@@ -76,8 +74,7 @@ export interface RunningServer extends AsyncDisposable {
   readonly probesPort: number;
   readonly url: string;
   readonly backend: Backend;
-  /** A silent server has none. */
-  readonly metrics: ServerMetrics | undefined;
+  readonly metrics: ServerMetrics;
   /** Serves a connection that was accepted elsewhere. */
   accept(socket: Socket): void;
   /** Uses these certificates for new connections. */
@@ -164,7 +161,7 @@ function advertisedName(url: string): string {
 
 class Running implements RunningServer {
   readonly backend: Backend;
-  metrics: ServerMetrics | undefined;
+  readonly metrics: ServerMetrics;
   probesPort = 0;
   readonly #options: ServeOptions;
   readonly #clock: Clock;
@@ -180,6 +177,7 @@ class Running implements RunningServer {
   constructor(options: ServeOptions, backend: Backend) {
     this.#options = options;
     this.backend = backend;
+    this.metrics = new ServerMetrics(backend);
     this.#clock = backend.options.clock;
     this.#log = options.log ?? (() => {});
     this.#faultLog = new LimitedLog(this.#log, this.#clock);
@@ -206,11 +204,6 @@ class Running implements RunningServer {
 
   async start(): Promise<void> {
     const options = this.#options;
-    // Each owner of a directory runs a silent server, and must not load prom-client for it.
-    if (!options.silent) {
-      const { ServerMetrics } = await import('./metrics/server-metrics.ts');
-      this.metrics = new ServerMetrics(this.backend);
-    }
     const handlers = traced(services(this.backend), options.tracer);
     const { requestBytesMax, operationsMax } = options.engine.capabilities;
     const messageBytesMax = options.messageBytesMax ?? requestBytesMax + MESSAGE_OVERHEAD_BYTES;
@@ -219,7 +212,7 @@ class Running implements RunningServer {
     const { clientMemory: budget } = this.backend;
     const { shutdown } = this.backend.availability;
     this.#http1 = http1Server({ endpoints, shutdown, budget, clock: this.#clock, onFault });
-    const calls = this.metrics?.calls;
+    const calls = this.metrics.calls;
     const grpc = grpcServer({
       handlers,
       callers: this.#callers,
@@ -228,8 +221,8 @@ class Running implements RunningServer {
       operationsMax,
       hasRemoteEngine: options.engine.capabilities.name === 'etcd',
       onFault,
-      onStreamStart: (path) => calls?.streamStarted(path),
-      onCallEnd: (path, code, took) => calls?.ended(path, code, took),
+      onStreamStart: (path) => calls.streamStarted(path),
+      onCallEnd: (path, code, took) => calls.ended(path, code, took),
     });
     this.#http2 = await this.#listen(grpc);
     if (options.probes) {
@@ -243,13 +236,12 @@ class Running implements RunningServer {
       });
       this.probesPort = await this.#listenForProbes(this.#probes, options.probes);
     }
-    const stopMeasuring = this.metrics?.start(this.#http2, grpc);
+    const stopMeasuring = this.metrics.start(this.#http2, grpc);
     this.#stop = () => {
       grpc.stop();
-      stopMeasuring?.();
+      stopMeasuring();
     };
-    if (!options.trusted)
-      this.backend.accessMonitor.start({ isRemote: !options.engine.synchronous });
+    this.backend.accessMonitor.start({ isRemote: !options.engine.synchronous });
     if (options.certificateUsers && this.backend.authorizer.isAccessControlOff) {
       this.#log(
         'warn',
@@ -260,7 +252,7 @@ class Running implements RunningServer {
   }
 
   async #listen(grpc: GrpcServer): Promise<Http2Server> {
-    const { listen: address, tls, maxConnectionsPerAddress, silent } = this.#options;
+    const { listen: address, tls, maxConnectionsPerAddress } = this.#options;
     const { maxConnections = DEFAULT_CONNECTIONS, probes } = this.#options;
     try {
       return await listen({
@@ -273,12 +265,11 @@ class Running implements RunningServer {
         ),
         ...(maxConnectionsPerAddress && { maxConnectionsPerAddress }),
         needsLogin: () => !this.backend.authorizer.isAccessControlOff,
-        detached: silent === true,
         budget: this.backend.clientMemory,
         scheduler: this.backend.scheduler,
         clock: this.#clock,
         accept: (session) => {
-          this.metrics?.countTraffic(session.socket);
+          this.metrics.countTraffic(session.socket);
           // Cache the certificate's name now, because the log may need it after the client has left.
           certificateName(session.tls);
           this.#log('debug', 'connection accepted', { address: session.remoteAddress });

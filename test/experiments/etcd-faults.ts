@@ -12,9 +12,9 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { text, utf8 } from '../../src/base/bytes.ts';
-import { openEngine } from '../../src/engine/open.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { prefixRange } from '../../src/kv/model/range.ts';
+import { openKv } from '../../src/kv/open.ts';
 import { type Etcd, startEtcdCluster } from '../support/servers/etcd.ts';
 import { NETWORK_NEEDS, Network } from '../support/servers/network.ts';
 import { readHistory } from './etcd/etcdctl-history.ts';
@@ -83,7 +83,7 @@ async function prepare(context: Context): Promise<Setup> {
   const members = new Members(cluster.urls);
   context.cleanup(() => members.close());
   const openClient = async (): Promise<Kv> => {
-    const engine = await openEngine(url);
+    const engine = await openKv(url);
     context.cleanup(() => engine.close());
     return engine;
   };

@@ -12,7 +12,6 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { locate } from '../../scripts/packages.mjs';
-import { text } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 
@@ -118,7 +117,7 @@ class Contest {
       const child = this.#etcdctl('elect', 'interop/elect', proposal);
       await waitForOutput(child, proposal);
       const leader = await client.election('interop/elect').leader();
-      if (!leader || text(leader.value) !== proposal) this.leadersUnseen++;
+      if (leader?.value !== proposal) this.leadersUnseen++;
       await this.#increment('etcdctl');
       child.kill('SIGINT');
       await waitForExit(child);

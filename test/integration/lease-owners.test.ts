@@ -1,11 +1,14 @@
-/** With access control, a lease and the keys of its attempts belong to the user to whom it was granted. */
+/** With access control, a lease and the keys of its session belong to the user to whom it was granted. */
+
 import { afterAll, beforeAll, describe, expect, it, test } from 'vitest';
 import { text, utf8 } from '../../src/base/bytes.ts';
-import { type Client, connect } from '../../src/client/client.ts';
+import { connect } from '../../src/client/client.ts';
+import { etcdEngine } from '../../src/engine/etcd/engine.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { leaseHex } from '../../src/kv/model/lease.ts';
 import { prefixRange } from '../../src/kv/model/range.ts';
 import type { LeaseId } from '../../src/kv/model/transaction.ts';
+import { openKv } from '../../src/kv/open.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
 import { ServerFixture } from './security/server-fixture.ts';
@@ -28,7 +31,7 @@ const USERS: Readonly<Record<string, readonly (readonly [type: number, prefix: s
 let fixture: ServerFixture;
 /** Another server of the same store, which it reaches over the network: it cannot answer at once. */
 let other: RunningServer;
-const clients: Client[] = [];
+const clients: Kv[] = [];
 
 beforeAll(async () => {
   fixture = await ServerFixture.openWithAccessControl();
@@ -55,8 +58,8 @@ afterAll(async () => {
   await fixture[Symbol.asyncDispose]();
 });
 
-async function as(user: string, { port }: RunningServer = fixture.server): Promise<Client> {
-  const client = await connect(`etcd://${encodeURIComponent(user)}:pw@127.0.0.1:${port}`);
+async function as(user: string, { port }: RunningServer = fixture.server): Promise<Kv> {
+  const client = await openKv(`etcd://${encodeURIComponent(user)}:pw@127.0.0.1:${port}`);
   clients.push(client);
   return client;
 }
@@ -101,11 +104,8 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
     ['owner', 'mallory'],
     ['acme/owner', 'acme/mallory'],
   ])('%s can use its lease in all ways, and %s in none', async (owner, mallory) => {
-    const { id } = await (await as(owner)).engine.grantLease({ ttlMs: 60_000 });
-    const [own, foreign] = [
-      (await as(owner, server())).engine,
-      (await as(mallory, server())).engine,
-    ];
+    const { id } = await (await as(owner)).grantLease({ ttlMs: 60_000 });
+    const [own, foreign] = [await as(owner, server()), await as(mallory, server())];
     for (const [what, use] of Object.entries(USES)) {
       const refused = what === 'renew it' ? 'does not exist' : 'permission denied';
       expect([what, await outcomeOf(use(foreign, id))]).toEqual([what, refused]);
@@ -116,16 +116,13 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
   });
 
   test('a lease with an id that a client chose is not that of an earlier owner', async () => {
-    const first = (await as('owner')).engine;
-    const [former, current] = [
-      (await as('owner', server())).engine,
-      (await as('mallory', server())).engine,
-    ];
+    const first = await as('owner');
+    const [former, current] = [await as('owner', server()), await as('mallory', server())];
     const { id } = await first.grantLease({ ttlMs: 60_000 });
     // Now this server knows the owner.
     await former.keepAlive(id);
     await first.revokeLease(id);
-    await (await as('mallory')).engine.grantLease({ id, ttlMs: 60_000 });
+    await (await as('mallory')).grantLease({ id, ttlMs: 60_000 });
     for (const what of ['renew it', 'attach a key']) {
       expect([what, await outcomeOf(USES[what]!(current, id))]).toEqual([what, 'done']);
     }
@@ -134,8 +131,8 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
   });
 
   it('a user with permission for all session keys can release locks by force', async () => {
-    const holder = await as('owner');
-    const releaser = await as('releaser', server());
+    await using holder = await connect(etcdEngine(await as('owner')));
+    await using releaser = await connect(etcdEngine(await as('releaser', server())));
     const { signal } = await holder.lock('orders/42').acquire();
     const ended = new Promise((resolve) => signal.addEventListener('abort', resolve));
     expect(await releaser.lock('orders/42').forceRelease({ reason: 'stuck' })).toBe(true);
@@ -153,7 +150,7 @@ test.each(['leaver', 'acme/leaver'])(
       await root.unary(AuthService.UserGrantRole, { user: name, role: 'owner' });
     };
     const leaseOf = async (user: string): Promise<LeaseId> => {
-      const { engine } = await as(user);
+      const engine = await as(user);
       return (await engine.grantLease({ ttlMs: 1e12 })).id;
     };
     const exists = (id: LeaseId): Promise<string> => outcomeOf(fixture.engine.leaseInfo(id));
@@ -181,27 +178,27 @@ test.each(['leaver', 'acme/leaver'])(
 );
 
 test('a user without write permission gets no lease, so that it cannot fill the store with them', async () => {
-  const { engine } = await as('reader');
+  const engine = await as('reader');
   expect(await outcomeOf(engine.grantLease({ ttlMs: 60_000 }))).toBe('permission denied');
 });
 
 test('a user without write permission cannot revoke an empty lease that has no owner', async () => {
-  const { engine } = await as('owner');
+  const engine = await as('owner');
   const { id } = await engine.grantLease({ id: 78n, ttlMs: 60_000 });
-  expect(await outcomeOf((await as('reader')).engine.revokeLease(id))).toBe('permission denied');
+  expect(await outcomeOf((await as('reader')).revokeLease(id))).toBe('permission denied');
   expect(await outcomeOf(engine.revokeLease(id))).toBe('done');
 });
 
 test('a user cannot write session keys of its own lease where it has no write permission', async () => {
-  const { engine } = await as('owner');
+  const engine = await as('owner');
   const { id } = await engine.grantLease({ ttlMs: 60_000 });
   const elsewhere = utf8(`reports/${text(sessionKey(id, '0'))}`);
   expect(await outcomeOf(put(engine, elsewhere, id))).toBe('permission denied');
 });
 
 test('a client learns from its session keys that its lease has ended, also from a server that did not know it', async () => {
-  const { id } = await (await as('owner')).engine.grantLease({ ttlMs: 60_000 });
+  const { id } = await (await as('owner')).grantLease({ ttlMs: 60_000 });
   await fixture.engine.revokeLease(id);
-  const { engine } = await as('owner', other);
+  const engine = await as('owner', other);
   expect(await outcomeOf(put(engine, sessionKey(id, '0'), id))).toBe('lease not found');
 });

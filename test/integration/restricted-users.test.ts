@@ -1,4 +1,5 @@
 /** A user with exactly the permissions that docs/server.md lists for a recipe can use that recipe, and no other. */
+
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -6,18 +7,19 @@ import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import { prefixEnd } from '../../src/kv/model/range.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
+import { storedClaim } from '../support/claim-keys.ts';
 import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const NAME = 'orders/42';
 const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
   lock: (client) => client.lock(NAME).run(() => {}),
   'several locks': (client) => client.locks([NAME]).run(() => {}),
-  election: (client) => client.election(NAME).lead(() => {}),
   'read-write lock': async (client) => {
     await client.readWriteLock(NAME).read(() => {});
     await client.readWriteLock(NAME).write(() => {});
   },
   semaphore: (client) => client.semaphore(NAME, 2).run(() => {}),
+  election: (client) => client.election(NAME).lead(() => {}),
   group: async (client) => (await client.group(NAME).join()).release(),
   counter: (client) => client.counter(NAME).add(1),
   stock: async (client) => {
@@ -77,7 +79,8 @@ it.each(Object.entries(RECIPES))('the listed permissions suffice for: %s', async
 it('an error names the prefixes of the recipe that was refused', async () => {
   await using client = await connectAs('lock');
   for (const [recipe, use] of Object.entries(RECIPES)) {
-    if (['lock', 'several locks', 'cell'].includes(recipe)) continue;
+    if (['lock', 'several locks', 'read-write lock', 'semaphore', 'cell'].includes(recipe))
+      continue;
     const error = await use(client).catch((caught: unknown) => caught);
     expect(error).toMatchObject({ code: 'permission-denied', outcome: 'rejected' });
     expect(String(error)).toContain(JSON.stringify(documented.get(recipe)!.at(-1)).slice(0, -1));
@@ -99,9 +102,11 @@ it('a holder learns the reason of a forced release, and can acquire the lock aga
 
 it('a holder notices that its key was deleted, also if it may not read another key of its lease', async () => {
   await using holder = await connectAs('lock');
-  const { key, session, signal } = await holder.lock(NAME).acquire();
+  const grant = await holder.lock(NAME).acquire();
+  const { signal } = grant;
+  const { key, lease } = await storedClaim(fixture.engine, grant);
   const ended = once(signal, 'abort');
-  const other = { key: utf8('secret'), value: utf8(''), lease: session.id };
+  const other = { key: utf8('secret'), value: utf8(''), lease };
   await fixture.engine.txn({
     success: [
       { type: 'put', ...other },

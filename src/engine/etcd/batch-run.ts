@@ -30,11 +30,13 @@ export class BatchRun {
   /** One call of `apply`. */
   async join(signal: AbortSignal | undefined): Promise<readonly Result[]> {
     if (this.#results) return this.#results;
-    const stopListening =
-      signal && onAbort(signal, () => this.pause(abortError(signal, 'unknown')));
+    let stopListening: (() => void) | undefined;
     try {
       return await new Promise((resolve, reject) => {
-        this.#callers.push({ signal, resolve, reject });
+        const caller = { signal, resolve, reject };
+        this.#callers.push(caller);
+        stopListening =
+          signal && onAbort(signal, () => this.#dismiss([caller], abortError(signal, 'unknown')));
         this.#resume?.();
       });
     } finally {
@@ -62,12 +64,12 @@ export class BatchRun {
           request(callers[0]!.signal).then(resolve, reject);
         });
       } catch (error) {
-        const isPaused = callers !== this.#callers;
-        const isRejected = !isPaused && HoldfastError.from(error).outcome === 'rejected';
+        const isGivenUp = callers !== this.#callers;
+        const isRejected = !isGivenUp && HoldfastError.from(error).outcome === 'rejected';
         if (isRejected) this.#writes -= writes;
-        if (!isPaused && !mayPass(error)) throw error;
+        if (!isGivenUp && !mayPass(error)) throw error;
         if (!isRejected) this.unanswered += writes;
-        if (!isPaused) this.pause(asTransient(error));
+        if (!isGivenUp) this.pause(asTransient(error));
       }
     }
   }
@@ -84,9 +86,14 @@ export class BatchRun {
 
   /** Fails the calls that wait. */
   pause(error: unknown): void {
-    for (const { reject } of this.#callers)
+    this.#dismiss(this.#callers, error);
+  }
+
+  /** The request in flight may be lost, so it is sent again for the callers that remain. */
+  #dismiss(callers: readonly Caller[], error: unknown): void {
+    for (const { reject } of callers)
       reject(withOutcome(error, this.mayHaveWritten ? 'unknown' : 'rejected'));
-    this.#callers = [];
+    this.#callers = this.#callers.filter((caller) => !callers.includes(caller));
     this.#giveUp?.(error);
   }
 }

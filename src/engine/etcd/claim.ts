@@ -61,9 +61,7 @@ function decodeDescription(bytes: Bytes): Description | undefined {
   return {
     mode: asMode(fields.holdfast),
     value: end < 0 ? undefined : text(bytes.subarray(end + 1)),
-    holder: asText(fields.holder),
-    host: asText(fields.host),
-    pid: asNumber(fields.pid),
+    ...asIdentity(fields),
     namespace: asText(fields.namespace) ?? '',
     era: asNumber(fields.era) ?? 0,
     tokenOffset: asNumber(fields.tokenOffset) ?? 0,
@@ -117,6 +115,16 @@ export function createdAt(key: Bytes, revision: Revision): Compare {
 
 export function unchanged({ key, modRevision }: Pick<KeyValue, 'key' | 'modRevision'>): Compare {
   return { key, target: 'mod', result: '=', value: modRevision };
+}
+
+function asIdentity({
+  holder,
+  host,
+  pid,
+}: Readonly<Record<string, unknown>>): Identity | undefined {
+  const isComplete =
+    typeof holder === 'string' && typeof host === 'string' && typeof pid === 'number';
+  return isComplete ? { holder, host, pid } : undefined;
 }
 
 function asMode(field: unknown): Mode {

@@ -88,6 +88,7 @@ class EtcdEngine implements Engine {
 
   async renew(id: SessionId, signal?: AbortSignal): Promise<void> {
     const store = this.#store;
+    store.signal.throwIfAborted();
     const { lease, era } = parseSessionId(id);
     if (lease === 0n) return this.#session(id).ensureLive();
     const renewal =

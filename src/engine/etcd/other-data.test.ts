@@ -1,4 +1,5 @@
 /** Locks whose name is also the beginning of the keys of other data. */
+
 import { expect, it, onTestFinished } from 'vitest';
 import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { utf8 } from '../../base/bytes.ts';
@@ -6,6 +7,8 @@ import { Client } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import type { KeyValue, OperationResult } from '../../kv/model/transaction.ts';
+import { etcdEngine } from './engine.ts';
+import { parseSessionId } from './keys.ts';
 
 /** Counts the bytes of the values that it returns. */
 class CountingEngine extends KvWrapper {
@@ -40,7 +43,7 @@ class CountingEngine extends KvWrapper {
 async function setUp() {
   const engine = new CountingEngine(await openMemoryKv());
   const connect = (holder: string): Client => {
-    const client = new Client(engine, { holder });
+    const client = new Client(etcdEngine(engine), { holder });
     onTestFinished(() => client.close());
     return client;
   };
@@ -50,10 +53,10 @@ async function setUp() {
 
 it('data with a lease is no claim, and no force releases it', async () => {
   const { engine, connect } = await setUp();
-  const [hf, other] = [connect('a'), connect('b')];
-  const session = await hf.session();
+  const other = connect('b');
+  const { id: lease } = await engine.grantLease({ ttlMs: 60_000 });
   const key = 'services/api-1';
-  await hf.transact((at) => at.put(key, 'http://10.0.0.1', session.id));
+  await engine.txn({ success: [{ type: 'put', key: utf8(key), lease }] });
   const lock = other.lock('services');
   expect((await lock.inspect()).holder).toBeUndefined();
   expect(await other.election('services').leader()).toBeUndefined();
@@ -63,10 +66,14 @@ it('data with a lease is no claim, and no force releases it', async () => {
 });
 
 it('a holder can store data with its lease below the name of its lock', async () => {
-  const { connect } = await setUp();
+  const { engine, connect } = await setUp();
   const [hf, other] = [connect('a'), connect('b')];
   await hf.lock('orders/42').run(async ({ session }) => {
-    await hf.transact((at) => at.put('orders/42/status', 'packed', session.id));
+    await engine.txn({
+      success: [
+        { type: 'put', key: utf8('orders/42/status'), lease: parseSessionId(session.id).lease },
+      ],
+    });
   });
   await other.lock('orders/42').run(() => {}, { wait: 0 });
 });
@@ -89,7 +96,7 @@ it('the values of other data are not read', async () => {
   expect(engine.bytes).toBeLessThan(1_000_000);
 });
 
-it('a long line is found on an engine that shows no leases with keysOnly', async () => {
+it('a long queue is found on an engine that shows no leases with keysOnly', async () => {
   const { engine, connect } = await setUp();
   engine.hidesLeasesOfKeys = true;
   const [hf, other] = [connect('a'), connect('b')];

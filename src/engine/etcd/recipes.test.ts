@@ -7,7 +7,6 @@ import type { OpenFixture, RecipeCase } from '../../../test/suites/recipes/world
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { startEtcd, startEtcdCluster } from '../../../test/support/servers/etcd.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { RECIPE_SKIPS } from '../../kv/etcd/skips.ts';
 import { open } from './open.ts';
 
 /** The shortest TTL that etcd grants is two seconds. */
@@ -80,10 +79,7 @@ function register(
   // The cases wait for leases in real time, so they run concurrently.
   describe.concurrent(`recipes on ${name}`, () => {
     for (const one of cases) {
-      const reason = RECIPE_SKIPS[one.name];
-      const title = `${one.group}: ${one.name}`;
-      if (reason) it.skip(`${title} (${reason})`, () => {});
-      else it(title, () => runRecipeCase(one, open(one)));
+      it(`${one.group}: ${one.name}`, () => runRecipeCase(one, open(one)));
     }
   });
 }

@@ -56,6 +56,7 @@ export class Store {
   }
 
   async txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
+    this.signal.throwIfAborted();
     const answer = await this.kv.txn(request, options);
     this.observe(answer.header);
     return answer;

@@ -201,7 +201,8 @@ export class Channel {
   ): Promise<ResponseOf<M>> {
     const deadlineMs = Math.max(1, Math.min(this.#patienceMs, leftMs));
     const { effect, signal } = options;
-    const metadata = this.#config.tracer?.fields();
+    const traced = this.#config.tracer?.fields();
+    const metadata = traced?.length ? [...traced, ...(options.metadata ?? [])] : options.metadata;
     // A call without metadata of its own reuses the encoded headers of the last one.
     if (!metadata?.length) return client.unary(method, request, { effect, signal, deadlineMs });
     return client.unary(method, request, { effect, signal, deadlineMs, metadata });

@@ -83,8 +83,6 @@ export interface EtcdConfig extends EtcdOptions {
   readonly connectTimeout?: Duration | undefined;
   /** The limit of the server for the length of a key. @default that of a request */
   readonly keyBytesMax?: number | undefined;
-  /** The time limit of every renewal. @default `attemptTimeout` or 5 s if that is longer, at most a quarter of the TTL */
-  readonly renewalTimeout?: Duration | undefined;
   /** Called when a request that was refused is sent again. */
   readonly onRetry?: OnRetry | undefined;
 }

@@ -7,7 +7,6 @@ import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
 import type { ConformanceCase, OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
 import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
-import { KvWrapper } from '../../../test/suites/kv/kv-wrapper.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type Etcd,
@@ -16,8 +15,7 @@ import {
   startEtcdCluster,
 } from '../../../test/support/servers/etcd.ts';
 import { utf8 } from '../../base/bytes.ts';
-import type { Kv, TxnOptions } from '../contract.ts';
-import type { TxnRequest, TxnResult } from '../model/transaction.ts';
+import type { Kv } from '../contract.ts';
 import { open } from './open.ts';
 import { CONFORMANCE_SKIPS } from './skips.ts';
 
@@ -40,27 +38,6 @@ function openOn(url: () => string): OpenKvFixture {
     };
   };
 }
-
-/** Sets `shareRevision` for every transaction. */
-class Sharing extends KvWrapper {
-  override txn(request: TxnRequest, options: TxnOptions = {}): Promise<TxnResult> {
-    return this.inner.txn(request, { ...options, shareRevision: true });
-  }
-}
-
-function sharing(openFixture: OpenKvFixture): OpenKvFixture {
-  return async (options): Promise<Fixture> => {
-    const fixture = await openFixture(options);
-    return { ...fixture, engine: new Sharing(fixture.engine) };
-  };
-}
-
-const GROUPS_SHARING: ReadonlySet<string> = new Set([
-  ...['put', 'delete', 'compare', 'transaction', 'transaction: nested', 'limits'],
-  ...['lease: keys', 'watch: events', 'abort', 'close'],
-]);
-/** Cases that do not hold with shared revisions. They are the reason why sharing is an option. */
-const GIVEN_UP = 'concurrent puts take different revisions';
 
 function urlOf(servers: readonly { readonly url: string }[]): string {
   return `etcd://${servers.map(({ url }) => new URL(url).host).join(',')}`;
@@ -93,13 +70,6 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     { describe, it },
     { name: 'etcd', open: openOn(() => urlOf([single])), skip: CONFORMANCE_SKIPS },
   );
-  describe('etcd, transactions that may share a revision, keep the engine contract', () => {
-    for (const one of conformanceCases()) {
-      const left = skipReason(one, CONFORMANCE_SKIPS) !== undefined || one.name === GIVEN_UP;
-      if (left || !GROUPS_SHARING.has(one.group)) continue;
-      it(`${one.group}: ${one.name}`, () => runCase(one, sharing(openOn(() => urlOf([single])))));
-    }
-  });
   describe('etcd, three members, keeps the engine contract', () => {
     for (const one of conformanceCases()) {
       const left = skipReason(one, CONFORMANCE_SKIPS) !== undefined || !onThree(one);

@@ -9,7 +9,6 @@ import { abortable } from '../../base/abort.ts';
 import { compareBytes } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import { refProcess, systemClock, unrefProcess } from '../../base/node/system.ts';
-import { parseDuration } from '../../model/duration.ts';
 import {
   abortError,
   engineClosed,
@@ -43,7 +42,7 @@ import type {
   TxnOptions,
   WatchOptions,
 } from '../contract.ts';
-import { checkEra, ERA_HEADER } from '../model/era.ts';
+import { checkEra, eraMetadata } from '../model/era.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -130,10 +129,7 @@ export class EtcdKv implements Kv {
     version: string | undefined,
   ) {
     this.#channel = channel;
-    const { renewalTimeout } = config;
-    const renewalMs =
-      renewalTimeout === undefined ? undefined : parseDuration(renewalTimeout, 'renewalTimeout');
-    this.#renewalLimits = new RenewalLimits(channel.attemptMs, renewalMs);
+    this.#renewalLimits = new RenewalLimits(channel.attemptMs);
     this.#clock = clock;
     this.#history = history;
     this.#eras = new Eras(channel, history, clock, () => {
@@ -401,7 +397,7 @@ export class EtcdKv implements Kv {
   #txn(request: TxnRequest, effect: CallEffect, options: TxnOptions): Promise<TxnResult> {
     const { signal, readInEra } = options;
     const sendsEra = readInEra !== undefined && this.#history.serverSendsEra;
-    const metadata = sendsEra ? [[ERA_HEADER, String(readInEra)] as const] : undefined;
+    const metadata = sendsEra ? eraMetadata(readInEra) : undefined;
     const start = this.#enter(signal);
     return this.#channel
       .unary(KVService.Txn, txnToWire(request), { effect, signal, metadata })

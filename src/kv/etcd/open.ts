@@ -1,9 +1,7 @@
-import { checkOptions, type OptionNames } from '../../model/options.ts';
+import { checkOptions } from '../../model/options.ts';
 import type { Kv, OnRetry } from '../contract.ts';
 import { ETCD_OPTIONS, type EtcdConfig, type EtcdOptions, parseEtcdUrl } from './config.ts';
 import { EtcdKv } from './kv.ts';
-
-export const URL_OPTIONS: OptionNames<EtcdOptions> = ETCD_OPTIONS;
 
 export function open(url: string, options: EtcdOptions = {}, onRetry?: OnRetry): Promise<Kv> {
   return openEtcdKv({ ...parseEtcdUrl(url, options), onRetry });
@@ -14,7 +12,6 @@ export async function openEtcdKv(config: EtcdConfig): Promise<Kv> {
     endpoints: true,
     connectTimeout: true,
     keyBytesMax: 'number',
-    renewalTimeout: true,
     onRetry: 'function',
   } as const;
   checkOptions(config, { ...ETCD_OPTIONS, ...own });

@@ -26,18 +26,17 @@ test.each([
 );
 
 test.each([
-  { attemptMs: 2_000, renewalMs: undefined, ttlMs: 4_000, limitMs: 1_000 },
-  { attemptMs: 2_000, renewalMs: undefined, ttlMs: 60_000, limitMs: 5_000 },
-  { attemptMs: 9_000, renewalMs: undefined, ttlMs: 60_000, limitMs: 9_000 },
-  { attemptMs: 2_000, renewalMs: 7_000, ttlMs: 4_000, limitMs: 7_000 },
-])('the time limit of a renewal follows from %j', ({ attemptMs, renewalMs, ttlMs, limitMs }) => {
-  const limits = new RenewalLimits(attemptMs, renewalMs);
+  { attemptMs: 2_000, ttlMs: 4_000, limitMs: 1_000 },
+  { attemptMs: 2_000, ttlMs: 60_000, limitMs: 5_000 },
+  { attemptMs: 9_000, ttlMs: 60_000, limitMs: 9_000 },
+])('the time limit of a renewal follows from %j', ({ attemptMs, ttlMs, limitMs }) => {
+  const limits = new RenewalLimits(attemptMs);
   limits.set(1n, ttlMs);
   expect(limits.get(1n)).toBe(limitMs);
 });
 
 test('the limits of 1,000 leases are kept, and the one with the oldest renewal is dropped first', () => {
-  const limits = new RenewalLimits(2_000, undefined);
+  const limits = new RenewalLimits(2_000);
   for (let id = 1n; id <= 1_000n; id++) limits.set(id, 4_000);
   limits.set(1n, 4_000);
   limits.set(1_001n, 4_000);

@@ -56,16 +56,14 @@ const ANSWER_MS_MAX = 5_000;
  */
 export class RenewalLimits {
   readonly #usualMs: number;
-  readonly #fixedMs: number | undefined;
   readonly #byLeaseMs = new IdMap<LeaseId, number>();
 
-  constructor(usualMs: number, fixedMs: number | undefined) {
-    this.#fixedMs = fixedMs;
+  constructor(usualMs: number) {
     this.#usualMs = usualMs;
   }
 
   get(id: LeaseId): number {
-    return this.#fixedMs ?? this.#byLeaseMs.get(id) ?? this.#usualMs;
+    return this.#byLeaseMs.get(id) ?? this.#usualMs;
   }
 
   set(id: LeaseId, ttlMs: number): void {

@@ -16,6 +16,3 @@ export const CONFORMANCE_SKIPS: readonly EtcdSkip[] = [
   },
   { reason: 'operators have etcdctl', needs: ['operator'] },
 ];
-
-/** The same for the recipe suite: case → reason. */
-export const RECIPE_SKIPS: Readonly<Record<string, string>> = {};

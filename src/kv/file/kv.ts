@@ -13,7 +13,7 @@ import {
 import type { OwnershipOptions } from '../../storage/file/take-directory.ts';
 import { defaultQuotaBytes } from '../../storage/quota.ts';
 import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
-import { detachLease, type EmbeddedKv, embeddedKv } from '../embedded.ts';
+import { type EmbeddedKv, embeddedKv } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
 import { ATTACHMENT_HEAD } from '../mvcc/layout.ts';
 import { SERVER_FORMAT } from './format.ts';
@@ -67,13 +67,12 @@ export async function openFileKv(path: string, options: InternalFileOptions = {}
     // Only a takeover makes a new store unavailable. The caller may try again.
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
-  const { raiseEra, txn } = engine;
+  const { raiseEra } = engine;
   return {
     ...engine,
     path,
     socket,
     prepareClose: () => store.prepareClose(),
-    detachLease: (lease) => detachLease({ txn }, lease),
     raiseEra: async (era, call) => {
       checkRaise(era, call?.above);
       if (call?.signal?.aborted) return await raiseEra(era, call);

@@ -4,6 +4,14 @@ import { HoldfastError } from '../../model/errors.ts';
 /** The metadata key under which a client sends that era to a Holdfast server. */
 export const ERA_HEADER = 'holdfast-era';
 
+let lastMetadata: readonly [readonly [string, string]] = [[ERA_HEADER, '0']];
+
+/** Returns the same object while the era stays, so that connections reuse its encoding. */
+export function eraMetadata(era: number): typeof lastMetadata {
+  if (lastMetadata[0][1] !== String(era)) lastMetadata = [[ERA_HEADER, String(era)]];
+  return lastMetadata;
+}
+
 /** Errors: `compacted`. */
 export function checkEra(readInEra: number | undefined, presentEra: number): void {
   if (readInEra === undefined || readInEra >= presentEra) return;

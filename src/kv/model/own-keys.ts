@@ -7,7 +7,7 @@ import { type Bytes, utf8 } from '../../base/bytes.ts';
  */
 export const ERA_KEY: Bytes = utf8('.holdfast/era');
 
-/** The name of the authority (`recipes/authority/authority-name.ts`). A copy of the store keeps it. */
+/** The name of the authority (`kv/authority-name.ts`). A copy of the store keeps it. */
 export const AUTHORITY_KEY: Bytes = utf8('.holdfast/authority');
 
 /** `\0token`: the keys that sign login tokens. */
@@ -18,9 +18,6 @@ export const SEAL_KEYS_KEY: Bytes = utf8('\0seal');
 
 /** `\0signer`: the key of a witness or a certified log (`witness/signer-store.ts`). */
 export const SIGNER_KEY: Bytes = utf8('\0signer');
-
-/** `\0limit/<lease in hex>`: attached to a lease whose time also passes while no process has the store open. */
-export const DETACHED_LEASES: Bytes = utf8('\0limit/');
 
 /**
  * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and sealed

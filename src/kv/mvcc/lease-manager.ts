@@ -1,16 +1,13 @@
 /** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
 
-import { startsWith, utf8 } from '../../base/bytes.ts';
+import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import type { Clock } from '../../base/clock.ts';
-import { IdMap } from '../../base/collections/id-map.ts';
 import type { Random } from '../../base/random.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { TableReader } from '../../storage/table.ts';
 import type { CallOptions } from '../contract.ts';
 import { LEASE_ID_MAX, LEASE_TTL_MS_MAX, randomLeaseId } from '../model/lease.ts';
-import { DETACHED_LEASES } from '../model/own-keys.ts';
-import { prefixEnd } from '../model/range.ts';
 import type { LeaseId, Revision } from '../model/transaction.ts';
 import { checkLease } from './check.ts';
 import {
@@ -21,9 +18,6 @@ import {
   LEASES_START,
   leaseKey,
   leaseOfKey,
-  leaseOfRecord,
-  liveKey,
-  type RevisionChanges,
 } from './layout.ts';
 import { type Lease, LeaseTable } from './lease-table.ts';
 import type { Committer } from './write/committer.ts';
@@ -71,14 +65,12 @@ export class LeaseManager {
     const [now, reading] = [clock.now(), readClock(clock)];
     const ending: Lease[] = [];
     const unstored: Lease[] = [];
-    const detached = detachedLeases(table);
     table.scan(LEASES_START, LEASES_END, (stored, record) => {
       const id = leaseOfKey(stored);
       const { ttlMs, remainingMs, since } = decodeLease(record);
-      const passedMs = since ? elapsedMs(since, reading, detached.has(id)) : 0;
+      const passedMs = since ? elapsedMs(since, reading) : 0;
       const leftMs = Math.max(0, remainingMs - passedMs);
       const lease = this.leases.add(id, ttlMs, leftMs, now, true);
-      lease.isDetached = detached.has(id);
       lease.ending = leftMs === 0;
       if (lease.ending) ending.push(lease);
       else if (!since || needsNewCountdown(since, reading)) unstored.push(lease);
@@ -88,21 +80,6 @@ export class LeaseManager {
     this.#arm();
     for (let i = 0; i < unstored.length; i += SWEEP_LEASES) {
       await this.#storeExpiry(unstored.slice(i, i + SWEEP_LEASES));
-    }
-  }
-
-  /** Called after each commit. Starts the countdown of leases that it has detached. */
-  published(revisions: readonly RevisionChanges[]): void {
-    for (const { changes } of revisions) {
-      for (const { key, after } of changes) {
-        if (key[0] !== 0 || !after || !startsWith(key, DETACHED_LEASES)) continue;
-        const lease = this.leases.get(leaseOfRecord(after));
-        if (!lease) continue;
-        lease.isDetached = true;
-        lease.mustStoreRenewal = true;
-        // If the store fails, it refuses all later calls itself.
-        this.#storeExpiry([lease]).catch(() => {});
-      }
     }
   }
 
@@ -255,11 +232,11 @@ export class LeaseManager {
     const { id, ttlMs } = lease;
     await this.#committer().submit((writer) => {
       if (lease.ending) return;
-      const countdown = lease.isDetached && { since: readClock(this.#options.clock) };
-      writer.table.put(leaseKey(id), encodeLease({ ttlMs, remainingMs: ttlMs, ...countdown }));
+
+      writer.table.put(leaseKey(id), encodeLease({ ttlMs, remainingMs: ttlMs }));
     }, call);
     lease.storedMs = ttlMs;
-    lease.mustStoreRenewal = lease.isDetached;
+    lease.mustStoreRenewal = false;
   }
 
   #arm(): void {
@@ -331,15 +308,6 @@ function lives({ durable, ending }: Lease): boolean {
   return durable && !ending;
 }
 
-function detachedLeases(table: TableReader): IdMap<LeaseId, true> {
-  const ids = new IdMap<LeaseId, true>();
-  table.scan(liveKey(DETACHED_LEASES), liveKey(prefixEnd(DETACHED_LEASES)), (_, record) => {
-    ids.set(leaseOfRecord(record), true);
-    return true;
-  });
-  return ids;
-}
-
 function readClock(clock: Clock): ClockReading {
   const boot = crc32c(utf8(clock.bootId?.() ?? ''));
   return { uptimeMs: Math.floor(clock.uptime()), wallMs: Math.floor(clock.wall()), boot };
@@ -348,15 +316,9 @@ function readClock(clock: Clock): ClockReading {
 /** After a reboot the store may be on another machine, whose wall clock may be ahead by this much. */
 const SKEW_MS_MAX = 300_000;
 
-/**
- * Returns the shortest time that can have passed, because the wall clock may have been changed. A detached lease, such
- * as the cooldown of a daily job, is the exception: it must count the time that the machine was off, which only the
- * wall clock shows.
- */
-function elapsedMs(since: ClockReading, now: ClockReading, isDetached: boolean): number {
-  const isSameBoot = now.boot === since.boot && now.uptimeMs >= since.uptimeMs;
+/** Returns the shortest time that can have passed, because the wall clock may have been changed. */
+function elapsedMs(since: ClockReading, now: ClockReading): number {
   const wallMs = Math.max(0, now.wallMs - since.wallMs);
-  if (isDetached && (!isSameBoot || now.boot === 0)) return wallMs;
   if (now.boot !== since.boot) return Math.min(Math.max(0, wallMs - SKEW_MS_MAX), now.uptimeMs);
   return Math.min(wallMs, now.uptimeMs - (now.uptimeMs < since.uptimeMs ? 0 : since.uptimeMs));
 }

@@ -18,8 +18,6 @@ export interface Lease {
   storedMs: number;
   /** The store has a countdown for this lease, which a renewal must replace first. */
   mustStoreRenewal: boolean;
-  /** The lease also counts down while the store is closed, so each renewal stores a countdown. */
-  isDetached: boolean;
   /** The grant is durable. Before that, no answer shows the lease. */
   durable: boolean;
   /** The revocation has begun. All renewals fail. */
@@ -76,7 +74,6 @@ export class LeaseTable {
       deadlineMs: nowMs + remainingMs,
       storedMs: remainingMs,
       mustStoreRenewal: isRestored,
-      isDetached: false,
       durable: isRestored,
       ending: false,
       renewing: 0,

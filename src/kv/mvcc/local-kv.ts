@@ -154,7 +154,6 @@ export class LocalKv {
         this.#hub.publish(next, revisions);
         if (revisions.length === 0) return;
         this.#past.published(revisions);
-        this.#leaseManager.published(revisions);
         this.#compactor.published(this.#store.committed, next);
       },
       onFailure: (error) => this.#fail(error),

@@ -3,7 +3,6 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { inBackground, ManualClock } from '../../base/clock.ts';
 import { revisionByClock } from '../../model/new-history.ts';
-import { detachLease } from '../embedded.ts';
 import { embeddedOptions } from '../embedded-options.ts';
 import { MemoryStore } from '../memory/store.ts';
 import type { Revision } from '../model/transaction.ts';
@@ -101,27 +100,20 @@ test('the quota holds although the history has many gaps', async () => {
 
 const HOUR_MS = 3_600_000;
 
-test.each([
-  ['a detached lease ends while the machine is off', true, 'next', false],
-  ['a detached lease ends while a machine without boot ids is off', true, '', false],
-  ['a detached lease outlasts a jump of the wall clock', true, 'first', true],
-  ['other leases outlast a restart with any wall clock', false, 'next', true],
-])('%s', async (_, isDetached, nextBootId, remains) => {
+test('a lease outlasts a restart with any wall clock', async () => {
   const store = new MemoryStore();
   const openAt = (wallMs: number, uptimeMs: number, bootId: string): Promise<LocalKv> => {
     const readings = { wall: () => wallMs, uptime: () => uptimeMs, bootId: () => bootId };
     const options = embeddedOptions({ clock: { ...inBackground(clock), ...readings } }, 1_000);
     return LocalKv.open({ ...options, store, term: 1n });
   };
-  const firstBootId = nextBootId && 'first';
-  const first = await openAt(clock.wall(), 60_000, firstBootId);
+  const first = await openAt(clock.wall(), 60_000, 'first');
   const { id } = await first.grantLease({ ttlMs: HOUR_MS });
-  if (isDetached) await detachLease(first, id);
   // This start stores the countdown of every lease.
-  await openAt(clock.wall(), 60_000, firstBootId);
-  const next = await openAt(clock.wall() + 24 * HOUR_MS, 61_000, nextBootId);
+  await openAt(clock.wall(), 60_000, 'first');
+  const next = await openAt(clock.wall() + 24 * HOUR_MS, 61_000, 'next');
   const exists = await next.leaseInfo(id).then(Boolean, () => false);
-  expect(exists).toBe(remains);
+  expect(exists).toBe(true);
 });
 
 test('on other machines a lease outlasts a clock that is a little ahead, and ends after short runs', async () => {

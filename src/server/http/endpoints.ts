@@ -22,7 +22,7 @@ export interface EndpointOptions {
   readonly clock: Clock;
   readonly backend: Backend;
   readonly gateway: Gateway;
-  readonly metrics: ServerMetrics | undefined;
+  readonly metrics: ServerMetrics;
   /**
    * The host names that requests may use, in addition to IP addresses. Other names are refused, because a web page can
    * make its own name resolve to this server.
@@ -237,9 +237,9 @@ export class Endpoints {
 
   async #metrics(): Promise<Page> {
     const { metrics } = this.#options;
-    await metrics?.store.refresh();
+    await metrics.store.refresh();
     const type = 'text/plain; version=0.0.4; charset=utf-8';
-    return page(200, type, (await metrics?.render()) ?? '');
+    return page(200, type, await metrics.render());
   }
 }
 

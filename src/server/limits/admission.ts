@@ -18,8 +18,6 @@ import type { Call } from '../call.ts';
 export const SLOTS = {
   embedded: { renewal: 256, cheap: 256, costly: 1 },
   remote: { renewal: 128, cheap: 128, costly: 3 },
-  /** The owner of a shared directory answers without network delay, and each answer may have megabytes. */
-  forwarded: { renewal: 128, cheap: 8, costly: 1 },
 } as const;
 /** So many groups can fill their costly slots at once. Each answer that is being read takes memory beside the budget. */
 const COSTLY_GROUPS_MAX = 2;
@@ -35,7 +33,7 @@ type Kind = keyof typeof SLOTS.embedded;
 type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
 
 export interface AdmissionOptions {
-  readonly engine: Pick<Kv, 'capabilities' | 'synchronous' | 'isForwarding'>;
+  readonly engine: Pick<Kv, 'capabilities' | 'synchronous'>;
   readonly scheduler: Scheduler;
   readonly clock: Clock;
   /** The memory for the values that cheap calls have requested from a remote engine. */
@@ -66,14 +64,13 @@ export class Admission {
     this.#allCostly = new ConcurrencyLimit(COSTLY_GROUPS_MAX * this.#slots.costly);
   }
 
-  /** Whether another process has the store. On a shared directory this can change. */
+  /** Whether another process has the store. */
   get isRemote(): boolean {
-    return !this.#engine.synchronous || this.#engine.isForwarding?.() === true;
+    return !this.#engine.synchronous;
   }
 
   get #slots(): Record<Kind, number> {
-    if (!this.#engine.synchronous) return SLOTS.remote;
-    return this.isRemote ? SLOTS.forwarded : SLOTS.embedded;
+    return this.isRemote ? SLOTS.remote : SLOTS.embedded;
   }
 
   /** Renewals wait for no other kind of call. */

@@ -1,11 +1,13 @@
 /** Tests servers in front of a real etcd that they cannot reach, that has lost its quorum, or that a tenant tries to fill. */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock } from '../../../src/base/clock.ts';
 import { connect } from '../../../src/client/client.ts';
-import { openEngine } from '../../../src/engine/open.ts';
+import { etcdEngine } from '../../../src/engine/etcd/engine.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
+import { openKv } from '../../../src/kv/open.ts';
 import type { ServeOptions } from '../../../src/server/serve.ts';
 import type { Method } from '../../../src/wire/messages/descriptor.ts';
 import {
@@ -38,7 +40,7 @@ function untilEnd<T extends AsyncDisposable>(resource: T): T {
 }
 
 async function engineAt(port: number): Promise<Kv> {
-  return untilEnd(await openEngine(`etcd://127.0.0.1:${port}`));
+  return untilEnd(await openKv(`etcd://127.0.0.1:${port}`));
 }
 
 async function serverAt(port: number, options: Partial<ServeOptions> = {}): Promise<ServerFixture> {
@@ -295,10 +297,11 @@ test.skipIf(!installed('etcd'))(
     const root = await (await fixture.withAccessControl()).as('root');
     await root.unary(Auth.UserAdd, { name: 'shop/sam', password: 'secret' });
     await root.unary(Auth.UserGrantRole, { user: 'shop/sam', role: 'root' });
-    const hf = untilEnd(await connect(`etcd://shop%2Fsam:secret@127.0.0.1:${fixture.server.port}`));
+    const kv = untilEnd(await openKv(`etcd://shop%2Fsam:secret@127.0.0.1:${fixture.server.port}`));
+    const hf = untilEnd(await connect(etcdEngine(kv)));
     const grant = await hf.lock('job').acquire();
     const fill = async (): Promise<never> => {
-      for (;;) await hf.engine.txn({ success: [{ type: 'put', key }] });
+      for (;;) await kv.txn({ success: [{ type: 'put', key }] });
     };
     await expect(fill()).rejects.toThrow('--tenant-history');
     await grant.release();

@@ -1,10 +1,10 @@
 /** Tests sealed tokens on a real etcd, with two servers in front of it and without a server. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { connect } from '../../../src/client/client.ts';
-import { openEngine } from '../../../src/engine/open.ts';
 import { fetchSealKeys } from '../../../src/guard/seals/fetched-seal-keys.ts';
 import { verifySeal } from '../../../src/guard/seals/seal.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
+import { openKv } from '../../../src/kv/open.ts';
 import { type RunningServer, serve } from '../../../src/server/serve.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../support/servers/etcd.ts';
@@ -17,7 +17,7 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
   beforeAll(async () => {
     etcd = await startEtcd();
     for (let at = 0; at < 2; at++) {
-      const engine = await openEngine(`etcd://127.0.0.1:${etcd.port}`);
+      const engine = await openKv(`etcd://127.0.0.1:${etcd.port}`);
       engines.push(engine);
       servers.push(await serve({ engine, listen: { port: 0 } }));
     }
@@ -35,8 +35,8 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
     const hf = await connect(`etcd://127.0.0.1:${a.port}`);
     const grant = await hf.lock('orders/42').acquire();
     const before = await grant.sealedToken();
-    const other = await connect(`etcd://127.0.0.1:${b.port}`);
-    const { keyId } = await other.engine.sealer!.rotate();
+    const other = await openKv(`etcd://127.0.0.1:${b.port}`);
+    const { keyId } = await other.sealer!.rotate();
     const after = await grant.sealedToken({ refresh: true });
     expect(after.seal.split('.')[1]).toBe(keyId);
     for (const { seal, token } of [before, after]) {
@@ -51,8 +51,8 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
     const plain = await connect(`etcd://127.0.0.1:${etcd.port}`);
     const grant = await plain.lock('orders/43').acquire();
     const hf = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
-    const { key, token, session } = grant;
-    const sealed = await hf.engine.sealer!.seal({ key, token, lease: session.id });
+    const { claim, token, session } = grant;
+    const sealed = await hf.engine.seal!(session.id, claim.holds[0]!);
     expect(sealed).toMatchObject({ token, resource: 'orders/43' });
     // etcd itself cannot seal tokens.
     await expect(grant.sealedToken()).rejects.toMatchObject({ code: 'unsupported' });

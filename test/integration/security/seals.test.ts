@@ -2,23 +2,28 @@
  * Tests sealed tokens end to end. A server seals tokens, a client holds the lock, and an HTTP guard
  * that knows only the public keys of the server admits valid seals and nothing else.
  */
+
 import { createServer, type Server } from 'node:http';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { text, utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock } from '../../../src/base/clock.ts';
 import { type Client, connect } from '../../../src/client/client.ts';
 import type { Grant } from '../../../src/client/grant.ts';
+import { etcdEngine } from '../../../src/engine/etcd/engine.ts';
 import type { SealRule } from '../../../src/guard/grants/guard-options.ts';
 import { HttpGuard } from '../../../src/guard/http/guard.ts';
 import { problemOf } from '../../../src/guard/http/problems.ts';
 import { MemoryMarks } from '../../../src/guard/marks/mark-store.ts';
 import { type FetchedSealKeys, fetchSealKeys } from '../../../src/guard/seals/fetched-seal-keys.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../../src/guard/seals/seal.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
+import { openKv } from '../../../src/kv/open.ts';
 import { SEAL_KEYS_PATH } from '../../../src/model/seal-keys.ts';
 import { serve } from '../../../src/server/serve.ts';
 import type { Method } from '../../../src/wire/messages/descriptor.ts';
 import { AuthorityService, AuthService, KVService } from '../../../src/wire/messages/methods.ts';
+import { storedClaim } from '../../support/claim-keys.ts';
 import { listening } from '../../support/listening.ts';
 import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
 
@@ -240,6 +245,19 @@ describe('a guard that requires seals', () => {
   });
 });
 
+async function kvAs(user?: string, password?: string): Promise<Kv> {
+  const kv = await openKv(
+    `etcd://127.0.0.1:${fixture.server.port}`,
+    user ? { user, password } : {},
+  );
+  onTestFinished(() => kv.close());
+  return kv;
+}
+
+async function sealerAs(user: keyof typeof PASSWORDS) {
+  return (await kvAs(user, PASSWORDS[user])).sealer!;
+}
+
 describe('the server seals only what is true', () => {
   test('not the token of a waiter, which is above the holder’s', async () => {
     const hf = await client();
@@ -251,7 +269,7 @@ describe('the server seals only what is true', () => {
     let waiter: { key: Uint8Array; lease: bigint } | undefined;
     while (!waiter) {
       const { kvs } = await root.unary(KVService.Range, line);
-      waiter = kvs.find((kv) => text(kv.key) !== text(holder.key));
+      waiter = kvs.find((kv) => kv.createRevision !== holder.token);
     }
     const { key, lease } = waiter;
     await expect(root.unary(AuthorityService.SealToken, { key, lease })).rejects.toThrow(
@@ -266,9 +284,8 @@ describe('the server seals only what is true', () => {
   test('not a claim that is gone, of another lease, under another token, or no claim at all', async () => {
     const hf = await client();
     const grant = await hf.lock(RESOURCE).acquire();
-    const { key, token } = grant;
-    const lease = grant.session.id;
-    const { sealer } = hf.engine;
+    const { key, token, lease } = await storedClaim(fixture.engine, grant);
+    const { sealer } = await kvAs();
     const ask = (request: object): Promise<string> =>
       code(sealer!.seal({ key, lease, token, ...request }));
     expect(await ask({})).toBe('no error');
@@ -288,7 +305,7 @@ describe('the server seals only what is true', () => {
     expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('grant-lost');
     await grant.release();
     expect(await ask({})).toBe('grant-lost');
-    await grant.session.close();
+    await hf.engine.end(grant.session.id);
     expect(await code(grant.sealedToken())).toBe('grant-lost');
   });
 
@@ -318,7 +335,7 @@ describe('the server seals only what is true', () => {
       token: leadership.token,
       resource: 'a/chair',
       tenant: '',
-      holder: `lease ${leadership.session.leaseHex}`,
+      holder: `lease ${leadership.session.id}`,
     });
     const several = await hf.locks(['a/2', 'a/1']).acquire();
     const sealed = await several.sealedTokens();
@@ -327,7 +344,7 @@ describe('the server seals only what is true', () => {
       ['a/2', 'a/2'],
     ]);
     await several.release();
-    const seal = vi.spyOn(hf.engine.sealer!, 'seal');
+    const seal = vi.spyOn(hf.engine, 'seal');
     await expect(several.sealedTokens({ refresh: true })).rejects.toMatchObject({
       code: 'grant-lost',
     });
@@ -367,27 +384,26 @@ describe('with access control', () => {
 
   test('a seal needs write permission on the claim and read permission on its queue, and names the user', async () => {
     const grant = await (await as('ann')).lock(RESOURCE).acquire();
-    const lease = grant.session.id;
     const { holder } = await grant.sealedToken();
-    expect(holder).toBe(`ann, lease ${lease.toString(16)}`);
-    const { key, token } = grant;
-    const eve = (await as('eve')).engine.sealer!;
+    expect(holder).toBe(`ann, lease ${grant.session.id}`);
+    const { key, token, lease } = await storedClaim(fixture.engine, grant);
+    const eve = await sealerAs('eve');
     expect(await code(eve.seal({ key, lease, token }))).toBe('permission-denied');
     await asRoot(AuthService.RoleAdd, { name: 'reader' });
     const perm = { permType: 0, key: utf8('a'), rangeEnd: utf8('c') };
     await asRoot(AuthService.RoleGrantPermission, { name: 'reader', perm });
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'reader' });
-    const reader = (await as('eve')).engine.sealer!;
+    const reader = await sealerAs('eve');
     expect(await code(reader.seal({ key, lease, token }))).toBe('permission-denied');
   });
 
   test('a guard that requires seals refuses a user who may write the lock, but does not hold it', async () => {
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'ab' });
     const grant = await (await as('ann')).lock(RESOURCE).acquire();
-    const { key, token } = grant;
+    const { key, token, lease: own } = await storedClaim(fixture.engine, grant);
     for (const name of ['eve', 'root'] as const) {
-      const other = (await as(name)).engine.sealer!;
-      for (const lease of [0n, grant.session.id]) {
+      const other = await sealerAs(name);
+      for (const lease of [0n, own]) {
         expect(await code(other.seal({ key, lease, token }))).toBe('grant-lost');
       }
     }
@@ -396,9 +412,9 @@ describe('with access control', () => {
   });
 
   test('only root rotates the keys', async () => {
-    expect(await code((await as('ann')).engine.sealer!.rotate())).toBe('permission-denied');
-    const before = await (await as('root')).engine.sealer!.rotate();
-    const { keyId } = await (await as('root')).engine.sealer!.rotate({ discard: true });
+    expect(await code((await sealerAs('ann')).rotate())).toBe('permission-denied');
+    const before = await (await sealerAs('root')).rotate();
+    const { keyId } = await (await sealerAs('root')).rotate({ discard: true });
     expect(before.published).not.toContain(keyId);
   });
 
@@ -423,9 +439,9 @@ describe('with access control', () => {
     expect(await admitted({ keys, tenant: 'bank' })).toEqual([403, 200, 403]);
     expect(await admitted({ keys })).toEqual([403, 403, 200]);
     // A claim of one tenant does not exist for another.
-    const { key, token, session } = shop;
-    const bob = (await client('bank/bob', 'secret')).engine.sealer!;
-    expect(await code(bob.seal({ key, token, lease: session.id }))).toBe('grant-lost');
+    const claim = await storedClaim(await kvAs('shop/ann', 'secret'), shop);
+    const bob = (await kvAs('bank/bob', 'secret')).sealer!;
+    expect(await code(bob.seal(claim))).toBe('grant-lost');
   });
 });
 
@@ -483,7 +499,7 @@ describe('the public keys', () => {
 describe('an authority that cannot seal', () => {
   test('fails with the code unsupported', async () => {
     const engine = await openMemoryKv();
-    const hf = await connect(engine);
+    const hf = await connect(etcdEngine(engine));
     const grant = await hf.lock(RESOURCE).acquire();
     await expect(grant.sealedToken()).rejects.toMatchObject({
       code: 'unsupported',

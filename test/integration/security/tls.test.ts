@@ -16,8 +16,8 @@ import { utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock } from '../../../src/base/clock.ts';
 import { deferred } from '../../../src/base/deferred.ts';
 import { followCertificates, tlsFrom } from '../../../src/cli/serve/certificates.ts';
-import { openEngine } from '../../../src/engine/open.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
+import { openKv } from '../../../src/kv/open.ts';
 import { deleteUser } from '../../../src/server/access/users.ts';
 import { AuthService, KVService, LeaseService } from '../../../src/wire/messages/methods.ts';
 import type { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
@@ -474,13 +474,13 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await using plain = await ServerFixture.open();
     const url = (port: number): string => `etcds://127.0.0.1:${port}`;
     const options = { tls: trusting(), callTimeout: 2_000, attemptTimeout: 500, failFast: true };
-    const engine = await openEngine(url(secure.server.port), options);
+    const engine = await openKv(url(secure.server.port), options);
     await engine.range({ key: utf8('a') });
     await engine.close();
     // A second endpoint without TLS is not used in plain text. It counts as unavailable.
-    const both = openEngine(`${url(plain.server.port)},127.0.0.1:${plain.server.port}`, options);
+    const both = openKv(`${url(plain.server.port)},127.0.0.1:${plain.server.port}`, options);
     await expect(both).rejects.toMatchObject({ code: 'unavailable' });
-    const untrusting = openEngine(url(secure.server.port), { ...options, tls: {} });
+    const untrusting = openKv(url(secure.server.port), { ...options, tls: {} });
     await expect(untrusting).rejects.toMatchObject({ code: 'unavailable' });
   });
 });

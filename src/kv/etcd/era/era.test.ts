@@ -1,4 +1,5 @@
 /** The era on a real etcd: how it rises, and how a restored cluster is detected. */
+
 import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -8,6 +9,7 @@ import { startProxy } from '../../../../test/support/servers/proxy.ts';
 import { turn } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../base/bytes.ts';
 import { type Client, type ClientOptions, connect } from '../../../client/client.ts';
+import { etcdEngine } from '../../../engine/etcd/engine.ts';
 import { open } from '../../../kv/etcd/open.ts';
 import { type Token, tokenAt } from '../../../model/token.ts';
 import type { Kv } from '../../contract.ts';
@@ -76,11 +78,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('a client that only reads notices that the era was raised', async () => {
     const { port } = await server();
     const [b, ...idle] = await Promise.all([1, 2, 3, 4].map(() => clientAt(port)));
-    const { id } = await b!.engine.grantLease({ ttlMs: 60_000 });
-    await b!.engine.raiseEra(1);
+    const kv = await engineAt(port);
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
+    await kv.raiseEra(1);
     const claim = await b!.unique('invoice').claim('b');
     // A lock of another etcd client, which stores no era.
-    await b!.engine.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.lock('orders').acquire();
     // An ordinary refusal: a newer holder has acted.
     expect(await idle[0]!.reportStale(newest.token)).toEqual({ raised: false });
@@ -214,28 +217,27 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 
-  it('a detached lock is released by a client that has not noticed the new era yet', async () => {
+  it('a client that has not noticed the new era yet cannot resume a lock of the old one', async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
-    await second.session();
+    await second.lock('other').acquire();
     const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
-    await first.engine.raiseEra(1);
+    await (await engineAt(etcd.port)).raiseEra(1);
     await expect(second.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
-    expect((await second.lock('a').inspect()).holder).toBeUndefined();
+    expect((await second.lock('a').inspect()).holder).toMatchObject({ generation: 1 });
   });
 
   it('a call that waits outlives a restore', async () => {
     const [one, restored] = [await server(), await server()];
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
-    const client = await clientAt(proxy.port, { log: () => {} });
+    const kv = await engineAt(proxy.port);
+    await using client = await connect(etcdEngine(kv), { log: () => {} });
     await (await engineAt(restored.port)).raiseEra(1);
     proxy.target = restored.port;
     proxy.cut();
-    await expect
-      .poll(() => client.engine.leaseInfo(1n).catch(({ code }) => code))
-      .toBe('lease-not-found');
-    expect((await client.lock('a').acquire({ wait: '20s' })).session.era).toBe(1);
+    await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
+    expect((await client.lock('a').acquire({ wait: '20s' })).session.history).toBe('1');
   });
 
   it('an era that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
@@ -246,7 +248,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const first = await a!.election('e').campaign();
     const waiting = b!.election('e').campaign();
     while ((await a!.lock('e').inspect()).waiters.length < 1) await turn();
-    await a!.engine.raiseEra(1);
+    await (await engineAt(port)).raiseEra(1);
     const second = await waiting;
     expect(second.token).toBeGreaterThan(first.token);
     // This holds for a client that has written nothing since, too.

@@ -1,4 +1,5 @@
 /** Watches on a real etcd over connections that break, and readers that do not keep up. */
+
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ServerFixture } from '../../../../test/integration/security/server-fixture.ts';
 import { installed } from '../../../../test/support/servers/daemon.ts';
@@ -7,6 +8,7 @@ import { startProxy, type TcpProxy } from '../../../../test/support/servers/prox
 import { text, utf8 } from '../../../base/bytes.ts';
 import { deferred } from '../../../base/deferred.ts';
 import { connect } from '../../../client/client.ts';
+import { etcdEngine } from '../../../engine/etcd/engine.ts';
 import { open } from '../../../kv/etcd/open.ts';
 import type { Kv } from '../../contract.ts';
 import { prefixRange } from '../../model/range.ts';
@@ -122,7 +124,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(deliveredBefore).toBeLessThan(100);
   });
 
-  it('a view is refreshed although etcd ignores requests for progress until the next write', async () => {
+  it('a watch reports progress although etcd ignores requests for progress until the next write', async () => {
     // Debian's etcd is older than this behaviour, so the requests are dropped here.
     const { stream } = Channel.prototype;
     using spy = vi.spyOn(Channel.prototype, 'stream');
@@ -132,13 +134,13 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       opened.call.send = (request) => 'progressRequest' in (request as object) || send(request);
       return opened;
     });
-    await using hf = await connect(await behindProxy());
-    const view = hf.view('settings/');
-    await view.waitFor();
+    const engine = await behindProxy();
+    await using watch = engine.watch({ key: utf8('settings') });
+    await watch.created;
     const revision = await put('unrelated');
-    await hf.view('flags/').waitFor();
-    await view.refresh({ wait: '15s' });
-    expect(view.revision).toBe(revision);
+    watch.requestProgress();
+    const { value } = await watch[Symbol.asyncIterator]().next();
+    expect(value).toMatchObject({ header: { revision }, events: [] });
   });
 
   it('requests for progress cause few reads at a time', async ({ skip }) => {
@@ -230,7 +232,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('a view whose connection broke is refreshed when it has all keys', async () => {
-    const client = await connect(await behindProxy());
+    const client = await connect(etcdEngine(await behindProxy()));
     const view = client.view('cut-off/');
     await view.refresh();
     proxy.target = undefined;

@@ -45,8 +45,6 @@ export interface ServerOptions extends Partial<SessionTimes> {
   readonly port?: number;
   /** A unix socket instead of host and port. */
   readonly path?: string;
-  /** Do not listen. Connections are passed to `handle`. */
-  readonly detached?: boolean;
   readonly tls?: TlsOptions;
   /** Serves the HTTP/1.1 connections; it must not listen itself. Without it they are closed. */
   readonly http1?: HttpServer;
@@ -121,11 +119,7 @@ export class Http2Server {
   }
 
   async start(): Promise<void> {
-    const { host = '127.0.0.1', port = 0, path, detached } = this.#options;
-    if (detached) {
-      this.#scheduleSweep();
-      return;
-    }
+    const { host = '127.0.0.1', port = 0, path } = this.#options;
     try {
       await this.#listen(path === undefined ? { host, port } : { path });
     } catch (error) {

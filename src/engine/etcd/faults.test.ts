@@ -1,4 +1,5 @@
 /** Recipes on a real etcd over a network that loses, duplicates and delays messages. */
+
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { faultyKv } from '../../../test/suites/kv/faults.ts';
 import {
@@ -13,7 +14,8 @@ import { type Etcd, startEtcd } from '../../../test/support/servers/etcd.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { seededRandom } from '../../base/random.ts';
 import { Client } from '../../client/client.ts';
-import { open } from './open.ts';
+import { open } from '../../kv/etcd/open.ts';
+import { etcdEngine } from './engine.ts';
 
 const seed = Date.now() % 2 ** 31;
 const CLIENTS = 4;
@@ -43,12 +45,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       const guards = [dropRequest(20), dropAnswer(20), duplicate(), delayAnswer(30)].map(
         (verdict) => engine.inject(sometimes(0.05, verdict)),
       );
-      const client = new Client(engine, { ttl: 10_000, random: systemRandom });
+      const client = new Client(etcdEngine(engine), { ttl: 10_000, random: systemRandom });
       for (let turn = 0; turn < TURNS; turn++) {
-        await client.lock('bad-line').run(async ({ token }) => {
+        await client.lock('bad-network').run(async ({ token }) => {
           most = Math.max(most, ++inside);
           tokens.push(token);
-          await client.counter('bad-line').add(1);
+          await client.counter('bad-network').add(1);
           inside--;
         });
       }
@@ -59,8 +61,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     };
     await Promise.all(Array.from({ length: CLIENTS }, (_, n) => work(n)));
     const reader = await open(urlOf(server));
-    const client = new Client(reader, {});
-    const counted = await client.counter('bad-line').get();
+    const client = new Client(etcdEngine(reader), {});
+    const counted = await client.counter('bad-network').get();
     await client.close();
     await reader.close();
     expect(struck).toBeGreaterThan(0);
