@@ -17,7 +17,7 @@ import { text, utf8 } from '../base/bytes.ts';
 import { connect as connectTo } from '../client/client.ts';
 import { openEngine } from '../engine/open.ts';
 import { advanceTokens } from '../kv/advance.ts';
-import { VERSION } from '../kv/embedded-options.ts';
+import { VERSION } from '../model/version.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
 

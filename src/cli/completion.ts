@@ -76,7 +76,7 @@ async function liveLocks(url: string | undefined, prefix: string): Promise<strin
   const signal = AbortSignal.timeout(MS_MAX);
   const values = { url, wait: `${MS_MAX}ms` };
   await using hf = await openToRead(values, { engine: { signal }, log: () => {} });
-  const lines = await readLocks(hf.engine, prefix);
+  const lines = await readLocks(hf, prefix);
   return lines.map((line) => line.name);
 }
 

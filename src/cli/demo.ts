@@ -12,8 +12,9 @@ import { join } from 'node:path';
 import { sleep } from '../base/clock.ts';
 import { systemClock as clock, systemRandom as random } from '../base/node/system.ts';
 import { type Client, connect } from '../client/client.ts';
-import { openEngine } from '../engine/open.ts';
+import { etcdEngine } from '../engine/etcd/engine.ts';
 import { guardFiles } from '../guard/file/index.ts';
+import { openKv } from '../kv/open.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { serve } from '../server/serve.ts';
 import { Command } from './command.ts';
@@ -42,7 +43,7 @@ command
   .handle((values) => runWorker(values.name, values));
 
 async function runDemo(listen: string | undefined): Promise<number> {
-  const engine = await openEngine('memory:');
+  const engine = await openKv('memory:');
   const server = await serve({ engine, listen: listenOn(listen) });
   const printer = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
   const workers = WORKERS.map((name) =>
@@ -50,7 +51,7 @@ async function runDemo(listen: string | undefined): Promise<number> {
   );
   const stopping = new AbortController();
   console.error(`console: ${server.url}/console/#/line/printer%2F\n`);
-  const hf = await connect(engine);
+  const hf = await connect(etcdEngine(engine));
   const pausing = pauseHolders(hf, workers, stopping.signal);
   await waitForStopSignal();
   stopping.abort();

@@ -1,5 +1,5 @@
 /** The command `holdfast`. Each of its commands has a file of its own, which is loaded only when it is needed. */
-import { VERSION } from '../kv/embedded-options.ts';
+import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
 
 type Load = () => Promise<{ readonly command: Command }>;

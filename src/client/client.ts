@@ -252,6 +252,11 @@ export class Client implements AsyncDisposable {
     this.schedules = new Schedules(this.#context, this.#scheduler);
   }
 
+  /** For the commands, the console and witnesses, which need more than the recipes. @internal */
+  get context(): ClientContext {
+    return this.#context;
+  }
+
   /** A fair lock: first come, first served. */
   lock(name: string, options: LockOptions = {}): Lock {
     return new Lock(name, this.#context, options);

@@ -7,6 +7,7 @@ import type { Random } from '../base/random.ts';
 import { type Duration, parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
+import { VERSION } from '../model/version.ts';
 import { parseQuota } from '../storage/quota.ts';
 import type { LocalKvOptions } from './mvcc/local-kv.ts';
 
@@ -41,9 +42,6 @@ export const EMBEDDED_OPTIONS: OptionNames<EmbeddedOptions> = {
   requestBytesMax: 'number',
   operationsMax: 'number',
 };
-
-/** The version that `status` reports. */
-export const VERSION = '0.1.0';
 
 const QUOTA_BYTES = 8 * 2 ** 30;
 /** The changes of one request, including the former values, may be four times this size (`mvcc/write/change-limit.ts`). */

@@ -5,8 +5,9 @@ import { utf8 } from '../../src/base/bytes.ts';
 import type { Command } from '../../src/cli/command.ts';
 import { exitCodeOf } from '../../src/cli/exit-codes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
-import { openEngine } from '../../src/engine/open.ts';
+import { etcdEngine } from '../../src/engine/etcd/engine.ts';
 import type { Kv } from '../../src/kv/contract.ts';
+import { openKv } from '../../src/kv/open.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { serve } from '../../src/server/serve.ts';
 
@@ -76,7 +77,7 @@ export interface MemoryServer {
 
 /** The server and its clients end with the test. */
 export async function serveMemory(): Promise<MemoryServer> {
-  const engine = await openEngine('memory:');
+  const engine = await openKv('memory:');
   // Without a compaction, each `status` of a client waits half a second for the report of one.
   const key = utf8('compacted');
   await engine.txn({ success: [{ type: 'put', key, value: key }] });
@@ -94,7 +95,7 @@ export async function serveMemory(): Promise<MemoryServer> {
     engine,
     run: (command, ...args) => runCommand(command, [...args, '--url', url]),
     async connectAs(holder) {
-      const client = await connect(engine, { holder, ttl: '10m', log: () => {} });
+      const client = await connect(etcdEngine(engine), { holder, ttl: '10m', log: () => {} });
       clients.push(client);
       return client;
     },

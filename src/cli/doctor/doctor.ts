@@ -1,9 +1,8 @@
 /** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
 import { existsSync } from 'node:fs';
-import { systemClock } from '../../base/node/system.ts';
 import type { Client } from '../../client/client.ts';
-import { VERSION } from '../../kv/embedded-options.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { VERSION } from '../../model/version.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { openToRead, urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
@@ -11,7 +10,7 @@ import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { repeated, URL_OPTION } from '../options.ts';
 import { isDirectory } from '../stores.ts';
-import { checkClock, readServerClock } from './clock.ts';
+import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 import { checkGuard, type FreshGrant } from './guards.ts';
@@ -59,33 +58,16 @@ async function examine(url: string, guards: readonly string[]): Promise<Finding[
   if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
   try {
     await using hf = await openToRead({ url, wait: WAIT });
-    findings.push(...(await checkAuthority(hf)));
+    if (/^etcd\S*:/i.test(url))
+      findings.push(...(await (await import('./server.ts')).checkServer(url)));
     const { latency, grant } = await measure(hf);
-    findings.push(latency, ...(await checkServer(url, grant)));
+    findings.push(latency);
+    if (isDirectory(url)) findings.push(checkClock(undefined));
+    else if (/^postgres/i.test(url)) findings.push(...(await checkPostgres(url, grant)));
     for (const directory of guards) findings.push(await checkGuard(directory, grant));
   } catch (error) {
     const advice = isDirectory(url) ? DIRECTORY_ADVICE : SERVER_ADVICE;
     findings.push(fault('locks', HoldfastError.from(error).message, advice));
-  }
-  return findings;
-}
-
-async function checkAuthority({ engine }: Client): Promise<Finding[]> {
-  const {
-    alarms,
-    version,
-    sizeInUseBytes,
-    quotaBytes = Number.POSITIVE_INFINITY,
-  } = await engine.status();
-  const { name } = engine.capabilities;
-  const findings = name === 'etcd' ? [ok('version', `the server speaks etcd ${version}`)] : [];
-  if (alarms.includes('corrupt')) {
-    const advice = 'stop the programs that use it, and restore a backup: holdfast restore';
-    findings.push(fault('store', 'records of the store are damaged', advice));
-  }
-  if (alarms.includes('no-space') || sizeInUseBytes > 0.9 * quotaBytes) {
-    const advice = 'delete keys that are no longer needed, or raise the quota';
-    findings.push(warning('store', 'the store is almost full', advice));
   }
   return findings;
 }
@@ -109,10 +91,4 @@ async function measure(hf: Client): Promise<{ latency: Finding; grant: FreshGran
     'locks may be lost while their holder works: set a longer ttl, or find out what keeps the disk or the network busy';
   const latency = worst > CYCLE_MS_MAX ? warning('latency', text, advice) : ok('latency', text);
   return { latency, grant };
-}
-
-async function checkServer(url: string, grant: FreshGrant): Promise<Finding[]> {
-  if (/^postgres/i.test(url)) return await checkPostgres(url, grant);
-  const isServer = /^etcd/i.test(url);
-  return [checkClock(isServer ? await readServerClock(url, systemClock.wall) : undefined)];
 }

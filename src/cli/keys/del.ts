@@ -1,7 +1,8 @@
 /** `holdfast del`: deletes keys. */
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
-import { keyCommand, rangeOf } from './key-options.ts';
+import { LIMIT } from '../requests.ts';
+import { keyCommand, readRecords } from './key-options.ts';
 
 export const command = keyCommand('del')
   .description(`delete a key
@@ -9,14 +10,18 @@ export const command = keyCommand('del')
   holdfast del config/theme
   holdfast del config/ --prefix
 
+More than 100 keys are deleted in several steps.
 The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdfast break" instead.`)
   .handle(async ({ key, prefix, ...values }) => {
-    const range = rangeOf(key, prefix);
     await using hf = await openToRead(values);
-    const { results, header } = await hf.engine.txn({ success: [{ type: 'delete', ...range }] });
-    const [result] = results;
-    const deleted = result?.type === 'delete' ? result.deleted : 0;
-    if (values.json) console.log(JSON.stringify({ deleted, revision: header.revision }));
+    let deleted = 0;
+    for await (const page of readRecords(hf, key, prefix)) {
+      await hf.transact((transaction) => {
+        for (const record of page) transaction.delete(record.key);
+      }, LIMIT);
+      deleted += page.length;
+    }
+    if (values.json) console.log(JSON.stringify({ deleted }));
     else console.error(`holdfast: deleted ${deleted} ${deleted === 1 ? 'key' : 'keys'}`);
     return deleted > 0 ? 0 : EXIT.free;
   });

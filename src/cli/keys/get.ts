@@ -1,13 +1,6 @@
-/** `holdfast get`: prints the value of a key. */
-import { text } from '../../base/bytes.ts';
-import type { Kv } from '../../kv/contract.ts';
-import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
-import { keyCommand, rangeOf, toJson } from './key-options.ts';
-
-const PAGE = 1_000;
+import { keyCommand, readRecords } from './key-options.ts';
 
 export const command = keyCommand('get')
   .description(`print the value of a key
@@ -17,29 +10,17 @@ export const command = keyCommand('get')
 
 With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.free} if there is no such key.`)
   .handle(async ({ key, prefix, json, ...values }) => {
-    const range = rangeOf(key, prefix);
     await using hf = await openToRead(values);
     let count = 0;
-    for await (const kv of read(hf.engine, range)) {
-      count++;
-      if (json) console.log(JSON.stringify(toJson(kv)));
-      else if (prefix) console.log(`${text(kv.key)}\t${text(kv.value)}`);
-      // Except on a terminal, the value is written unchanged, because it may be binary.
-      else process.stdout.write(process.stdout.isTTY ? `${text(kv.value)}\n` : kv.value);
+    for await (const page of readRecords(hf, key, prefix)) {
+      count += page.length;
+      for (const record of page) {
+        if (json) console.log(JSON.stringify(record));
+        else if (prefix) console.log(`${record.key}\t${record.value}`);
+        else process.stdout.write(process.stdout.isTTY ? `${record.value}\n` : record.value);
+      }
     }
     if (count > 0) return 0;
     console.error(`holdfast: there is no key ${JSON.stringify(key)}`);
     return EXIT.free;
   });
-
-/** Reads in pages, so that a large range needs little memory. All pages are of one revision. */
-async function* read(engine: Kv, { key, end }: KeyRange): AsyncGenerator<KeyValue> {
-  let revision = 0;
-  for (let next: Uint8Array | undefined = key; next; ) {
-    const { kvs, more, header } = await engine.range({ key: next, end, limit: PAGE, revision });
-    yield* kvs;
-    revision ||= header.revision;
-    const last = kvs.at(-1);
-    next = more && last ? keyAfter(last.key) : undefined;
-  }
-}

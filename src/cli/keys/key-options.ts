@@ -1,9 +1,9 @@
-/** Options and helpers for the commands that read and write keys. */
-import { type Bytes, toHex, utf8 } from '../../base/bytes.ts';
-import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
+import type { Client } from '../../client/client.ts';
+import { LIMITS, type Query, type StoredRecord } from '../../engine/contract.ts';
+import { readPages } from '../../engine/pages.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
+import { request } from '../requests.ts';
 
 export function keyCommand(name: string) {
   return new Command(name)
@@ -13,20 +13,13 @@ export function keyCommand(name: string) {
     .option(...URL_OPTION);
 }
 
-export function rangeOf(key: string, isPrefix = false): KeyRange {
-  return isPrefix ? prefixRange(utf8(key)) : { key: utf8(key) };
-}
-
-/** A key or value that is not valid UTF-8 appears in hexadecimal, as `keyHex` or `valueHex`. */
-export function toJson({ key, value, modRevision, lease }: KeyValue): Record<string, unknown> {
-  const held = lease ? { lease: lease.toString() } : {};
-  return { ...field('key', key), ...field('value', value), revision: modRevision, ...held };
-}
-
-function field(name: string, bytes: Bytes): object {
-  try {
-    return { [name]: new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes) };
-  } catch {
-    return { [`${name}Hex`]: toHex(bytes) };
-  }
+/** Yields the record of a key, or all with a prefix. A page is small enough to be deleted in one write. */
+export async function* readRecords(
+  hf: Client,
+  key: string,
+  isPrefix = false,
+): AsyncGenerator<readonly StoredRecord[]> {
+  const read = (query: Query) => request(hf, (signal) => hf.engine.records(query, signal));
+  if (isPrefix) yield* readPages(read, key, LIMITS.items);
+  else yield (await read({ exactly: [key] })).items;
 }

@@ -1,10 +1,14 @@
 /** `holdfast put`: writes the value of a key. */
+
+import { isUtf8 } from 'node:buffer';
 import { buffer } from 'node:stream/consumers';
-import { type Bytes, utf8 } from '../../base/bytes.ts';
+import { withLimits } from '../../client/limits.ts';
+import { commit } from '../../client/recipes/transact.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
+import { LIMIT } from '../requests.ts';
 
 export const command = new Command('put')
   .description(`write the value of a key
@@ -12,21 +16,26 @@ export const command = new Command('put')
   holdfast put config/theme dark
   holdfast put certificates/web < web.pem
 
-Without a value, it is read from standard input.`)
+Without a value, it is read from standard input. Values are text.`)
   .argument('<key>')
   .argument('[value]')
-  .option('--json', 'print the revision of the change')
+  .option('--json', 'print the version of the record')
   .option(...URL_OPTION)
   .handle(async ({ key, value, ...values }) => {
-    const bytes = value === undefined ? await readInput() : utf8(value);
+    const text = value ?? (await readInput());
     await using hf = await openClient(values);
-    const put = { type: 'put', key: utf8(key), value: bytes } as const;
-    const { header } = await hf.engine.txn({ success: [put] });
-    if (values.json) console.log(JSON.stringify({ revision: header.revision }));
+    const { version } = await withLimits(hf.context, LIMIT, (signal) =>
+      commit(hf.context, (transaction) => transaction.put(key, text), signal),
+    );
+    if (values.json) console.log(JSON.stringify({ version }));
     return 0;
   });
 
-async function readInput(): Promise<Bytes> {
-  if (!process.stdin.isTTY) return await buffer(process.stdin);
-  throw invalidArgument('name the value: holdfast put KEY VALUE');
+async function readInput(): Promise<string> {
+  if (process.stdin.isTTY) throw invalidArgument('name the value: holdfast put KEY VALUE');
+  const bytes = await buffer(process.stdin);
+  if (isUtf8(bytes)) return bytes.toString();
+  throw invalidArgument(
+    'the value is not text in UTF-8: encode binary data, for example as base64',
+  );
 }

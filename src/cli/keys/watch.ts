@@ -1,41 +1,50 @@
-/** `holdfast watch`: prints the changes of keys until it is stopped. */
-import { text } from '../../base/bytes.ts';
-import type { Event } from '../../kv/model/watch/watch.ts';
+import { whileOpen } from '../../client/limits.ts';
+import type { RecordUpdate, StoredRecord } from '../../engine/contract.ts';
 import { openToRead } from '../client-options.ts';
-import { wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';
-import { keyCommand, rangeOf, toJson } from './key-options.ts';
+import { keyCommand } from './key-options.ts';
 
 export const command = keyCommand('watch')
-  .description(`print the changes of a key
+  .description(`print the value of a key, and then its changes
 
   holdfast watch config/theme
   holdfast watch orders/ --prefix --json
 
 Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Tabs and line breaks
-in keys and values are not escaped; use --json for scripts.`)
-  .option(
-    '--from <revision>',
-    'begin with the changes since this revision, unless compacted',
-    wholeNumber(),
-  )
-  .handle(async ({ key, prefix, from: startRevision = 0, ...values }) => {
-    const range = rangeOf(key, prefix);
+in keys and values are not escaped; use --json for scripts. A value that is soon replaced may be skipped.`)
+  .handle(async ({ key, prefix, json, ...values }) => {
     await using hf = await openToRead(values);
-    await using watch = hf.engine.watch({ ...range, startRevision });
-    await watch.created;
-    const format = values.json ? jsonLine : plainLine;
-    void waitForStopSignal().then(() => watch.close());
-    for await (const { events } of watch) for (const event of events) console.log(format(event));
+    const stopping = new AbortController();
+    void waitForStopSignal().then(() => stopping.abort());
+    const updates = whileOpen(hf.context, { signal: stopping.signal }, (signal) =>
+      hf.context.reader.followRecords(key, signal),
+    );
+    for await (const change of toChanges(updates)) {
+      if (prefix || change.key === key)
+        console.log(json ? JSON.stringify(change) : plainLine(change));
+    }
     return 0;
   });
 
-function jsonLine({ type, kv }: Event): string {
-  if (type === 'put') return JSON.stringify({ type, ...toJson(kv) });
-  const { value: _, ...rest } = toJson(kv);
-  return JSON.stringify({ type, ...rest });
+type Change =
+  | ({ readonly type: 'put' } & StoredRecord)
+  | { readonly type: 'delete'; readonly key: string };
+
+/** After a gap the engine sends all records again, of which only the differences are news. */
+async function* toChanges(updates: AsyncIterable<RecordUpdate>): AsyncGenerator<Change> {
+  const versions = new Map<string, number>();
+  for await (const { isWhole, records, deleted } of updates) {
+    const present = new Set(records.map(({ key }) => key));
+    for (const key of isWhole ? versions.keys() : deleted) {
+      if (!present.has(key) && versions.delete(key)) yield { type: 'delete', key };
+    }
+    for (const record of records) {
+      if (versions.get(record.key) !== record.version) yield { type: 'put', ...record };
+      versions.set(record.key, record.version);
+    }
+  }
 }
 
-function plainLine({ type, kv }: Event): string {
-  return [type, text(kv.key), ...(type === 'put' ? [text(kv.value)] : [])].join('\t');
+function plainLine(change: Change): string {
+  return [change.type, change.key, ...(change.type === 'put' ? [change.value] : [])].join('\t');
 }

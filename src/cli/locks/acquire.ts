@@ -1,9 +1,6 @@
-/** Acquires a lock of the kind that the options of `holdfast run` and `holdfast take` choose. */
-import { utf8 } from '../../base/bytes.ts';
 import type { AcquireOptions } from '../../client/acquire.ts';
 import type { Client } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
-import { prefixRange } from '../../kv/model/range.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { parseGrant } from '../../model/grant.ts';
 import { Command } from '../command.ts';
@@ -35,9 +32,7 @@ export async function acquire(
   const acquireKind = chooseKind(hf, name, values);
   await refuseOwnLock(hf, name, values);
   try {
-    const grant = await acquireKind({ wait: values.try ? 0 : values.wait, signal });
-    await refuseOtherKinds(hf, name, grant, signal);
-    return grant;
+    return await acquireKind({ wait: values.try ? 0 : values.wait, signal });
   } catch (error) {
     if (!values.try || !HoldfastError.is(error, 'not-acquired')) throw error;
     console.error(`holdfast: ${error.message}`);
@@ -50,18 +45,19 @@ export async function acquire(
  * `deadlock`.
  */
 export async function refuseOwnLock(
-  { engine }: Client,
+  hf: Client,
   name: string,
   { try: isTry, shared, permits }: LockValues = {},
 ): Promise<void> {
-  if (isTry || Number(permits) > 1) return;
+  if (isTry) return;
   const own = enclosingGrants()
     .map((text) => parseGrant(text))
-    .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'));
+    .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'))
+    .filter(({ kind }) => !(kind === 'semaphore' && Number(permits) > 1));
   if (own.length === 0) return;
-  // The environment variables may have outlived the lock, or belong to another authority.
-  const holders = (await readLocksNamed(engine, name)).flatMap((line) => line.holders);
-  if (!holders.some(({ record }) => own.some(({ holder }) => holder === record.holder))) return;
+  // The environment variables may have outlived the lock, or belong to another engine.
+  const holders = (await readLocksNamed(hf, name)).flatMap((queue) => queue.holders);
+  if (!holders.some((claim) => own.some(({ holder }) => holder === claim.holder))) return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
   throw new HoldfastError('deadlock', text, { cycle: [name] });
 }
@@ -82,35 +78,4 @@ function chooseKind(
   if (!shared && !exclusive) return (options) => hf.lock(name).acquire(options);
   const lock = hf.readWriteLock(name);
   return (options) => lock.acquire(shared ? 'read' : 'write', options);
-}
-
-/**
- * Locks with the same name but of different kinds do not exclude each other. Each process checks for other kinds after
- * it has acquired its own lock. So if two processes start at the same time, at least one is refused.
- */
-async function refuseOtherKinds(
-  hf: Client,
-  name: string,
-  grant: Grant,
-  signal?: AbortSignal,
-): Promise<void> {
-  const limits = { signal, wait: grant.session.ttlMs };
-  const isUsed = async (kind: string): Promise<boolean> => {
-    const range = prefixRange(utf8(`${name}.holdfast/${kind}/`));
-    return (await hf.engine.range({ ...range, limit: 1, countOnly: true }, { signal })).count > 0;
-  };
-  const others = [
-    grant.kind !== 'lock' &&
-      (await hf.lock(name).inspect(limits)).holder &&
-      'without such an option',
-    grant.kind !== 'read-write-lock' &&
-      (await isUsed('read-write')) &&
-      'with --shared or --exclusive',
-    grant.kind !== 'semaphore' && (await isUsed('semaphore')) && 'with --permits',
-  ];
-  const other = others.find(Boolean);
-  if (!other) return;
-  await grant.release();
-  const text = `"${name}" is in use ${other}: use the same kind of lock everywhere`;
-  throw invalidArgument(text);
 }

@@ -1,15 +1,13 @@
-/** `holdfast break`: takes a lock from its holders. */
-import { utf8 } from '../../base/bytes.ts';
-import type { Client } from '../../client/client.ts';
-import { releaseRequest, sendRelease } from '../../client/recipes/line/inspect.ts';
-import type { Claim } from '../../engine/etcd/find-lines.ts';
-import { prefixRange } from '../../kv/model/range.ts';
+import { breakHold } from '../../client/break-hold.ts';
+import { withLimits } from '../../client/limits.ts';
+import type { Claim } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
-import { claimJson, type ListedClaim, readLocksNamed } from './list-locks.ts';
+import { LIMIT } from '../requests.ts';
+import { claimJson, readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('break')
   .description(`take a lock or a leadership from its holder
@@ -27,11 +25,15 @@ code is ${EXIT.free}.`)
   .handle(async ({ lock: name, reason, token, ...values }) => {
     if (!reason) throw invalidArgument('give the reason with --reason TEXT');
     await using hf = await openToRead(values);
-    const broken: ListedClaim[] = [];
-    for (const { prefix, holders } of await readLocksNamed(hf.engine, name)) {
-      for (const claim of holders) {
+    const broken: Claim[] = [];
+    for (const queue of await readLocksNamed(hf, name)) {
+      for (const claim of queue.holders) {
         if (token !== undefined && String(claim.token) !== token) continue;
-        if (await breakClaim(hf, prefix, claim, reason)) broken.push(claim);
+        const hold = { ...claim, name: queue.name, reason };
+        const isBroken = await withLimits(hf.context, LIMIT, (signal) =>
+          breakHold(hf.context, hold, signal),
+        );
+        if (isBroken) broken.push(claim);
       }
     }
     if (values.json) console.log(JSON.stringify(broken.map(claimJson)));
@@ -40,20 +42,3 @@ code is ${EXIT.free}.`)
     console.error(`holdfast: "${name}" has ${holder}`);
     return EXIT.free;
   });
-
-/** Returns false if the claim has ended meanwhile. */
-async function breakClaim(
-  { engine, identity }: Client,
-  linePrefix: string,
-  { createRevision }: Claim,
-  reason: string,
-): Promise<boolean> {
-  const prefix = utf8(linePrefix);
-  // A claim with a lock-delay has two keys.
-  const revision = { minCreateRevision: createRevision, maxCreateRevision: createRevision };
-  const { kvs } = await engine.range({ ...prefixRange(prefix), ...revision });
-  const why = { reason, by: identity.holder };
-  const request = releaseRequest({ namespace: '' }, prefix, kvs, why);
-  const { succeeded } = await sendRelease(request, (one) => engine.txn(one));
-  return succeeded && kvs.length > 0;
-}

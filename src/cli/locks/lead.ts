@@ -49,8 +49,7 @@ started again in the next term. When the command ends by itself, holdfast ends w
       if (hasEnded) return;
       runner.clear();
       // The command is told to end before the deadline, so the leadership may still be held.
-      // If the release fails, the claim ends with its session.
-      await leadership.release().catch(() => {});
+      await leadership.release();
     };
     const signal = runner.stopping;
     try {

@@ -1,4 +1,4 @@
-import { claimantName } from '../../engine/etcd/find-lines.ts';
+import { claimantName, displayName, kindOf } from '../../client/describe-queue.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
@@ -14,15 +14,15 @@ export const command = new Command('ls')
   .option(...URL_OPTION)
   .handle(async ({ prefix = '', ...values }) => {
     await using hf = await openToRead(values);
-    const lines = await readLocks(hf.engine, prefix);
-    if (values.json) console.log(JSON.stringify(lines.map(toJson)));
-    else if (lines.length > 0) {
-      const rows = lines.map(({ name, kind, holders, waiters }) => [
-        name,
-        kind,
-        holders.map(({ token }) => token).join(' '),
-        holders.map(claimantName).join(', '),
-        String(waiters.length),
+    const queues = await readLocks(hf, prefix);
+    if (values.json) console.log(JSON.stringify(queues.map(toJson)));
+    else if (queues.length > 0) {
+      const rows = queues.map((queue) => [
+        displayName(queue.name),
+        kindOf(queue),
+        queue.holders.map(({ token }) => token).join(' '),
+        queue.holders.map(claimantName).join(', '),
+        String(queue.waiters.length),
       ]);
       console.log(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
     }

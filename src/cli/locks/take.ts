@@ -19,7 +19,7 @@ program. Guards accept it as the grant.`)
   .option('--json', 'has no effect, because the output is always JSON')
   .handle(async ({ lock: name, ttl, holder = userName(), ...values }) => {
     await using hf = await openClient(values, { holder });
-    // A signal aborts the wait. If the process just exited, the claim would stay in the line until its lease ends.
+    // A signal aborts the wait. If the process just exited, the claim would stay in the queue until its session ends.
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());
     try {

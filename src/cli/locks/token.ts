@@ -32,6 +32,6 @@ function tokenIn(grant: string): Token {
 
 async function tokensOf(name: string, url: string | undefined): Promise<Token[]> {
   await using hf = await openToRead({ url });
-  const lines = await readLocksNamed(hf.engine, name);
-  return lines.flatMap(({ holders }) => holders.map((claim) => claim.token));
+  const queues = await readLocksNamed(hf, name);
+  return queues.flatMap(({ holders }) => holders.map((claim) => claim.token));
 }

@@ -1,10 +1,12 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
-import { claimantName, type Kind } from '../../engine/etcd/find-lines.ts';
+
+import { claimantName } from '../../client/describe-queue.ts';
+import type { Claim } from '../../engine/contract.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
-import { type ListedClaim, readLocksNamed, table, toJson } from './list-locks.ts';
+import { readLocksNamed, table, toJson } from './list-locks.ts';
 
 export const command = new Command('who')
   .description(`show the holder of a lock, and those that wait for it
@@ -17,24 +19,22 @@ The exit code is ${EXIT.free} if the lock is free.`)
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
     await using hf = await openToRead(values);
-    const lines = await readLocksNamed(hf.engine, name);
-    if (values.json) console.log(JSON.stringify(lines.map(toJson)));
-    else if (lines.length === 0) console.error(`holdfast: "${name}" is free`);
+    const queues = await readLocksNamed(hf, name);
+    if (values.json) console.log(JSON.stringify(queues.map(toJson)));
+    else if (queues.length === 0) console.error(`holdfast: "${name}" is free`);
     else {
-      const rows = lines.flatMap(({ kind, holders, waiters }) => [
-        ...holders.map((claim) => row('holds', kind, claim)),
-        ...waiters.map((claim) => row('waits', kind, claim)),
+      const rows = queues.flatMap(({ holders, waiters }) => [
+        ...holders.map((claim) => row('holds', claim)),
+        ...waiters.map((claim) => row('waits', claim)),
       ]);
-      const value = lines.some(({ kind }) => kind === 'election') ? 'VALUE' : '';
+      const value = rows.some((cells) => cells.at(-1)) ? 'VALUE' : '';
       console.log(table([['', 'TOKEN', 'SINCE', 'HOLDER', value], ...rows]));
     }
-    return lines.length === 0 ? EXIT.free : 0;
+    return queues.length === 0 ? EXIT.free : 0;
   });
 
-function row(state: string, kind: Kind, claim: ListedClaim): string[] {
-  const { heldSinceMs, sinceMs = heldSinceMs } = claim.record;
-  const atMs = heldSinceMs ?? sinceMs;
+function row(state: string, claim: Claim): string[] {
+  const atMs = claim.heldSinceMs ?? claim.sinceMs;
   const since = atMs === undefined ? '' : new Date(atMs).toISOString();
-  const value = kind === 'election' ? claim.value : '';
-  return [state, String(claim.token), since, claimantName(claim), value];
+  return [state, String(claim.token), since, claimantName(claim), claim.value ?? ''];
 }

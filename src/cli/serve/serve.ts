@@ -1,22 +1,16 @@
-/** `holdfast serve`: serves the etcd v3 protocol on one port, with any engine. */
+/** `holdfast serve`: serves the etcd v3 protocol on one port, on its own store or in front of etcd. */
 
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { MultiProcessEngine } from '../../engine/directory/multi-process-engine.ts';
-import { openEngine } from '../../engine/open.ts';
-import type { Kv } from '../../kv/contract.ts';
+import { openKv } from '../../kv/open.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { type RunningServer, type ServeOptions, serve } from '../../server/serve.ts';
-import { pathOf } from '../../storage/directory-url.ts';
-import { ownerOf, ownerText } from '../../storage/file/owner.ts';
-import { isServer, storeInUse } from '../../storage/file/take-directory.ts';
 import { hostAndPort } from '../address.ts';
 import { Command } from '../command.ts';
-import { LEVELS, type Logger, logger, type Threshold } from '../log/log.ts';
+import { LEVELS, logger, type Threshold } from '../log/log.ts';
 import { duration, flagOf, oneOf, wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';
-import { isDirectory } from '../stores.ts';
 import { followCertificates, tlsFrom } from './certificates.ts';
 import { tracerOfProcess } from './tracing.ts';
 import { welcome } from './welcome.ts';
@@ -31,19 +25,16 @@ const GRACE = '2s';
 const PREPARE_CLOSE_MS = 5_000;
 /** How long the process waits at its end for the reader of the log. */
 const FLUSH_MS = 1_000;
-/** `file:`, a plain path, or `memory:`. */
-const EMBEDDED = /^(?!(etcds?|etcd\+unix|postgres(ql)?):)/;
-const NOT_ETCD = /^(?!etcd)/;
 
 export const command = new Command('serve')
-  .description(`serve the etcd v3 protocol with an engine
+  .description(`serve the etcd v3 protocol
 
   holdfast serve                                    on 127.0.0.1:2379, data in ./holdfast-data
   holdfast serve --engine etcd://a:2379,b:2379      as a gateway to a cluster
   holdfast serve --listen 0.0.0.0:2379 --cert server.pem --key server.key
 
 Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_CA.`)
-  .option('--engine <url>', 'a directory, memory:, etcd://… or postgres://…', './holdfast-data')
+  .option('--engine <url>', 'a directory, memory: or etcd://…', './holdfast-data')
   .option('--listen <host:port>', 'or unix:PATH (default: 127.0.0.1:2379)')
   .option('--advertise <urls>', 'the URLs that member lists show to clients, as http://HOST:PORT')
   .option('--name <name>', 'the name of this member (default: "default")')
@@ -128,21 +119,19 @@ async function serveUntilSignal(settings: Values): Promise<number> {
   lines.threshold = settings.logLevel;
   const { log } = lines;
   const url = settings.engine;
+  refusePostgres(url);
   const tracer = await tracerOfProcess(log);
   const graceMs = parseDuration(settings.grace, '--grace');
   const delayMs = parseDuration(settings.drainDelay, '--drain-delay');
   const options = serverOptions(settings);
   const stored = storeOptions(url, settings);
-  const engine = isDirectory(url)
-    ? await MultiProcessEngine.open(pathOf(url), { ...stored, role: 'server' })
-    : await openEngine(url, {
-        ...stored,
-        ...(url.startsWith('etcd') && { isForServer: true }),
-        ...(tracer && { tracer }),
-      });
+  const engine = await openKv(url, {
+    ...stored,
+    ...(isEtcd(url) && { isForServer: true }),
+    ...(tracer && { tracer }),
+  });
   let server: RunningServer;
   try {
-    await checkOwner(url, engine, log);
     server = await serve({ ...options, engine, tracer, log });
   } catch (error) {
     await engine.close();
@@ -217,40 +206,36 @@ export function listenOn(value: string | undefined): NonNullable<ServeOptions['l
 interface StoreOption {
   readonly name: keyof Values;
   readonly option: string;
-  readonly engines?: RegExp;
+  readonly needsOwnStore?: boolean;
 }
 
-/** The options of engines: their names here and in the engine, and the engines that have them. */
+/** The options of the store, with their names here and there. */
 const STORE_OPTIONS: readonly StoreOption[] = [
-  { name: 'quotaBytes', option: 'quotaBytes', engines: EMBEDDED },
-  { name: 'retainBytes', option: 'retainBytes', engines: EMBEDDED },
-  { name: 'retainRevisions', option: 'retainRevisions', engines: NOT_ETCD },
+  { name: 'quotaBytes', option: 'quotaBytes', needsOwnStore: true },
+  { name: 'retainBytes', option: 'retainBytes', needsOwnStore: true },
+  { name: 'retainRevisions', option: 'retainRevisions', needsOwnStore: true },
   { name: 'requestBytes', option: 'requestBytesMax' },
   { name: 'transactionOperations', option: 'operationsMax' },
-  { name: 'progressInterval', option: 'progressInterval', engines: NOT_ETCD },
+  { name: 'progressInterval', option: 'progressInterval', needsOwnStore: true },
 ];
 
-/**
- * When a server stops, a program that uses the same directory becomes the owner. The next server then starts as a guest
- * of that program. Errors: `store-in-use` when the owner is another server, to which this one would only forward
- * requests.
- */
-async function checkOwner(url: string, engine: Kv, log: Logger['log']): Promise<void> {
-  if (!(engine instanceof MultiProcessEngine) || (await engine.role()) === 'owner') return;
-  const path = pathOf(url);
-  const owner = ownerOf(path);
-  if (!owner) return;
-  if (isServer(owner)) throw storeInUse(path, owner);
-  const text = `${ownerText(owner)} owns the store; this server takes over when it ends`;
-  log('warn', text, { path });
+function isEtcd(url: string): boolean {
+  return /^etcd(s|\+unix)?:/i.test(url);
+}
+
+function refusePostgres(url: string): void {
+  if (!/^postgres(ql)?:/i.test(url)) return;
+  throw invalidArgument(
+    'PostgreSQL needs no server: pass its URL to connect() or as --url, and see its locks with holdfast console URL. For clients of etcd, give --engine a directory or etcd://…',
+  );
 }
 
 function storeOptions(url: string, settings: Values): Record<string, unknown> {
   const options: Record<string, unknown> = {};
-  for (const { name, option, engines } of STORE_OPTIONS) {
+  for (const { name, option, needsOwnStore } of STORE_OPTIONS) {
     const value = settings[name];
     if (value === undefined) continue;
-    if (engines?.test(url) === false) {
+    if (needsOwnStore && isEtcd(url)) {
       throw invalidArgument(
         `${flagOf(name)} cannot be set here: set it at the store that --engine names`,
       );

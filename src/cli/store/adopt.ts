@@ -1,9 +1,7 @@
-/** `holdfast adopt`: lets a new store replace a lost one. */
-import { systemClock } from '../../base/node/system.ts';
-import { adoptAuthority } from '../../kv/authority-name.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult } from '../options.ts';
-import { openExisting } from '../stores.ts';
+import { beginHistory } from './begin-history.ts';
 
 export const command = new Command('adopt')
   .description(`let a new store replace one that is lost
@@ -21,8 +19,12 @@ The clock of this machine must be right. If the former store was ahead of it, pa
   .option(...ABOVE_OPTION)
   .option('--json', 'print {"authority":"5f0c93b1a4e7d260","above":22020974584102}')
   .handle(async ({ store, authority: name, ...values }) => {
-    await using engine = await openExisting(store);
-    const above = await adoptAuthority(engine, name, systemClock.wall(), values.above);
+    if (!/^[\w.:-]{1,64}$/.test(name)) {
+      throw invalidArgument(
+        `${JSON.stringify(name)} is not the name of an authority: take it from the guard's error message`,
+      );
+    }
+    const above = await beginHistory(store, { authority: name, above: values.above });
     const text = `${store} is now the authority ${name}, with tokens above ${above}: restart the programs that use it`;
     printResult(values.json, text, { authority: name, above });
     return 0;

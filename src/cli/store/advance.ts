@@ -1,9 +1,7 @@
-/** `holdfast advance`: raises the tokens of a store that has lost a part of its history. */
-import { systemClock } from '../../base/node/system.ts';
-import { advanceTokens } from '../../kv/advance.ts';
-import { openClient } from '../client-options.ts';
+import { urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult, URL_OPTION } from '../options.ts';
+import { beginHistory } from './begin-history.ts';
 
 export const command = new Command('advance')
   .description(`raise the tokens after a restore, so that guards accept new grants
@@ -18,8 +16,7 @@ holders acquire them again.`)
   .option('--json', 'print {"above":22020974584102}')
   .option(...URL_OPTION)
   .handle(async (values) => {
-    await using hf = await openClient(values);
-    const above = await advanceTokens(hf.engine, systemClock.wall(), values.above);
+    const above = await beginHistory(urlOf(values), { above: values.above });
     printResult(values.json, `new tokens are above ${above}`, { above });
     return 0;
   });

@@ -1,8 +1,8 @@
 /** `holdfast copy`: copies a store to another one, with any engines. */
-import { copy } from '../../kv/copy.ts';
+import { type CopyOptions, copy } from '../../engine/copy.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
-import { openExisting, openPatiently } from '../stores.ts';
+import { isServerStore, openServerStore, openStore, toEngine } from './open-store.ts';
 
 export const command = new Command('copy')
   .description(`copy a store to another one, with any engines
@@ -10,16 +10,42 @@ export const command = new Command('copy')
   holdfast copy ./locks etcd://10.0.0.1:2379
   holdfast copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
 
-Copies keys, leases and the queues of locks. Tokens continue to rise. First stop the
-programs that use the first store: if it changes during the copy, the copy fails. The second one must be empty.`)
+Copies the records, and keeps held locks taken for the rest of their time. Tokens continue to rise. From one server to
+another, it copies all keys and leases instead. First stop the programs that use the first store: if it changes during
+the copy, the copy fails. The second one must be empty.`)
   .argument('<from>')
   .argument('<to>')
-  .option('--into-non-empty', 'also if the second store has keys')
-  .option('--json', 'print {"keys":40,"leases":2}')
-  .handle(async ({ from, to, intoNonEmpty = false, ...values }) => {
-    await using source = await openExisting(from);
-    await using target = await openPatiently(to);
-    const { keys, leases } = await copy(source, target, { intoNonEmpty });
-    printResult(values.json, `copied ${keys} keys and ${leases} leases`, { keys, leases });
+  .option('--into-non-empty', 'also if the second store has data')
+  .option('--for-server', 'the second store is a new directory for holdfast serve')
+  .option('--json', 'print {"records":40,"holders":2}, or between servers {"keys":40,"leases":2}')
+  .handle(async ({ from, to, json, forServer = isServerStore(to), intoNonEmpty }) => {
+    const copyStore = forServer && isServerStore(from) ? copyKeys : copyRecords;
+    const counts = await copyStore(from, to, { forServer, intoNonEmpty });
+    const parts = Object.entries(counts).map(([what, count]) => `${count} ${what}`);
+    printResult(json, `copied ${parts.join(' and ')}`, counts);
     return 0;
   });
+
+interface Options extends CopyOptions {
+  readonly forServer: boolean;
+}
+
+const CREATE = { create: true };
+
+async function copyRecords(from: string, to: string, options: Options): Promise<object> {
+  await using kv = isServerStore(from) ? await openServerStore(from) : undefined;
+  await kv?.checkCopy?.();
+  await using source = await (kv ? toEngine(kv) : openStore(from));
+  await using target = await (options.forServer
+    ? openServerStore(to, CREATE).then(toEngine)
+    : openStore(to, CREATE));
+  return await copy(source, target, options);
+}
+
+/** Also copies what is no record: accounts, tenants, and the data of etcd's own clients. */
+async function copyKeys(from: string, to: string, options: Options): Promise<object> {
+  await using source = await openServerStore(from);
+  await using target = await openServerStore(to, CREATE);
+  const { keys, leases } = await (await import('../../kv/copy.ts')).copy(source, target, options);
+  return { keys, leases };
+}

@@ -4,12 +4,12 @@ import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { TryOptions } from '../acquire.ts';
+import { breakHold } from '../break-hold.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
 import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
-import { checkName, checkText } from '../names.ts';
+import { checkName } from '../names.ts';
 import { ANSWER_MS_MAX } from '../session/requests.ts';
-import { sendOnce } from '../write.ts';
 import { Lockable, type TtlOptions } from './lockable.ts';
 
 export interface LockOptions extends TtlOptions {
@@ -41,7 +41,6 @@ const FORCE_RELEASE_OPTIONS: OptionNames<ForceReleaseOptions> = {
   reason: 'string',
   by: 'string',
 };
-const NOTE_LENGTH_MAX = 500;
 
 export class Lock extends Lockable<Grant> {
   readonly name: string;
@@ -113,17 +112,13 @@ export class Lock extends Lockable<Grant> {
       );
     }
     const context = this.#context;
-    const { by = context.identity.holder, reason } = options;
-    const note = checkText(
-      `forced release by ${by}: ${reason}`.slice(0, NOTE_LENGTH_MAX).toWellFormed(),
-      'reason',
-    );
+    const { by, reason } = options;
     const release = async (signal: AbortSignal): Promise<boolean> => {
       const { name, holders } = await context.reader.queue(context.namespace + this.name, signal);
       const breaks = holders.map(({ token, generation }) =>
-        sendOnce(context, { type: 'break', hold: { name, token, generation }, note }, signal),
+        breakHold(context, { name, token, generation, reason, by }, signal),
       );
-      return (await Promise.all(breaks)).some(({ type }) => type === 'done');
+      return (await Promise.all(breaks)).includes(true);
     };
     return await withLimits(context, options, release, { names: FORCE_RELEASE_OPTIONS });
   }

@@ -1,0 +1,29 @@
+/** What `holdfast advance` and `holdfast adopt` share. */
+import { systemClock } from '../../base/node/system.ts';
+import { connect } from '../../client/client.ts';
+import type { HistoryRequest } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { checkRaise, revisionByClock } from '../../model/new-history.ts';
+import type { Token } from '../../model/token.ts';
+import { request } from '../requests.ts';
+import { openStore } from './open-store.ts';
+
+/** Later tokens are above the clock, above `above`, and above the token that is returned. */
+export async function beginHistory(
+  url: string,
+  wanted: Omit<HistoryRequest, 'after'>,
+): Promise<Token> {
+  checkRaise(0, wanted.above);
+  await using engine = await openStore(url);
+  await using hf = await connect(engine);
+  const above = Math.max(wanted.above, revisionByClock(systemClock.wall()));
+  const { history: after } = await request(hf, (signal) => engine.status(signal));
+  const { lastToken, authority } = await request(hf, (signal) =>
+    engine.beginHistory({ ...wanted, after, above }, signal),
+  );
+  if (lastToken >= above && authority === (wanted.authority ?? authority)) return lastToken;
+  throw new HoldfastError(
+    'conflict',
+    'another process has raised the tokens at the same time: try again',
+  );
+}

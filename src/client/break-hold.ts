@@ -1,0 +1,24 @@
+/** Takes a lock from one of its holders. */
+import type { Hold } from '../engine/contract.ts';
+import type { ClientContext } from './context.ts';
+import { checkText } from './names.ts';
+import { sendOnce } from './write.ts';
+
+const NOTE_LENGTH_MAX = 500;
+
+export interface BreakRequest extends Hold {
+  readonly reason: string;
+  readonly by?: string | undefined;
+}
+
+/** The name includes the namespace. Returns false if the hold has ended meanwhile. */
+export async function breakHold(
+  context: ClientContext,
+  { name, token, generation, reason, by = context.identity.holder }: BreakRequest,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const text = `forced release by ${by}: ${reason}`.slice(0, NOTE_LENGTH_MAX).toWellFormed();
+  const hold = { name, token, generation };
+  const note = checkText(text, 'reason');
+  return (await sendOnce(context, { type: 'break', hold, note }, signal)).type === 'done';
+}

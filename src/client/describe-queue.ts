@@ -1,0 +1,26 @@
+/** Names queues and claims for people, in the commands and in the console. */
+import { decodeComponent } from '../base/url.ts';
+import type { Claim, Queue } from '../engine/contract.ts';
+
+export type QueueKind = 'lock' | 'read-write lock' | 'semaphore' | 'election' | 'group';
+
+const GROUP = /\.holdfast\/group\/([^/]+)$/;
+
+/** The engine knows only modes. So a read-write lock without readers looks like a lock. */
+export function kindOf({ name, holders, waiters }: Queue): QueueKind {
+  const claims = [...holders, ...waiters];
+  if (GROUP.test(name)) return 'group';
+  if (claims.some(({ mode }) => typeof mode === 'object')) return 'semaphore';
+  if (claims.some(({ mode }) => mode === 'shared')) return 'read-write lock';
+  return claims.some(({ value }) => value !== undefined) ? 'election' : 'lock';
+}
+
+/** The name that the program has used, with its namespace. */
+export function displayName(queueName: string): string {
+  return queueName.replace(GROUP, (_, group) => decodeComponent(group));
+}
+
+/** etcd's own clients give no name. */
+export function claimantName({ holder, value, session }: Claim): string {
+  return holder || value || `session ${session}`;
+}
