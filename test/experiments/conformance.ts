@@ -1,122 +1,128 @@
 /**
- * Checks every rule of the engine contract on the embedded engines, with the named cases and with
- * random histories against the model.
+ * Compares engines with the machine: on random histories with lost, repeated and late messages, and on concurrent ones.
+ * `--engine` takes a name or a URL, and `--histories` their number. The named cases run in the tests of each engine.
  *
- * The control is a list of engines with one known bug each. Both the cases and the histories must
- * catch every bug.
+ * The control is a list of engines with one known bug each, all of which the suite must find.
  */
-import type { Context, Experiment, Results } from '../../scripts/experiment.ts';
-import { conformanceCases } from '../suites/kv/conformance/cases.ts';
-import { runCase, skipReason } from '../suites/kv/conformance/run.ts';
-import type { OpenKvFixture, Skip } from '../suites/kv/conformance/suite.ts';
-import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
+import { randomUUID } from 'node:crypto';
+import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { seededRandom } from '../../src/base/random.ts';
+import { withoutCredentials } from '../../src/base/url.ts';
+import { etcdEngine } from '../../src/engine/etcd/engine.ts';
+import { openEngine } from '../../src/engine/open.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import {
-  compareWithModel,
-  describeComparison,
-  type ModelComparison,
-} from '../suites/kv/random-histories.ts';
-import { MUTANTS, type Mutant } from './conformance/mutants.ts';
-
-const MEMORY_SKIP: readonly Skip[] = [
-  { reason: 'a memory engine ends with its process', needs: ['reopen'] },
-];
-const LENGTH = 100;
-/** Histories a mutant may survive before it counts as missed. */
-const MUTANT_HISTORIES = 2_000;
+  arriveLate,
+  dropAnswer,
+  dropRequest,
+  duplicate,
+  repeatLate,
+} from '../../src/testing/verdicts.ts';
+import { BROKEN_ENGINES, findBlindParts } from '../suites/conformance/broken-engines.ts';
+import { checkConcurrentHistories } from '../suites/conformance/concurrent.ts';
+import { type OpenFixture, openMemory } from '../suites/conformance/fixture.ts';
+import { compareWithMachine, FAULTS } from '../suites/conformance/histories.ts';
+import { faultyKv } from '../suites/kv/faults.ts';
+import type { Rule } from '../suites/kv/verdicts.ts';
+import { chooseEngines, ENGINE_PACKAGES, withEngine } from './support/engines.ts';
 
 export const experiment: Experiment = {
-  about: 'the engine contract: named cases and random histories, against engines with known bugs',
+  about: 'every engine agrees with the machine, on faulty and on concurrent histories',
+  needs: ENGINE_PACKAGES,
   async run(context) {
-    const histories = Number(context.options.histories ?? (context.long ? 2_000 : 100));
-    const engines: readonly [string, OpenKvFixture, readonly Skip[]][] = [
-      ['memory', openMemory, MEMORY_SKIP],
-      ['file', openFileIn(context.scratch), []],
-    ];
-    const results: Record<string, number | string | boolean> = {};
-    let ok = true;
-    for (const [name, open, skip] of engines) {
-      const failed = await failedCases(open, skip, context);
-      const options = { open, histories, length: LENGTH, seed: context.seed };
-      const comparison = await compareWithModel(options);
-      context.log(`${name}: ${failed.length} cases failed; ${describeComparison(comparison)}`);
-      results[`${name}: cases passed`] = conformanceCases().length - skipped(skip) - failed.length;
-      results[`${name}: cases failed`] = failed.length;
-      results[`${name}: histories that agree`] = comparison.agreed ? comparison.histories : 0;
-      results[`${name}: steps`] = comparison.steps;
-      ok &&= failed.length === 0 && comparison.agreed;
+    const { options, long, seed, log } = context;
+    const histories = Number(options.histories ?? (long ? 2_000 : 100));
+    const results: Record<string, number> = {};
+    let failures = 0;
+    const check = async (name: string, open: OpenFixture): Promise<void> => {
+      try {
+        const counts = await compareWithMachine({ open, histories, seed, parallel: 8 });
+        log(`${name}: ${JSON.stringify(counts)}`);
+        results[`${name}: histories that agree`] = histories;
+        results[`${name}: times of the rarest fault`] = Math.min(
+          ...FAULTS.map((fault) => counts[fault] ?? 0),
+        );
+        const concurrent = Math.ceil(histories / 4);
+        results[`${name}: overlapping calls`] = await checkConcurrentHistories({
+          open,
+          histories: concurrent,
+          seed,
+        });
+        results[`${name}: linearizable histories`] = concurrent;
+      } catch (error) {
+        failures++;
+        log(`FAILED on ${name}: ${error}`);
+      }
+    };
+    if (!options.engine) {
+      await check('memory', openMemory);
+      const faults = { count: 0 };
+      await check('etcd adapter', openOverFaultyKv(seed, faults));
+      results['etcd adapter: faults beneath it'] = faults.count;
     }
-    const control = await testMutants(context);
-    return { ok: ok && control.broke === true, results, control };
+    for (const target of chooseEngines(context)) {
+      await withEngine(context, target, async ({ url }, own) =>
+        check(withoutCredentials(target), await openShared(own, url)),
+      );
+    }
+    const found = await countFoundBugs(context);
+    const broke = found === BROKEN_ENGINES.length;
+    return {
+      ok: failures === 0 && Object.values(results).every((count) => count > 0) && broke,
+      results: { ...results, 'engines that differ': failures },
+      control: { broke, 'known bugs': BROKEN_ENGINES.length, found },
+    };
   },
 };
 
-function skipped(skip: readonly Skip[]): number {
-  return conformanceCases().filter((one) => skipReason(one, skip) !== undefined).length;
+async function openShared({ cleanup }: Context, url: string): Promise<OpenFixture> {
+  const [engine, other] = [await openEngine(url), await openEngine(url)];
+  // Engines do not keep the process running.
+  const timer = setInterval(() => {}, 1_000);
+  cleanup(() =>
+    other
+      .close()
+      .then(() => engine.close())
+      .finally(() => clearInterval(timer)),
+  );
+  return async () => ({
+    engine,
+    other,
+    namespace: `conformance-${randomUUID()}/`,
+    ttlMs: 2_000,
+    dispose: async () => {},
+  });
 }
 
-async function failedCases(
-  open: OpenKvFixture,
-  skip: readonly Skip[],
-  context: Context,
-): Promise<readonly string[]> {
-  const failed: string[] = [];
-  for (const one of conformanceCases()) {
-    if (skipReason(one, skip) !== undefined) continue;
-    try {
-      await runCase(one, open);
-    } catch (error) {
-      failed.push(one.name);
-      context.log(`failed: ${one.group}: ${one.name}: ${String(error)}`);
-    }
-  }
-  return failed;
-}
-
-/** Runs the histories and the cases on every mutant. */
-async function testMutants(context: Context): Promise<Results> {
-  let byHistories = 0;
-  let byCases = 0;
-  for (const mutant of MUTANTS) {
-    const open = mutated(mutant);
-    const comparison = await compareWithModel({
-      open,
-      histories: MUTANT_HISTORIES,
-      length: LENGTH,
-      seed: context.seed,
-      shrink: false,
-    });
-    const by = await catchingCase(open);
-    if (!comparison.agreed) byHistories++;
-    if (by !== undefined) byCases++;
-    context.log(`${verdict(comparison)}; ${by ? `case "${by}"` : 'no case'}: ${mutant.bug}`);
-  }
-  return {
-    broke: byHistories === MUTANTS.length && byCases === MUTANTS.length,
-    'known bugs': MUTANTS.length,
-    'caught by random histories': byHistories,
-    'caught by the named cases': byCases,
+/** The adapter runs in the client, so its messages are those to etcd. */
+function openOverFaultyKv(seed: number, faults: { count: number }): OpenFixture {
+  const random = seededRandom(seed);
+  const rule: Rule = () => {
+    if (!random.chance(0.05)) return undefined;
+    faults.count++;
+    return random.pick([
+      dropRequest(),
+      dropAnswer(),
+      duplicate(),
+      arriveLate(random.integer(0, 20)),
+      repeatLate(random.integer(0, 20)),
+    ]);
+  };
+  return async () => {
+    const kv = faultyKv(await openMemoryKv(), { rules: [rule] });
+    const [engine, other] = [etcdEngine(kv), etcdEngine(kv)];
+    const dispose = async (): Promise<void> =>
+      void (await Promise.all([engine.close(), other.close()]));
+    return { engine, other, namespace: 'suite/', ttlMs: 2_000, dispose };
   };
 }
 
-function verdict({ agreed, histories, seed }: ModelComparison): string {
-  return agreed ? 'MISSED by histories' : `caught by history ${histories} of seed ${seed}`;
-}
-
-async function catchingCase(open: OpenKvFixture): Promise<string | undefined> {
-  for (const one of conformanceCases()) {
-    if (skipReason(one, MEMORY_SKIP) !== undefined) continue;
-    try {
-      await runCase(one, open);
-    } catch {
-      return one.name;
-    }
+async function countFoundBugs({ log }: Context): Promise<number> {
+  let found = 0;
+  for (const broken of BROKEN_ENGINES) {
+    const blind = await findBlindParts(broken);
+    if (blind.length === 0) found++;
+    else log(`MISSED by ${blind.join(' and ')}: ${broken.bug}`);
   }
-  return undefined;
-}
-
-function mutated(mutant: Mutant): OpenKvFixture {
-  return async (options) => {
-    const fixture = await openMemory(options);
-    return { ...fixture, engine: mutant.wrap(fixture.engine), patienceMs: 200 };
-  };
+  return found;
 }

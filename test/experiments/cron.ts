@@ -9,11 +9,13 @@
  */
 
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
+import { FaultCounts } from '../suites/simulation/network.ts';
 import { compareHosts } from './cron/hosts.ts';
 import type { Part } from './cron/part.ts';
 import { runProcesses } from './cron/processes.ts';
 import { type SimulationResult, simulate } from './cron/simulation.ts';
 import { measureSpeed } from './cron/speed.ts';
+import { ENGINE_PACKAGES } from './support/engines.ts';
 
 const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
   simulation: simulateFaults,
@@ -24,6 +26,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
 
 export const experiment: Experiment = {
   about: 'schedules of several processes: every tick is reported, none has two effects',
+  needs: ENGINE_PACKAGES,
   async run(context: Context): Promise<Report> {
     const { part } = context.options;
     // Measuring the idle load takes more than a minute.
@@ -54,10 +57,11 @@ const STEPS = 120;
 const CONTROL_SEEDS = 20;
 
 async function simulateFaults({ long, seed, options, log }: Context): Promise<Part> {
+  const faults = new FaultCounts();
   const found: SimulationResult[] = [];
   const ticks = Number(options.ticks ?? (long ? 10_000 : 300));
   for (let i = 0; i * TICKS_OF_SEED < ticks; i++) {
-    found.push(await simulate({ seed: seed + i, ticks: TICKS_OF_SEED }));
+    found.push(await simulate({ seed: seed + i, ticks: TICKS_OF_SEED, faults }));
   }
   const steps: number[] = [];
   for (let step = 0; step < STEPS; step += long ? 1 : 7) steps.push(step);
@@ -69,11 +73,12 @@ async function simulateFaults({ long, seed, options, log }: Context): Promise<Pa
   const violations = found.flatMap((one) => one.violations);
   for (const violation of violations) log(violation);
   return {
-    ok: violations.length === 0,
+    ok: violations.length === 0 && faults.hasAll() && found.some(({ takenOver }) => takenOver > 0),
     results: {
       'simulated ticks': found.reduce((sum, one) => sum + one.ticks, 0),
       'steps of a tick with a fault': steps.length,
       'ticks that were taken over': found.reduce((sum, one) => sum + one.takenOver, 0),
+      ...faults.counts,
       violations: violations.length,
     },
     twice,

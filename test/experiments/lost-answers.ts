@@ -1,28 +1,28 @@
 /**
  * Breaks the connection at each request of a sequence in turn, after the commit and before the
  * answer. Every recipe must give the same result as without the fault: tokens that rise, the same values, and the
- * same changes of keys. Commits are not counted: after a lost answer a claim needs up to two more, to cancel the copies of
- * its request and to confirm that it holds.
+ * same records and claims left behind. It runs on the memory engine, and beneath the etcd adapter.
  *
  * The control retries like a naive client.
  */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Context, Experiment, Report, Results } from '../../scripts/experiment.ts';
-import { text, utf8 } from '../../src/base/bytes.ts';
+import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { ManualClock, sleep } from '../../src/base/clock.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { Client } from '../../src/client/client.ts';
-import type { Kv } from '../../src/kv/contract.ts';
+import type { Engine } from '../../src/engine/contract.ts';
+import { etcdEngine } from '../../src/engine/etcd/engine.ts';
+import { openMemoryEngine } from '../../src/engine/memory.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { fromKey } from '../../src/kv/model/range.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
 import type { Token } from '../../src/model/token.ts';
-import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
-import { PLANTED_BUGS } from '../suites/simulation/planted-bugs.ts';
-import type { WrapEngine } from '../suites/simulation/world.ts';
+import { faultyEngine } from '../../src/testing/faults.ts';
+import { type CallNumbers, dropAnswer, dropRequest, pass } from '../../src/testing/verdicts.ts';
+import { faultyKv } from '../suites/kv/faults.ts';
+import { repeatLostWrites } from '../suites/simulation/planted-bugs.ts';
 
 const GIVE_UP_MS = 3_600_000;
-/** Until then a claim has joined its line, also if its first requests were lost. */
+/** Until then a claim has joined its queue, also if its first requests were lost. */
 const WAIT_MS = 60_000;
 
 /** Selects the requests that fail, by index, and whether they reach the engine. */
@@ -32,33 +32,22 @@ interface Loss {
   readonly arrives: boolean;
 }
 
-class Connection {
-  requests = 0;
-  readonly loss: Loss | undefined;
+const NO_LOSS: Loss = { from: 0, count: 0, arrives: true };
 
-  constructor(loss: Loss | undefined) {
-    this.loss = loss;
-  }
-
-  async pass<T>(send: () => Promise<T>): Promise<T> {
-    const { loss } = this;
-    const index = this.requests++;
-    const lost = loss !== undefined && index >= loss.from && index < loss.from + loss.count;
-    const answer = !lost || loss.arrives ? await send() : undefined;
-    if (!lost) return answer as T;
-    throw new HoldfastError('unavailable', 'the answer was lost', { outcome: 'unknown' });
-  }
-}
-
-function behindConnection(engine: Kv, connection: Connection): Kv {
-  return new (class extends KvWrapper {
-    override range: Kv['range'] = (...given) => connection.pass(() => engine.range(...given));
-    override txn: Kv['txn'] = (...given) => connection.pass(() => engine.txn(...given));
-    override grantLease: Kv['grantLease'] = (...given) =>
-      connection.pass(() => engine.grantLease(...given));
-    override async close(): Promise<void> {}
-  })(engine);
-}
+/** `engine` has no faults. Clients `connect` through `faulty`. */
+const STORES = {
+  async memory(clock: ManualClock) {
+    const engine = openMemoryEngine({ clock, random: seededRandom(1) });
+    const faulty = faultyEngine(engine, { clock });
+    return { engine, faulty, connect: (): Engine => faulty };
+  },
+  async etcd(clock: ManualClock) {
+    const time = { clock, random: seededRandom(1) };
+    const kv = await openMemoryKv(time);
+    const faulty = faultyKv(kv, { clock });
+    return { engine: etcdEngine(kv, time), faulty, connect: () => etcdEngine(faulty, time) };
+  },
+};
 
 type Outcome = Readonly<Record<string, string>>;
 
@@ -80,15 +69,18 @@ class Tokens {
  * the keys left in the store.
  */
 async function outcome(
-  loss: Loss | undefined,
-  wrap: WrapEngine = (engine) => engine,
-): Promise<{ readonly seen: Outcome; readonly requests: number }> {
+  store: keyof typeof STORES,
+  { from, count, arrives }: Loss,
+  plant = (engine: Engine) => engine,
+): Promise<{ readonly seen: Outcome; readonly requests: number; readonly hits: number }> {
   const clock = new ManualClock();
-  const engine = await openMemoryKv({ clock, random: seededRandom(1) });
-  const connection = new Connection(loss);
+  const { engine, faulty, connect } = await STORES[store](clock);
+  const verdict = arrives ? dropAnswer() : dropRequest();
+  const fault = faulty.inject(({ number }: CallNumbers) =>
+    number > from && number <= from + count ? verdict : pass,
+  );
   const clients = ['a', 'b'].map((holder, i) => {
-    const line = wrap(behindConnection(engine, connection), clock as never);
-    return new Client(line, {
+    return new Client(plant(connect()), {
       clock,
       random: seededRandom(i + 7),
       ttl: 600_000,
@@ -105,41 +97,25 @@ async function outcome(
     .finally(() => {
       done = true;
     });
-  await nextTurn();
+  await settle();
   while (!done && clock.now() < GIVE_UP_MS) {
     clock.advanceTo(clock.nextAlarmAt() ?? GIVE_UP_MS);
-    await nextTurn();
+    await settle();
   }
   if (done) await work;
   else seen.failed = 'the sequence did not finish';
-  const { kvs } = await engine.range({ ...fromKey(utf8('\0')), keysOnly: true });
-  Object.assign(seen, await countChanges(engine));
-  seen.keys = kvs
-    .map(({ key }) => text(key))
-    .filter((key) => !key.includes('/attempt/') && !key.endsWith('/authority'))
-    .join(' ');
+  const all = { prefix: '', limit: 1_000 };
+  seen.keys = (await engine.records(all)).items.map(({ key }) => key).join(' ');
+  seen.queues = (await engine.queues(all)).items.map(({ name }) => name).join(' ');
+  // Each claim and each write draws one token. On etcd, other transactions do too.
+  if (store === 'memory') seen['claims and writes'] = String((await engine.status()).lastToken);
   await engine.close();
-  return { seen, requests: connection.requests };
+  return { seen, requests: faulty.calls(), hits: fault.hits };
 }
 
-/** Counts how often keys were created, changed and deleted in the whole history. */
-async function countChanges(engine: Kv): Promise<Outcome> {
-  const { header } = await engine.txn({ success: [{ type: 'put', key: utf8('end') }] });
-  const counts = { created: 0, changed: 0, deleted: 0 };
-  for await (const { events } of engine.watch({ ...fromKey(utf8('\0')), startRevision: 1 })) {
-    for (const { type, kv } of events) {
-      const key = text(kv.key);
-      if (key.includes('/attempt/')) continue;
-      const isConfirmation = kv.version === 2 && /^(lock|x|y|rw)\b/.test(key);
-      if (type === 'delete') counts.deleted++;
-      else if (kv.version === 1) counts.created++;
-      else if (!isConfirmation) counts.changed++;
-    }
-    if (events.at(-1)?.kv.modRevision === header.revision) break;
-  }
-  return Object.fromEntries(
-    Object.entries(counts).map(([how, count]) => [`keys ${how}`, String(count)]),
-  );
+/** An engine may yield for a turn before it answers. */
+async function settle(): Promise<void> {
+  for (let turns = 0; turns < 3; turns++) await nextTurn();
 }
 
 async function sequence(
@@ -174,13 +150,11 @@ async function sequence(
   seen.free = `${(await stock.inspect()).free}`;
   for (let i = 0; i < 2; i++) {
     await a.transact(async (transaction) => {
-      const kv = await transaction.get('account');
-      transaction.put('account', String(Number(kv ? text(kv.value) : '0') + 7));
+      const record = await transaction.get('account');
+      transaction.put('account', String(Number(record?.value ?? 0) + 7));
     });
   }
-  seen.account = await a.transact(async (transaction) =>
-    text((await transaction.get('account'))!.value),
-  );
+  seen.account = await a.transact(async (transaction) => (await transaction.get('account'))!.value);
   const many = await b.locks(['x', 'y']).acquire();
   seen['multi-lock'] = tokens.describe(many.token);
   await many.release();
@@ -188,7 +162,6 @@ async function sequence(
   seen.reader = tokens.describe(reader.token);
   await reader.release();
   const permit = await b.semaphore('permits', 2).acquire();
-  // The slot is chosen at random, and lost answers change the order of the random numbers.
   seen.permit = tokens.describe(permit.token);
   await permit.release();
   const member = await b.group('group').join({ value: 'b' });
@@ -200,8 +173,8 @@ async function sequence(
   const last = await a.lock('lock').acquire();
   seen['lock, last'] = tokens.describe(last.token);
   await last.release();
-  // Releases continue in the background if the authority does not answer.
-  await sleep(clock, WAIT_MS);
+  // Releases continue in the background if the engine does not answer.
+  await sleep(clock, 2 * WAIT_MS);
 }
 
 function differences(wanted: Outcome, seen: Outcome): string[] {
@@ -214,41 +187,37 @@ function differences(wanted: Outcome, seen: Outcome): string[] {
 export const experiment: Experiment = {
   about: 'an answer lost at every request: same tokens, same values, nothing done twice',
   async run({ log }: Context): Promise<Report> {
-    const { seen: wanted, requests } = await outcome(undefined);
-    for (const [name, value] of Object.entries(wanted)) log(`${name}: ${value}`);
-    let runs = 0;
-    let wrong = 0;
-    for (const arrives of [true, false]) {
-      for (const count of [1, 2, 3]) {
-        for (let from = 0; from < requests; from++) {
-          const { seen } = await outcome({ from, count, arrives });
-          const found = differences(wanted, seen);
-          runs++;
-          if (found.length === 0) continue;
-          if (wrong++ < 10) {
-            const what = arrives ? 'answers' : 'requests';
-            log(`${count} ${what} lost from request ${from}: ${found.join('; ')}`);
-          }
-        }
+    const results = { runs: 0, 'runs without their fault': 0, 'runs that differ': 0 };
+    let wrongControls = 0;
+    for (const store of ['memory', 'etcd'] as const) {
+      const { seen: wanted, requests } = await outcome(store, NO_LOSS);
+      if (wanted.failed) throw new Error(`without a fault: ${wanted.failed}`);
+      log(`${store}, ${requests} messages: ${JSON.stringify(wanted)}`);
+      for (const loss of allLosses(requests)) {
+        const { seen, hits } = await outcome(store, loss);
+        const found = differences(wanted, seen);
+        results.runs++;
+        if (hits === 0) results['runs without their fault']++;
+        if (found.length > 0 && results['runs that differ']++ < 10)
+          log(`${store}, ${JSON.stringify(loss)}: ${found.join('; ')}`);
+        if (store !== 'memory' || loss.count > 1 || !loss.arrives) continue;
+        if (differences(wanted, (await outcome(store, loss, repeatLostWrites)).seen).length > 0)
+          wrongControls++;
       }
     }
-    const control = await runControl(wanted, requests);
+    const broke = wrongControls > 0;
     return {
-      ok: wrong === 0 && !('failed' in wanted) && control.broke === true,
-      results: { 'requests in the sequence': requests, runs, 'runs that differ': wrong },
-      control,
+      ok: results['runs that differ'] === 0 && results['runs without their fault'] === 0 && broke,
+      results,
+      control: { broke, 'runs that differ': wrongControls },
     };
   },
 };
 
-/** The control: a client that does not recognise its own earlier attempt. */
-async function runControl(wanted: Outcome, requests: number): Promise<Results> {
-  const bug = PLANTED_BUGS.find(({ name }) => name.startsWith('an addition is repeated'));
-  if (!bug) throw new Error('the bug for the control is not there');
-  let wrong = 0;
-  for (let from = 0; from < requests; from++) {
-    const { seen } = await outcome({ from, count: 1, arrives: true }, bug.wrap);
-    if (differences(wanted, seen).length > 0) wrong++;
+function* allLosses(requests: number): Iterable<Loss> {
+  for (const arrives of [true, false]) {
+    for (const count of [1, 2, 3]) {
+      for (let from = 0; from < requests; from++) yield { from, count, arrives };
+    }
   }
-  return { broke: wrong > 0, 'runs that differ': wrong };
 }

@@ -4,7 +4,7 @@
  * faults only make the code slower, or change nothing. A fault that causes an endless loop is printed as unnoticed,
  * because no test can report it.
  *
- * Options: `--folder src/guard` limits the places, `--count 60` sets the number of faults.
+ * Options: `--folder src/client,src/engine` limits the places, `--count 60` sets the number of faults.
  *
  * Control: the same tests must pass without a fault.
  */
@@ -70,8 +70,10 @@ function trackedFiles(pattern: string): string[] {
 }
 
 /** Any file is as likely as any other, whatever its length. Returns fewer faults if the folder has no more. */
-function choose(folder: string, count: number, random: Random): Mutation[] {
-  const files = trackedFiles(`${folder}/*.ts`)
+function choose(folders: string, count: number, random: Random): Mutation[] {
+  const files = folders
+    .split(',')
+    .flatMap((folder) => trackedFiles(`${folder}/*.ts`))
     .filter((file) => !/\.test\.ts$|^src\/testing\/|\/gen\//.test(file))
     .map((file) => mutationsOf(file, readFileSync(file, 'utf8')));
   const chosen: Mutation[] = [];

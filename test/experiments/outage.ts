@@ -1,11 +1,12 @@
 /**
- * Makes the authority unavailable for five minutes during calls of every kind. Each call must end
+ * Makes the engine unavailable for five minutes during calls of every kind. Each call must end
  * within 100 ms after its `wait` or signal, `close` must take at most 2 s, and everything must work
  * again afterwards without a restart.
  *
- * One part simulates an authority that refuses connections and one that does not answer. The other
+ * One part simulates an engine that refuses connections and one that does not answer. The other
  * part stops and kills a real server. The control calls the engine directly, without limits.
  */
+
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -14,10 +15,10 @@ import { ManualClock, sleep } from '../../src/base/clock.ts';
 import { systemClock } from '../../src/base/node/system.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { Client, connect } from '../../src/client/client.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
+import { openMemoryEngine } from '../../src/engine/memory.ts';
+import { faultyEngine } from '../../src/testing/faults.ts';
+import { dropRequest, failWith } from '../../src/testing/verdicts.ts';
+import { keepSession } from '../suites/recipes/world.ts';
 import { freePort } from '../support/servers/daemon.ts';
 import { serving } from '../support/servers/holdfast.ts';
 import { checkRecovery, measureClose, measureLimits, type Outage } from './outage/measure.ts';
@@ -25,30 +26,10 @@ import { checkRecovery, measureClose, measureLimits, type Outage } from './outag
 const OUTAGE_MS = 300_000;
 const STOPPED_MS = 15_000;
 
-type Availability = 'available' | 'refuses' | 'silent';
-
-/** An engine that can become unavailable. */
-class InterruptibleEngine extends KvWrapper {
-  mode: Availability = 'available';
-  override range: Kv['range'] = (...given) => this.#send(() => this.inner.range(...given));
-  override txn: Kv['txn'] = (...given) => this.#send(() => this.inner.txn(...given));
-  override grantLease: Kv['grantLease'] = (...given) =>
-    this.#send(() => this.inner.grantLease(...given));
-  override keepAlive: Kv['keepAlive'] = (id) => this.#send(() => this.inner.keepAlive(id));
-  override revokeLease: Kv['revokeLease'] = (id) => this.#send(() => this.inner.revokeLease(id));
-  override async close(): Promise<void> {}
-
-  #send<T>(request: () => Promise<T>): Promise<T> {
-    if (this.mode === 'available') return request();
-    if (this.mode === 'silent') return new Promise(() => {});
-    const cause = new Error('connect ECONNREFUSED');
-    return Promise.reject(new HoldfastError('unavailable', 'cannot be reached', { cause }));
-  }
-}
+const VERDICTS = { refuses: failWith('unavailable'), silent: dropRequest(OUTAGE_MS + 1) };
 
 export const experiment: Experiment = {
-  about:
-    'the authority gone for 5 minutes: calls end within their limits, and work again afterwards',
+  about: 'the engine gone for 5 minutes: calls end within their limits, and work again afterwards',
   async run(context: Context): Promise<Report> {
     let violations = 0;
     const violate = (what: string): void => {
@@ -59,8 +40,8 @@ export const experiment: Experiment = {
     let hanging = 0;
     for (const mode of ['refuses', 'silent'] as const) {
       const { lateMs, closeMs, pending } = await simulate(context.seed, mode, violate);
-      results[`authority ${mode}: latest end after its limit, ms`] = Math.round(lateMs);
-      results[`authority ${mode}: close, ms`] = Math.round(closeMs);
+      results[`engine ${mode}: latest end after its limit, ms`] = Math.round(lateMs);
+      results[`engine ${mode}: close, ms`] = Math.round(closeMs);
       hanging += pending;
     }
     for (const how of ['SIGSTOP', 'SIGKILL'] as const) {
@@ -76,18 +57,22 @@ export const experiment: Experiment = {
   },
 };
 
-async function simulate(seed: number, mode: Availability, violate: (what: string) => void) {
+async function simulate(
+  seed: number,
+  mode: keyof typeof VERDICTS,
+  violate: (what: string) => void,
+) {
   const clock = new ManualClock();
-  const engine = await openMemoryKv({ clock, random: seededRandom(seed) });
-  const interruptible = new InterruptibleEngine(engine);
+  const engine = openMemoryEngine({ clock, random: seededRandom(seed) });
+  const interruptible = faultyEngine(engine, { clock });
   let clients = 0;
   const outage: Outage = {
     clock,
     toleranceMs: 100,
-    violate: (what) => violate(`authority ${mode}: ${what}`),
+    violate: (what) => violate(`engine ${mode}: ${what}`),
     connect: (holder, ttl = '10s') => {
       const random = seededRandom(seed + ++clients);
-      return new Client(interruptible, { clock, random, holder, ttl });
+      return new Client(interruptible, { clock, random, holder, ttl, log: () => {} });
     },
   };
   const finish = async <T>(work: Promise<T>): Promise<T> => {
@@ -97,6 +82,9 @@ async function simulate(seed: number, mode: Availability, violate: (what: string
     };
     work.then(done, done);
     for (await nextTurn(); !settled; await nextTurn()) {
+      // A closing client yields for a turn.
+      await nextTurn();
+      if (settled) break;
       const next = clock.nextAlarmAt();
       if (next === undefined) throw new Error('the work waits, and no timer is set');
       clock.advanceTo(next);
@@ -106,23 +94,23 @@ async function simulate(seed: number, mode: Availability, violate: (what: string
   const [warm, cold, closing, opening] = ['warm', 'cold', 'closing', 'opening'].map((name) =>
     outage.connect(name),
   );
-  await finish(Promise.all([warm!.session(), closing!.session()]));
-  const holder = await finish(outage.connect('holder', '1h').lock('line').acquire());
-  const waiter = warm!.lock('line').acquire();
+  await finish(Promise.all([keepSession(warm!), keepSession(closing!)]));
+  const holder = await finish(outage.connect('holder', '1h').lock('queue').acquire());
+  const waiter = warm!.lock('queue').acquire();
   await finish(sleep(clock, 1_000));
-  interruptible.mode = mode;
-  let pending = 0;
-  if (mode === 'silent') {
-    pending = 1;
-    void interruptible.range({ key: Uint8Array.of(1) }).then(() => pending--);
-  }
+  const fault = interruptible.inject(() => VERDICTS[mode]);
+  if (mode === 'refuses') interruptible.cutStreams();
+  let unanswered = 1;
+  void Promise.allSettled([interruptible.status()]).then(() => unanswered--);
   const begunMs = clock.now();
   const lateMs = await finish(measureLimits(outage, [warm!, cold!]));
   const closeMs = await finish(measureClose(outage, [closing!, opening!]));
   // A call without a limit lasts as long as the outage.
   const patient = cold!.lock('free').acquire();
   await finish(sleep(clock, begunMs + OUTAGE_MS - clock.now()));
-  interruptible.mode = 'available';
+  const pending = unanswered;
+  fault.uninstall();
+  if (fault.hits <= 1) outage.violate('no request of a client met the outage');
   await finish(patient.then((grant) => grant.release()));
   await finish(checkRecovery(outage, [warm!, cold!]));
   await finish(holder.release());
@@ -150,7 +138,7 @@ async function interruptServer(
   };
   const clients = await Promise.all(['warm', 'cold', 'closing', 'opening'].map(opened));
   const [warm, cold, closing, opening] = clients as [Client, Client, Client, Client];
-  await Promise.all([warm.session(), closing.session()]);
+  await Promise.all([keepSession(warm), keepSession(closing)]);
   const outage: Outage = {
     clock: systemClock,
     // Other load on the machine delays both processes.

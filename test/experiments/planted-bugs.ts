@@ -7,7 +7,7 @@ import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { PLANTED_BUGS } from '../suites/simulation/planted-bugs.ts';
 import { runScenario } from '../suites/simulation/scenario.ts';
 
-/** The rarest bug shows in one of 40 seeds. With 400 seeds the chance to miss it is negligible. */
+/** Far more than the rarest bug needs, which the report shows. */
 const SEEDS_MAX = 400;
 const TTLS = 16;
 
@@ -27,7 +27,10 @@ export const experiment: Experiment = {
         log(`        ${found.violation}`);
       } else log(`MISSED  ${name}, in ${SEEDS_MAX} seeds from ${seed}`);
     }
-    const clean = await firstViolation(seed, {}, Math.max(seedsNeeded, 20));
+    const seeds = Math.max(seedsNeeded, 20);
+    const clean =
+      (await firstViolation(seed, {}, seeds)) ??
+      (await firstViolation(seed, { engine: 'etcd' }, seeds));
     if (clean) log(`without a bug: ${clean.violation}`);
     const bugs = PLANTED_BUGS.length;
     return {

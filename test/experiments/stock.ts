@@ -2,8 +2,10 @@
  * Sells the seats of a hall from shares of a stock, in random histories with kiosks that are paused, offline, restarted or lost,
  * and whose shares are taken back. In the control, the sales are recorded without a check of the token.
  */
+
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { connect } from '../../src/index.ts';
+import { FaultCounts } from '../suites/simulation/network.ts';
 import { runHistory } from './stock/history.ts';
 
 const SHORT_HISTORIES = 300;
@@ -16,10 +18,11 @@ export const experiment: Experiment = {
   about: 'a stock never falls below zero, and no unit is lost, with offline and lost processes',
   async run({ long, seed, options, log }: Context): Promise<Report> {
     const histories = Number(options.histories ?? (long ? LONG_HISTORIES : SHORT_HISTORIES));
+    const faults = new FaultCounts();
     const sum = { wrong: 0, sales: 0, refused: 0, reclaimed: 0 };
     for (let i = 0; i < histories; i++) {
       const own = (seed + i) % 2 ** 31;
-      const result = await runHistory({ seed: own, fenced: true });
+      const result = await runHistory({ seed: own, fenced: true, faults });
       sum.sales += result.sales;
       sum.refused += result.refused;
       sum.reclaimed += result.reclaimed;
@@ -36,12 +39,18 @@ export const experiment: Experiment = {
     const perSecond = await takesPerSecond();
     const broke = control.oversold > 0;
     return {
-      ok: sum.wrong === 0 && sum.reclaimed > 0 && sum.refused > 0 && broke,
+      ok:
+        sum.wrong === 0 &&
+        sum.reclaimed > 0 &&
+        sum.refused > 0 &&
+        faults.hasAll('broken streams') &&
+        broke,
       meetsTargets: perSecond > 1e6,
       results: {
         histories,
         'first seed': seed,
         'histories with seats sold twice, lost or made': sum.wrong,
+        ...faults.counts,
         sales: sum.sales,
         'sales refused, because the share had been taken back': sum.refused,
         'seats taken back': sum.reclaimed,

@@ -1,15 +1,15 @@
 /** Kills or stops real processes that share schedules, in a directory or on a server. */
+
 import type { ChildProcess } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context } from '../../../scripts/experiment.ts';
 import { seededRandom } from '../../../src/base/random.ts';
+import { withoutCredentials } from '../../../src/base/url.ts';
 import { type Client, connect } from '../../../src/client/client.ts';
-import { type Daemon, installed } from '../../support/servers/daemon.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
-import { postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
 import { startChild } from '../support/child.ts';
+import { chooseEngines, withEngine } from '../support/engines.ts';
 import type { Part } from './part.ts';
 
 const PROCESSES = 5;
@@ -20,39 +20,16 @@ const STOP_MS = 5_000;
 /** The ticks that are open at the end must be done within this time. */
 const END_MS_MAX = 300_000;
 
-/** Each resolves to the URL of a new authority. */
-const ENGINES: Readonly<Record<string, (context: Context, folder: string) => Promise<string>>> = {
-  file: async (_context, folder) => join(folder, 'store'),
-  postgres: (context) => serve(context, postgresCommands, startPostgres),
-  etcd: async (context) => {
-    const url = await serve(context, ['etcd'], startEtcd);
-    return url.replace(/^http/, 'etcd');
-  },
-};
-
-async function serve(
-  { cleanup }: Context,
-  commands: readonly string[],
-  start: () => Promise<Daemon & { readonly url: string }>,
-): Promise<string> {
-  if (!installed(...commands)) throw new Error(`this engine needs ${commands.join(', ')}`);
-  const server = await start();
-  cleanup(() => server.stop());
-  return server.url;
-}
-
 /** On the engine that `--engine` names. Otherwise on a directory, and with `--long` on all engines. */
 export async function runProcesses(context: Context): Promise<Part> {
-  const { engine } = context.options;
-  const all = Object.keys(ENGINES);
-  const engines = typeof engine === 'string' ? [engine] : context.long ? all : ['file'];
   const parts: Part[] = [];
-  for (const name of engines) {
-    const open = ENGINES[name];
-    if (!open) throw new Error(`--engine takes one of ${all.join(', ')}`);
-    const folder = join(context.scratch, name);
-    mkdirSync(folder);
-    parts.push(await runOn(context, { name, folder, url: await open(context, folder) }));
+  for (const target of chooseEngines(context)) {
+    const folder = mkdtempSync(join(context.scratch, 'bills-'));
+    parts.push(
+      await withEngine(context, target, ({ url }, own) =>
+        runOn(own, { name: withoutCredentials(target), folder, url }),
+      ),
+    );
   }
   return {
     ok: parts.every(({ ok }) => ok),

@@ -3,19 +3,22 @@
  * a bill. Afterwards every tick must be reported, and no tick may have two bills.
  */
 
-import { binaryString, utf8 } from '../../../src/base/bytes.ts';
 import { sleep } from '../../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
-import { parseState, reportsRange } from '../../../src/client/schedule/records.ts';
+import { parseState, reportsPrefix, stateKey } from '../../../src/client/schedule/records.ts';
 import type { ScheduleOptions } from '../../../src/client/schedule/scheduler.ts';
 import type { TickReport } from '../../../src/client/schedule/state.ts';
 import { parseReport } from '../../../src/client/schedule/store.ts';
 import type { Tick } from '../../../src/client/schedule/tick.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
+import type { Engine } from '../../../src/engine/contract.ts';
 import { GOOD_CONDITIONS, type NetworkConditions } from '../../suites/simulation/network.ts';
-import { type SimulatedProcess, SimulatedWorld } from '../../suites/simulation/world.ts';
+import {
+  type Setup,
+  type SimulatedProcess,
+  SimulatedWorld,
+} from '../../suites/simulation/world.ts';
 
-export interface Simulation {
+export interface Simulation extends Pick<Setup, 'faults'> {
   readonly seed: number;
   readonly ticks: number;
   readonly options?: ScheduleOptions;
@@ -42,6 +45,7 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
   const chance = seededRandom(seed ^ 0xc0de);
   const world = await SimulatedWorld.open({
     seed,
+    faults: simulation.faults,
     ttlMs: TTL_MS,
     processes: 5,
     drift: 0.05,
@@ -81,19 +85,20 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
 }
 
 /** Collects all reports, the newest first. The store keeps only some of them. */
-function recordHistory(engine: Kv): { end(): Promise<TickReport[]> } {
+function recordHistory(engine: Engine): { end(): Promise<TickReport[]> } {
   const reports = new Map<string, TickReport>();
-  const watch = engine.watch(reportsRange('', 'billing'));
+  const ended = new AbortController();
   const reading = (async () => {
-    for await (const { events } of watch) {
-      for (const { type, kv } of events) {
-        if (type === 'put') reports.set(binaryString(kv.key), parseReport(kv));
-      }
+    for await (const { records } of engine.followRecords(
+      reportsPrefix('', 'billing'),
+      ended.signal,
+    )) {
+      for (const record of records) reports.set(record.key, parseReport(record));
     }
   })();
   return {
     async end() {
-      await watch.close();
+      ended.abort();
       await reading;
       return [...reports].sort(([a], [b]) => (a < b ? 1 : -1)).map(([, report]) => report);
     },
@@ -103,13 +108,13 @@ function recordHistory(engine: Kv): { end(): Promise<TickReport[]> } {
 function badConditions(chance: Random): NetworkConditions {
   return {
     delayMsMax: chance.pick([1, 20, TTL_MS / 8]),
-    lossRate: chance.pick([0, 0.02, 0.15]),
-    lateRate: chance.pick([0, 0.01, 0.05]),
-    breakRate: chance.pick([0, 0.05]),
+    lossRate: chance.pick([0.005, 0.02, 0.15]),
+    lateRate: chance.pick([0.005, 0.01, 0.05]),
+    breakRate: chance.pick([0.005, 0.05]),
   };
 }
 
-/** Where the bills are written. All processes reach it, also while they cannot reach the authority. */
+/** Where the bills are written. All processes reach it, also while they cannot reach the engine. */
 class Bills {
   readonly counts = new Map<string, number>();
   #mark = 0;
@@ -144,8 +149,8 @@ class Bills {
 async function breakLeader(world: SimulatedWorld, steps: number): Promise<void> {
   const dueMs = world.clock.now() + EVERY_MS - (world.clock.wall() % EVERY_MS);
   await world.run(dueMs - 1);
-  const { kvs } = await world.engine.range({ key: utf8('.holdfast/schedule/billing') });
-  const { by } = parseState(kvs[0]!);
+  const { items } = await world.engine.records({ exactly: [stateKey('', 'billing')] });
+  const { by } = parseState(items[0]!);
   const leader = world.processes.find(({ name }) => name === by)!;
   const untilStep = world.steps + steps;
   await world.run(dueMs + EVERY_MS / 2, () => world.steps >= untilStep);

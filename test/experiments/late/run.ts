@@ -3,30 +3,22 @@
  * twice. After all duplicates have arrived, nothing that was released or given up may remain in the
  * store.
  */
+import { randomUUID } from 'node:crypto';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
-import { text, utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock, sleep } from '../../../src/base/clock.ts';
+import { refProcess, unrefProcess } from '../../../src/base/node/system.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
 import { Client } from '../../../src/client/client.ts';
 import type { ShareRecord } from '../../../src/client/recipes/stock.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { fromKey } from '../../../src/kv/model/range.ts';
-import type { KeyValue } from '../../../src/kv/model/transaction.ts';
+import type { Engine, StoredRecord } from '../../../src/engine/contract.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
-import type { WrapEngine } from '../../suites/simulation/world.ts';
-import { DuplicatingEngine, LATE_MS_MAX } from './duplicating-engine.ts';
+import { LATE_MS_MAX, type Store, Traffic } from './stores.ts';
 
 export interface LateResult {
   readonly violations: readonly string[];
   readonly calls: number;
   readonly refused: number;
-}
-
-export interface Store {
-  /** Returns an engine without keys. */
-  open(clock: ManualClock, random: Random): Promise<Kv>;
-  /** A server sends its events in real time, so the simulated time must not run away from it. */
-  readonly isServer?: boolean;
+  readonly lateCopies: number;
 }
 
 const CLIENTS = 3;
@@ -39,7 +31,7 @@ const TTL_MS = 3_600_000;
 const SERVER_STEP_MS = 1_000;
 
 /** Keys that may remain in the store. */
-const KEPT = /^\.holdfast\/((attempt|counter|unique|barrier|stock)\/|authority$)|^cell$/;
+const KEPT = /^\.holdfast\/(counter|unique|barrier|stock|farewell)\/|^cell$/;
 
 interface Held {
   readonly held: boolean;
@@ -51,26 +43,19 @@ interface Limits {
   readonly signal?: AbortSignal;
 }
 
-export async function runLate(
-  seed: number,
-  { open, isServer }: Store,
-  wrap?: WrapEngine,
-): Promise<LateResult> {
+export async function runLate(seed: number, { open, isRealTime }: Store): Promise<LateResult> {
   const clock = new ManualClock();
   const random = seededRandom(seed);
-  const engine = await open(clock, random.fork());
-  const engines: DuplicatingEngine[] = [];
-  const clients = Array.from({ length: CLIENTS }, (_, i) => {
-    const duplicating = new DuplicatingEngine(engine, clock, random.fork());
-    engines.push(duplicating);
-    const planted = wrap ? wrap(duplicating, clock as never) : duplicating;
-    const options = { clock, random: random.fork(), ttl: TTL_MS, holder: `p${i}` };
-    return new Client(planted, { ...options, log: () => {} });
-  });
+  const traffic = new Traffic(clock, random.fork());
+  const { engine, connect } = await open(traffic);
+  const namespace = `late-${randomUUID()}/`;
+  const options = { clock, namespace, ttl: TTL_MS, log: () => {} };
+  const clients = Array.from(
+    { length: CLIENTS },
+    (_, i) => new Client(connect(), { ...options, random: random.fork(), holder: `p${i}` }),
+  );
   const run = new Run(seed, clock, random.fork());
-  await engine.txn({
-    success: [{ type: 'put', key: utf8('.holdfast/stock/seats'), value: utf8(`${SEATS}`) }],
-  });
+  await new Client(engine, options).stock('seats').add(SEATS);
   /**
    * Advances the clock until `done`. The engine answers pending requests before the next timer
    * fires.
@@ -78,11 +63,11 @@ export async function runLate(
   const advance = async (done: () => boolean, untilMs: number): Promise<void> => {
     for (;;) {
       do await nextTurn();
-      while (engines.some((duplicating) => duplicating.pending > 0));
-      await (isServer ? pause(1) : nextTurn());
+      while (traffic.pending > 0);
+      await (isRealTime ? pause(1) : nextTurn());
       const next = clock.nextAlarmAt();
       if (done() || next === undefined || next > untilMs) return;
-      clock.advanceTo(isServer ? Math.min(next, clock.now() + SERVER_STEP_MS) : next);
+      clock.advanceTo(isRealTime ? Math.min(next, clock.now() + SERVER_STEP_MS) : next);
     }
   };
   const over = { tasks: 0 };
@@ -90,9 +75,17 @@ export async function runLate(
   await advance(() => over.tasks === CLIENTS, clock.now() + 3_000_000);
   if (over.tasks < CLIENTS) run.violate(`${CLIENTS - over.tasks} clients still wait`);
   await advance(() => false, clock.now() + 2 * LATE_MS_MAX);
-  await run.checkStore(engine);
-  await engine.close();
-  return { violations: run.violations, calls: run.calls, refused: run.refused };
+  refProcess();
+  await run
+    .checkStore(engine, namespace)
+    .finally(() => engine.close())
+    .finally(unrefProcess);
+  return {
+    violations: run.violations,
+    calls: run.calls,
+    refused: run.refused,
+    lateCopies: traffic.lateCopies,
+  };
 }
 
 class Run {
@@ -161,7 +154,7 @@ class Run {
       this.#hold(name, max, asking, random);
     const calls: (() => Promise<unknown>)[] = [
       () => hold('lock', 1, client.lock('lock').acquire(limits)),
-      // Claims of one turn share an attempt key, which the first release closes for both.
+      // Claims of one turn share a batch.
       () =>
         Promise.all([
           client.lock(id).run(() => {}),
@@ -254,8 +247,8 @@ class Run {
 
   async #set(client: Client, id: string, limits: Limits): Promise<void> {
     const cell = client.cell('cell');
-    const revision = this.#random.chance(0.5) ? 0 : ((await cell.get())?.revision ?? 0);
-    const set = await cell.compareAndSet(revision, id, limits);
+    const version = this.#random.chance(0.5) ? 0 : ((await cell.get())?.version ?? 0);
+    const set = await cell.compareAndSet(version, id, limits);
     if (set === undefined) this.#refusedValues.add(id);
     else if (this.#random.chance(0.5)) {
       await client.transact((transaction) => transaction.delete('cell'));
@@ -263,20 +256,25 @@ class Run {
   }
 
   /** Checks that no claim remains in the store, because every one was released or given up. */
-  async checkStore(engine: Kv): Promise<void> {
-    const { kvs } = await engine.range(fromKey(utf8('\0')));
-    this.#checkStock(kvs);
-    for (const { key, value } of kvs) {
-      const name = text(key);
+  async checkStore(engine: Engine, prefix: string): Promise<void> {
+    const query = { prefix, limit: 1_000 };
+    for (const { name, holders, waiters } of (await engine.queues(query)).items) {
+      for (const { holder } of [...holders, ...waiters])
+        this.violate(`${holder} still claims ${name}`);
+    }
+    const { items } = await engine.records(query);
+    this.#checkStock(items);
+    for (const { key, value } of items) {
+      const name = key.slice(prefix.length);
       if (!KEPT.test(name)) this.violate(`${name} is still there`);
-      if (name.includes('/unique/') && !this.#possibleOwners.has(JSON.parse(text(value)).by)) {
-        this.violate(`the name still belongs to ${text(value)}`);
+      if (name.includes('/unique/') && !this.#possibleOwners.has(JSON.parse(value).by)) {
+        this.violate(`the name still belongs to ${value}`);
       }
-      if (name === 'cell' && this.#refusedValues.has(text(value))) {
-        this.violate(`${text(value)} was set after it was refused`);
+      if (name === 'cell' && this.#refusedValues.has(value)) {
+        this.violate(`${value} was set after it was refused`);
       }
       if (!name.includes('/counter/')) continue;
-      const count = Number(text(value));
+      const count = Number(value);
       if (count < this.#counted || count > this.#counted + this.#possiblyCounted) {
         this.violate(`${count} after ${this.#counted} additions, ${this.#possiblyCounted} unknown`);
       }
@@ -284,11 +282,11 @@ class Run {
   }
 
   /** All seats are sold or free, except for those of clients that have closed. */
-  #checkStock(kvs: readonly KeyValue[]): void {
+  #checkStock(records: readonly StoredRecord[]): void {
     let seats = this.#seatsSold;
-    for (const { key, value } of kvs) {
-      if (!text(key).startsWith('.holdfast/stock/')) continue;
-      const stored: number | ShareRecord = JSON.parse(text(value));
+    for (const { key, value } of records) {
+      if (!key.includes('.holdfast/stock/')) continue;
+      const stored: number | ShareRecord = JSON.parse(value);
       seats += typeof stored === 'number' ? stored : stored.size;
       if (typeof stored === 'number' || this.#closed.has(stored.holder)) continue;
       this.violate(`a share with ${stored.size} units is still there`);

@@ -1,4 +1,4 @@
-/** One call of every kind, with limits, for clients whose authority may be unavailable. */
+/** One call of every kind, with limits, for clients whose engine may be unavailable. */
 import type { Client } from '../../../src/client/client.ts';
 import type { WaitOptions } from '../../../src/client/limits.ts';
 
@@ -36,7 +36,6 @@ export const CALLS: Readonly<Record<string, Call>> = {
   'barrier.hold': (hf, limits) => hf.barrier('b').hold(limits),
   'barrier.release': (hf, limits) => hf.barrier('b').release(limits),
   'barrier.wait': (hf, limits) => hf.barrier('open').wait(limits),
-  session: (hf, limits) => hf.session(limits),
 };
 
 /** Calls without limits of their own. They end after 2 s at the latest. */

@@ -1,5 +1,5 @@
 /**
- * Measures how long each call takes to end while the authority is unavailable, and checks that it
+ * Measures how long each call takes to end while the engine is unavailable, and checks that it
  * works again afterwards.
  */
 import { type Clock, sleep } from '../../../src/base/clock.ts';
@@ -35,8 +35,6 @@ export async function measureLimits(outage: Outage, clients: readonly Client[]):
     const lateMs = clock.now() - sinceMs - limitMs;
     latest = Math.max(latest, lateMs);
     if (lateMs > toleranceMs) violate(`${name} ended ${Math.round(lateMs)} ms after its limit`);
-    // An open session is returned at once.
-    if (name.startsWith('session') && !error) return;
     const known = ['unavailable', 'cancelled', 'session-lost'];
     if (!HoldfastError.is(error) || !known.includes(error.code)) {
       violate(`${name} ended with ${error ?? 'a success'}`);

@@ -10,13 +10,17 @@ import type { Stock } from '../../../src/client/recipes/stock.ts';
 import { NO_MARK } from '../../../src/guard/fence.ts';
 import { type ErrorCode, HoldfastError } from '../../../src/model/errors.ts';
 import type { Token } from '../../../src/model/token.ts';
-import { type SimulatedProcess, SimulatedWorld } from '../../suites/simulation/world.ts';
+import {
+  type Setup,
+  type SimulatedProcess,
+  SimulatedWorld,
+} from '../../suites/simulation/world.ts';
 
 const TTL_MS = 10_000;
 const FAULTS_MS = 6 * TTL_MS;
 const RECOVERY_MS = 3_600_000;
 
-export interface HistoryOptions {
+export interface HistoryOptions extends Pick<Setup, 'faults'> {
   readonly seed: number;
   /** False: the box office does not check the tokens. */
   readonly fenced: boolean;
@@ -35,9 +39,9 @@ export interface HistoryResult {
   readonly reclaimed: number;
 }
 
-export async function runHistory({ seed, fenced }: HistoryOptions): Promise<HistoryResult> {
+export async function runHistory({ seed, fenced, faults }: HistoryOptions): Promise<HistoryResult> {
   const conditions = { delayMsMax: 50, lossRate: 0.03, lateRate: 0.02, breakRate: 0 };
-  const options = { seed, ttlMs: TTL_MS, processes: 4, drift: 0.05, conditions };
+  const options = { seed, faults, ttlMs: TTL_MS, processes: 4, drift: 0.05, conditions };
   const world = await SimulatedWorld.open(options);
   const total = world.random.integer(5, 40);
   const office = new BoxOffice(total, fenced);

@@ -69,7 +69,7 @@ const ELECTIONS = [
       await world.until(() => seen.length === 4, 'the second leader');
       await world.until(() => second.settled, 'the second leader to know');
       expectEqual(
-        seen.map((leader) => leader && leader.value),
+        seen.map((leader) => leader?.value),
         [undefined, 'A', 'A2', 'B'],
       );
       expectEqual(seen[3]?.token, second.value?.token);
@@ -97,7 +97,7 @@ const ELECTIONS = [
       connection.loseAnswers = 1;
       await world.finish(leader.proclaim('2'), 'the retry');
       const now = await world.client('b').election('e').leader();
-      expectEqual([now && now.value, now?.token], ['2', leader.token]);
+      expectEqual([now?.value, now?.token], ['2', leader.token]);
     },
   },
   {

@@ -1,29 +1,14 @@
 /**
- * The simulated network between one process and the authority. It delays and loses requests and
- * answers, delivers requests after their sender has timed out, breaks watches, and can be
+ * The simulated network between one process and the engine. It delays and loses requests and
+ * answers, delivers requests after their sender has timed out, breaks streams, and can be
  * partitioned.
  */
-import type { ManualClock } from '../../../src/base/clock.ts';
+
+import { type ManualClock, sleep } from '../../../src/base/clock.ts';
 import type { Random } from '../../../src/base/random.ts';
-import type { CallOptions, Kv, Status } from '../../../src/kv/contract.ts';
-import type {
-  LeaseGrant,
-  LeaseGrantRequest,
-  LeaseInfo,
-  LeaseRenewal,
-} from '../../../src/kv/model/lease.ts';
-import type {
-  Header,
-  LeaseId,
-  RangeRequest,
-  RangeResult,
-  TxnRequest,
-  TxnResult,
-} from '../../../src/kv/model/transaction.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import { KvWrapper } from '../kv/kv-wrapper.ts';
+import { lost } from '../../../src/testing/injector.ts';
 import type { ProcessClock } from './process-clock.ts';
+import type { Route } from './routes.ts';
 
 export interface NetworkConditions {
   /** The maximum delay in one direction. */
@@ -32,7 +17,7 @@ export interface NetworkConditions {
   readonly lossRate: number;
   /** The probability that a request arrives only long after its sender has timed out. */
   readonly lateRate: number;
-  /** The probability that a watch breaks, for each batch. */
+  /** The probability that a stream breaks, for each item. */
   readonly breakRate: number;
 }
 
@@ -47,130 +32,84 @@ export const GOOD_CONDITIONS: NetworkConditions = {
 const TIMEOUT_MS = 1_500;
 const LATE_MS_MAX = 20_000;
 
-export class Network extends KvWrapper {
+export const FAULTS = [
+  'lost requests',
+  'lost answers',
+  'late requests',
+  'repeated requests',
+  'broken streams',
+  'pauses',
+  'partitions',
+] as const;
+export type Fault = (typeof FAULTS)[number];
+
+/** Counts the faults that have really occurred, so that an experiment cannot pass without them. */
+export class FaultCounts {
+  readonly counts = Object.fromEntries(FAULTS.map((fault) => [fault, 0])) as Record<Fault, number>;
+
+  /** `except`: faults that the workload cannot have. */
+  hasAll(...except: readonly Fault[]): boolean {
+    return FAULTS.every((fault) => this.counts[fault] > 0 || except.includes(fault));
+  }
+}
+
+interface NetworkOptions {
+  readonly world: ManualClock;
+  readonly process: ProcessClock;
+  readonly random: Random;
+  readonly faults: FaultCounts;
+}
+
+export class Network implements Route {
   conditions: NetworkConditions;
   /** While true, the network delivers nothing. */
   partitioned = false;
-  readonly #world: ManualClock;
-  readonly #process: ProcessClock;
-  readonly #random: Random;
+  readonly #options: NetworkOptions;
 
-  constructor(
-    inner: Kv,
-    world: ManualClock,
-    process: ProcessClock,
-    random: Random,
-    conditions: NetworkConditions,
-  ) {
-    super(inner);
-    this.#world = world;
-    this.#process = process;
-    this.#random = random;
+  constructor(conditions: NetworkConditions, options: NetworkOptions) {
     this.conditions = conditions;
+    this.#options = options;
   }
 
-  override range(request: RangeRequest, options?: CallOptions): Promise<RangeResult> {
-    return this.#send(() => super.range(request, options));
+  async send<T>(request: () => Promise<T>): Promise<T> {
+    const { lossRate, lateRate, delayMsMax } = this.conditions;
+    const isLate = this.#strikes('late requests', lateRate);
+    if (isLate || this.#strikes('repeated requests', lateRate))
+      this.#travel(LATE_MS_MAX)
+        .then(() => request())
+        .catch(() => {});
+    await this.#travel(delayMsMax);
+    if (isLate || this.partitioned || this.#strikes('lost requests', lossRate))
+      return await this.#timeOut();
+    return await request().finally(() =>
+      this.#strikes('lost answers', lossRate) ? this.#timeOut() : this.#arrive(),
+    );
   }
 
-  override txn(request: TxnRequest, options?: CallOptions): Promise<TxnResult> {
-    return this.#send(() => super.txn(request, options));
+  async receive(): Promise<void> {
+    await this.#arrive();
+    if (this.partitioned || this.#strikes('broken streams', this.conditions.breakRate))
+      throw lost('the stream broke');
   }
 
-  override grantLease(request: LeaseGrantRequest, options?: CallOptions): Promise<LeaseGrant> {
-    return this.#send(() => super.grantLease(request, options));
+  #strikes(fault: Fault, rate: number): boolean {
+    const { random, faults } = this.#options;
+    if (!random.chance(rate)) return false;
+    faults.counts[fault]++;
+    return true;
   }
 
-  override keepAlive(id: LeaseId, options?: CallOptions): Promise<LeaseRenewal> {
-    return this.#send(() => super.keepAlive(id, options));
+  #travel(msMax: number): Promise<void> {
+    return sleep(this.#options.world, this.#options.random.next() * msMax);
   }
 
-  override revokeLease(id: LeaseId, options?: CallOptions): Promise<Header> {
-    return this.#send(() => super.revokeLease(id, options));
+  async #arrive(): Promise<void> {
+    await this.#travel(this.conditions.delayMsMax);
+    await new Promise<void>((resolve) => this.#options.process.deliver(resolve));
   }
 
-  override leaseInfo(
-    id: LeaseId,
-    options?: CallOptions & { readonly keys?: boolean },
-  ): Promise<LeaseInfo> {
-    return this.#send(() => super.leaseInfo(id, options));
-  }
-
-  override status(options?: CallOptions): Promise<Status> {
-    return this.#send(() => super.status(options));
-  }
-
-  override watch(request: WatchRequest, options?: CallOptions): Watch {
-    return this.#delayed(super.watch(request, options));
-  }
-
-  override async close(): Promise<void> {}
-
-  #later(delayMs: number, run: () => void): void {
-    this.#world.wakeAt(this.#world.now() + delayMs, run);
-  }
-
-  #delayMs(): number {
-    return this.#random.next() * this.conditions.delayMsMax;
-  }
-
-  #send<T>(request: () => Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const lost = (): void =>
-        this.#later(TIMEOUT_MS, () =>
-          this.#process.deliver(() =>
-            reject(new HoldfastError('unavailable', 'no answer', { outcome: 'unknown' })),
-          ),
-        );
-      const { lossRate, lateRate } = this.conditions;
-      const late = this.#random.chance(lateRate);
-      if (late || this.#random.chance(lossRate)) lost();
-      if (!late && this.#random.chance(lossRate)) return;
-      const arrives = this.#delayMs() + (late ? this.#random.next() * LATE_MS_MAX : 0);
-      this.#later(arrives, () => {
-        if (this.partitioned) {
-          lost();
-          return;
-        }
-        const answered = (deliver: () => void): void => {
-          if (this.#random.chance(lossRate)) lost();
-          else this.#later(this.#delayMs(), () => this.#process.deliver(deliver));
-        };
-        request().then(
-          (answer) => answered(() => resolve(answer)),
-          (error: unknown) => answered(() => reject(error)),
-        );
-      });
-    });
-  }
-
-  #delayed(watch: Watch): Watch {
-    watch.created.catch(() => {});
-    const arrive = <T>(value: T): Promise<T> =>
-      new Promise((resolve) => {
-        this.#later(this.#delayMs(), () => this.#process.deliver(() => resolve(value)));
-      });
-    return {
-      created: watch.created,
-      requestProgress: () => watch.requestProgress(),
-      close: () => watch.close(),
-      [Symbol.asyncDispose]: () => watch.close(),
-      [Symbol.asyncIterator]: () => this.#batches(watch, arrive),
-    };
-  }
-
-  #batches(watch: Watch, arrive: <T>(value: T) => Promise<T>): AsyncIterator<WatchBatch> {
-    const inner = watch[Symbol.asyncIterator]();
-    return {
-      next: async () => {
-        const step = await inner.next();
-        await arrive(undefined);
-        if (this.partitioned || this.#random.chance(this.conditions.breakRate)) {
-          void watch.close();
-          throw new HoldfastError('unavailable', 'the watch broke');
-        }
-        return step;
-      },
-    };
+  async #timeOut(): Promise<never> {
+    await sleep(this.#options.process, TIMEOUT_MS);
+    throw lost('no answer');
   }
 }

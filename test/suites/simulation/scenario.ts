@@ -3,15 +3,17 @@
  * election, observe it, and increment a counter, all under faults. Then the faults stop, and every
  * waiting call must complete.
  */
+
 import { utf8 } from '../../../src/base/bytes.ts';
 import { sleep } from '../../../src/base/clock.ts';
 import type { Random } from '../../../src/base/random.ts';
 import { seededRandom } from '../../../src/base/random.ts';
 import type { Grant } from '../../../src/client/grant.ts';
 import type { Leader } from '../../../src/client/recipes/election.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
 import { prefixRange } from '../../../src/kv/model/range.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
-import { type SimulatedProcess, SimulatedWorld, type WrapEngine } from './world.ts';
+import { type Setup, type SimulatedProcess, SimulatedWorld } from './world.ts';
 
 export interface ScenarioResult {
   readonly seed: number;
@@ -34,11 +36,8 @@ export type Observe = (
   signal: AbortSignal,
 ) => AsyncIterable<Leader | undefined>;
 
-export interface ScenarioOptions {
+export interface ScenarioOptions extends Setup {
   readonly seed: number;
-  readonly wrap?: WrapEngine | undefined;
-  /** The clocks of processes do not count pauses; see `ProcessClock`. */
-  readonly clocksStopInPause?: boolean | undefined;
   readonly observe?: Observe | undefined;
   /** The duration of the faults, in TTLs. */
   readonly ttls?: number;
@@ -48,8 +47,7 @@ export interface ScenarioOptions {
 interface Tenure {
   readonly process: SimulatedProcess;
   readonly grant: Grant;
-  readonly line: string;
-  released: boolean;
+  readonly lock: string;
 }
 
 const TTLS_MS = [1_000, 10_000, 60_000, 300_000];
@@ -60,7 +58,7 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
   const chance = seededRandom(seed ^ 0x5eed);
   const ttlMs = chance.pick(TTLS_MS);
   const world = await SimulatedWorld.open({
-    seed,
+    ...options,
     ttlMs,
     processes: chance.integer(2, 6),
     drift: 0.05,
@@ -70,8 +68,6 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
       lateRate: chance.pick([0, 0.01, 0.05]) * faultFactor,
       breakRate: chance.pick([0, 0.05]) * faultFactor,
     },
-    wrap: options.wrap,
-    clocksStopInPause: options.clocksStopInPause,
   });
   const scenario = new Scenario(world, ttlMs, options.observe);
   const faultsEndMs = ttlMs * ttls;
@@ -101,8 +97,8 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
 class Scenario {
   readonly #world: SimulatedWorld;
   readonly #observeBy: Observe;
-  /** When an operator revoked each lease. Its holder notices within a TTL. */
-  readonly #revokedAtMs = new Map<bigint, number>();
+  /** When an operator revoked each session. Its holder notices within a TTL. */
+  readonly #revokedAtMs = new Map<string, number>();
   readonly #ttlMs: number;
   readonly #tenures = new Set<Tenure>();
   readonly #newest = new Map<string, number>();
@@ -138,36 +134,36 @@ class Scenario {
     if (this.#world.random.chance(0.5)) void this.#evict(untilMs);
   }
 
-  /**
-   * An operator who revokes the holder's lease or deletes the claim of a waiter, at random times.
-   */
+  /** An operator who ends the session of a holder or a waiter, at random times. */
   async #evict(untilMs: number): Promise<void> {
-    const { engine, clock, random } = this.#world;
-    const line = prefixRange(utf8('lock/'));
+    const { engine, kv, clock, random } = this.#world;
     for (;;) {
       await sleep(clock, this.#ttlMs * (1 + random.next() * 4));
       if (clock.now() >= untilMs) return;
-      const { kvs } = await engine.range({ ...line, sortTarget: 'create' });
-      const [first, ...waiting] = kvs;
-      if (first && first.lease !== 0n && random.chance(0.4)) await this.#revoke(first.lease);
-      if (!first || waiting.length === 0) continue;
-      const { key } = random.pick(waiting);
-      await engine.txn({
-        compare: [{ key: first.key, target: 'mod', result: '=', value: first.modRevision }],
-        success: [{ type: 'delete', key }],
-      });
+      if (kv) await this.#deleteWaiter(kv);
+      const [queue] = (await engine.queues({ exactly: ['lock'] })).items;
+      if (!queue || random.chance(0.4)) continue;
+      const { session } = random.pick([...queue.holders, ...queue.waiters.slice(0, 1)]);
+      this.#revokedAtMs.set(session, clock.now());
+      await engine.end(session);
     }
   }
 
-  async #revoke(lease: bigint): Promise<void> {
-    const { engine, clock } = this.#world;
-    this.#revokedAtMs.set(lease, clock.now());
-    await engine.revokeLease(lease).catch(() => {});
+  /** As with `etcdctl del`. */
+  async #deleteWaiter(kv: Kv): Promise<void> {
+    const [first, ...waiting] = (
+      await kv.range({ ...prefixRange(utf8('lock/')), sortTarget: 'create' })
+    ).kvs;
+    if (!first || waiting.length === 0) return;
+    await kv.txn({
+      compare: [{ key: first.key, target: 'mod', result: '=', value: first.modRevision }],
+      success: [{ type: 'delete', key: this.#world.random.pick(waiting).key }],
+    });
   }
 
   /** An operator has revoked the lease, and the holder may not have noticed yet. */
   #isRecentlyRevoked(grant: Grant): boolean {
-    const atMs = this.#revokedAtMs.get(grant.session.id);
+    const atMs = this.#revokedAtMs.get(grant.sessionId);
     return atMs !== undefined && this.#world.clock.now() - atMs < this.#ttlMs;
   }
 
@@ -206,17 +202,17 @@ class Scenario {
     const believers = new Map<string, Tenure>();
     const openTenures = new Map<string, number>();
     for (const tenure of this.#tenures) {
-      const { line, process, grant } = tenure;
-      openTenures.set(line, (openTenures.get(line) ?? 0) + 1);
+      const { lock, process, grant } = tenure;
+      openTenures.set(lock, (openTenures.get(lock) ?? 0) + 1);
       // A paused process does nothing. It is checked after it resumes.
       if (process.clock.paused || !grant.held || this.#isRecentlyRevoked(tenure.grant)) continue;
-      const other = believers.get(line);
+      const other = believers.get(lock);
       if (other) {
         this.#world.violate(
-          `two holders of "${line}": ${other.process.name} with ${other.grant.token} and ${process.name} with ${grant.token}`,
+          `two holders of "${lock}": ${other.process.name} with ${other.grant.token} and ${process.name} with ${grant.token}`,
         );
       }
-      believers.set(line, tenure);
+      believers.set(lock, tenure);
       asked = this.#checkClaim(tenure) || asked;
     }
     for (const open of openTenures.values()) if (open > 1) this.overlapsWithoutChecks++;
@@ -227,25 +223,18 @@ class Scenario {
    * A holder that passes `ensureHeld` must have a claim in the store, and a lease that outlives its
    * deadline.
    */
-  #checkClaim({ grant, process, line }: Tenure): boolean {
+  #checkClaim({ grant, process, lock }: Tenure): boolean {
     // Runs only every seventh check, because checking at every step would be too slow.
     if (this.#claimChecks++ % 7 !== 0) return false;
-    const { engine } = this.#world;
-    void engine.range({ key: grant.key }).then(({ kvs }) => {
-      if (kvs[0] || !grant.held || process.clock.paused) return;
-      this.#world.violate(`${process.name} believes in "${line}" without a claim`);
+    const believedMs = process.clock.toWorldMs(grant.session.remainingMs);
+    void this.#world.engine.queues({ exactly: [lock] }).then(({ items }) => {
+      const claim = items[0]?.holders.find(({ token }) => token === grant.token);
+      if (!claim) this.#world.violate(`${process.name} believes in "${lock}" without a claim`);
+      else if (Math.floor(believedMs) > claim.ttlLeftMs!)
+        this.#world.violate(
+          `${process.name}'s deadline in ${believedMs} ms is after the expiry in ${claim.ttlLeftMs} ms`,
+        );
     });
-    const remainingMs = grant.session.remainingMs;
-    void engine.leaseInfo(grant.session.id).then(
-      ({ remainingTtlMs }) => {
-        if (process.clock.toWorldMs(remainingMs) > remainingTtlMs) {
-          this.#world.violate(
-            `${process.name}'s deadline in ${remainingMs} ms is after the expiry in ${remainingTtlMs} ms`,
-          );
-        }
-      },
-      () => {},
-    );
     return true;
   }
 
@@ -295,19 +284,19 @@ class Scenario {
   }
 
   async #hold(
-    line: string,
+    lock: string,
     process: SimulatedProcess,
     grant: Grant,
     random: Random,
   ): Promise<void> {
     this.grants++;
-    const newest = this.#newest.get(line) ?? 0;
+    const newest = this.#newest.get(lock) ?? 0;
     // The answer with the grant may still be on its way when an operator revokes its lease.
     if (grant.token <= newest && !this.#isRecentlyRevoked(grant)) {
-      this.#world.violate(`"${line}" was granted with ${grant.token} after ${newest}`);
+      this.#world.violate(`"${lock}" was granted with ${grant.token} after ${newest}`);
     }
-    this.#newest.set(line, Math.max(grant.token, newest));
-    const tenure: Tenure = { process, grant, line, released: false };
+    this.#newest.set(lock, Math.max(grant.token, newest));
+    const tenure: Tenure = { process, grant, lock };
     this.#tenures.add(tenure);
     try {
       await sleep(process.clock, random.next() * this.#ttlMs * random.pick([0.1, 0.5, 2]));
@@ -320,9 +309,13 @@ class Scenario {
   }
 
   async #count({ client }: SimulatedProcess): Promise<void> {
-    this.#possiblyCounted++;
-    await client.counter('count').add(1);
-    this.#possiblyCounted--;
+    await client
+      .counter('count')
+      .add(1)
+      .catch((error: HoldfastError) => {
+        if (error.outcome === 'unknown') this.#possiblyCounted++;
+        throw error;
+      });
     this.#counted++;
   }
 

@@ -1,29 +1,44 @@
 /**
- * A deterministic simulation of several processes and one authority, in virtual time and from one
+ * A deterministic simulation of several processes and one engine, in virtual time and from one
  * seed. It runs the real recipes on the real memory engine.
  */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { ManualClock, sleep } from '../../../src/base/clock.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
 import { Client } from '../../../src/client/client.ts';
+import type { Engine } from '../../../src/engine/contract.ts';
+import { etcdEngine } from '../../../src/engine/etcd/engine.ts';
+import { openMemoryEngine } from '../../../src/engine/memory.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
-import { GOOD_CONDITIONS, Network, type NetworkConditions } from './network.ts';
+import { FaultCounts, GOOD_CONDITIONS, Network, type NetworkConditions } from './network.ts';
 import { ProcessClock } from './process-clock.ts';
+import { RoutedEngine, RoutedKv } from './routes.ts';
 
-/** Wraps the engine of a process. Used to plant bugs without changing the recipes. */
-export type WrapEngine = (engine: Kv, process: ProcessClock) => Kv;
+/** What is simulated, and the bugs that are planted into it. */
+export interface Setup {
+  /** With `etcd`, each process runs the adapter, and the network is beneath it. Default `memory`. */
+  readonly engine?: 'memory' | 'etcd' | undefined;
+  /** Receives the faults of the run. */
+  readonly faults?: FaultCounts | undefined;
+  /** Plants a bug into a client. */
+  readonly wrap?: ((engine: Engine, clock: ProcessClock) => Engine) | undefined;
+  /** Plants a bug into the memory engine, beyond the network. */
+  readonly wrapStore?: ((engine: Engine) => Engine) | undefined;
+  /** Plants a bug into the etcd adapter. */
+  readonly wrapKv?: ((kv: Kv) => Kv) | undefined;
+  /** See `ProcessClock`. */
+  readonly clocksStopInPause?: boolean | undefined;
+}
 
-export interface WorldOptions {
+export interface WorldOptions extends Setup {
   readonly seed: number;
   readonly ttlMs: number;
   readonly processes: number;
   readonly conditions: NetworkConditions;
   /** The clock drift that sessions allow for. The simulated clocks drift by up to this much. */
   readonly drift: number;
-  readonly wrap?: WrapEngine | undefined;
-  /** The clock of a process does not count its pauses, like CLOCK_MONOTONIC while a machine sleeps. */
-  readonly clocksStopInPause?: boolean | undefined;
 }
 
 export interface SimulatedProcess {
@@ -37,7 +52,11 @@ export interface SimulatedProcess {
 export class SimulatedWorld {
   readonly clock: ManualClock;
   readonly random: Random;
-  readonly engine: Kv;
+  /** Without faults. */
+  readonly engine: Engine;
+  /** The store beneath the etcd adapter. */
+  readonly kv: Kv | undefined;
+  readonly faults: FaultCounts;
   readonly processes: readonly SimulatedProcess[];
   readonly options: WorldOptions;
   readonly violations: string[] = [];
@@ -47,29 +66,52 @@ export class SimulatedWorld {
   static async open(options: WorldOptions): Promise<SimulatedWorld> {
     const random = seededRandom(options.seed);
     const clock = new ManualClock();
-    const engine = await openMemoryKv({ clock, random: random.fork() });
-    return new SimulatedWorld(options, clock, random, engine);
+    const kv =
+      options.engine === 'etcd' ? await openMemoryKv({ clock, random: random.fork() }) : undefined;
+    return new SimulatedWorld(options, { clock, random }, kv);
   }
 
-  private constructor(options: WorldOptions, clock: ManualClock, random: Random, engine: Kv) {
+  private constructor(
+    options: WorldOptions,
+    { clock, random }: { clock: ManualClock; random: Random },
+    kv: Kv | undefined,
+  ) {
     this.options = options;
     this.clock = clock;
     this.random = random;
-    this.engine = engine;
+    this.kv = kv;
+    this.faults = options.faults ?? new FaultCounts();
+    const time = { clock, random: random.fork() };
+    this.engine = kv ? etcdEngine(kv, time) : openMemoryEngine(time);
     this.processes = Array.from({ length: options.processes }, (_, i) => this.#process(`p${i}`));
   }
 
   #process(name: string): SimulatedProcess {
-    const { drift, ttlMs, conditions, wrap, clocksStopInPause = false } = this.options;
+    const {
+      drift,
+      ttlMs,
+      conditions,
+      wrap = unchanged,
+      wrapStore = unchanged,
+      wrapKv = unchanged,
+      clocksStopInPause = false,
+    } = this.options;
     const random = this.random.fork();
     // Slow clocks stay within the declared drift, or a holder would outlive its lease. Fast ones may exceed it a little.
     const rate = 1 - drift * 0.98 + random.next() * drift * 2;
     const clock = new ProcessClock(this.clock, rate, clocksStopInPause);
-    const network = new Network(this.engine, this.clock, clock, random.fork(), conditions);
-    const engine = wrap ? wrap(network, clock) : network;
+    const network = new Network(conditions, {
+      world: this.clock,
+      process: clock,
+      random: random.fork(),
+      faults: this.faults,
+    });
+    const engine = this.kv
+      ? etcdEngine(wrapKv(new RoutedKv(this.kv, network)), { clock, random: random.fork() })
+      : new RoutedEngine(wrapStore(this.engine), network);
     const log = (): void => {};
     const options = { clock, random: random.fork(), ttl: ttlMs, drift, holder: name, log };
-    return { name, clock, network, client: new Client(engine, options), random };
+    return { name, clock, network, client: new Client(wrap(engine, clock), options), random };
   }
 
   /**
@@ -92,6 +134,8 @@ export class SimulatedWorld {
   async run(untilMs: number, done: () => boolean = () => false): Promise<void> {
     await nextTurn();
     for (;;) {
+      // The engine and a closing client sometimes yield for a turn.
+      if (this.clock.nextAlarmAt() !== this.clock.now()) await nextTurn();
       const next = this.clock.nextAlarmAt();
       if (next === undefined || next > untilMs || done()) break;
       this.clock.advanceTo(next);
@@ -132,10 +176,12 @@ export class SimulatedWorld {
       if (this.clock.now() >= untilMs) return;
       const lengthMs = ttlMs * random.next() * random.pick([0.2, 1, 2.5]);
       if (random.chance(0.5)) {
+        this.faults.counts.pauses++;
         clock.pause();
         await sleep(this.clock, lengthMs);
         if (clock.paused) clock.resume();
       } else {
+        this.faults.counts.partitions++;
         network.partitioned = true;
         await sleep(this.clock, lengthMs);
         network.partitioned = false;
@@ -152,4 +198,8 @@ export class SimulatedWorld {
     await this.run(this.clock.now() + this.options.ttlMs * 100 + 600_000, () => closed);
     await this.engine.close();
   }
+}
+
+function unchanged<T>(value: T): T {
+  return value;
 }

@@ -15,12 +15,12 @@ export interface TcpProxy extends AsyncDisposable {
 
 export async function startProxy(target: number): Promise<TcpProxy> {
   const sockets = new Set<Socket>();
-  const server = createServer((inbound) => {
+  const server = createServer({ noDelay: true }, (inbound) => {
     if (proxy.target === undefined) {
       inbound.destroy();
       return;
     }
-    const outbound = createConnection({ host: '127.0.0.1', port: proxy.target });
+    const outbound = createConnection({ host: '127.0.0.1', port: proxy.target, noDelay: true });
     for (const [one, other] of [
       [inbound, outbound],
       [outbound, inbound],

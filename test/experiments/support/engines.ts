@@ -1,0 +1,171 @@
+/** Starts the engines that processes can share, with the faults that each can have. */
+import { mkdtemp } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Context } from '../../../scripts/experiment.ts';
+import { freePort } from '../../support/servers/daemon.ts';
+import { type Etcd, startEtcdCluster } from '../../support/servers/etcd.ts';
+import { serving } from '../../support/servers/holdfast.ts';
+import {
+  type Postgres,
+  startPgBouncer,
+  startPostgres,
+  startStandby,
+} from '../../support/servers/postgres.ts';
+import { startProxy } from '../../support/servers/proxy.ts';
+import { eventually } from '../../support/waiting.ts';
+
+/** By name. Each resolves when the fault is over, and throws if it could not be made. */
+export type Faults = Readonly<Record<string, () => Promise<void>>>;
+
+export interface RunningEngine {
+  readonly url: string;
+  readonly faults: Faults;
+}
+
+const ENGINES: Readonly<Record<string, (context: Context) => Promise<RunningEngine>>> = {
+  directory: async ({ scratch }) => ({ url: await mkdtemp(join(scratch, 'locks-')), faults: {} }),
+  postgres: startPrimary,
+  pgbouncer: startPooler,
+  etcd: startCluster,
+  server: startServer,
+};
+
+export const ENGINE_PACKAGES = {
+  etcd: 'etcd-server',
+  postgres: 'postgresql-15',
+  pgbouncer: 'pgbouncer',
+};
+
+/** The engine of `--engine`. Otherwise all in the long form, and a directory in the short one. */
+export function chooseEngines({ options: { engine }, long }: Context): readonly string[] {
+  if (typeof engine === 'string') return [engine];
+  return long ? Object.keys(ENGINES) : ['directory'];
+}
+
+/** `target` is the name of an engine to start, or the URL of a running one. All that `work` starts ends with it. */
+export async function withEngine<T>(
+  outer: Context,
+  target: string,
+  work: (engine: RunningEngine, context: Context) => Promise<T>,
+): Promise<T> {
+  const start = ENGINES[target];
+  if (!start && !/[:/]/.test(target))
+    throw new Error(`--engine takes a URL, or one of ${Object.keys(ENGINES).join(', ')}`);
+  const steps: (() => unknown)[] = [];
+  const cleanUp = async (): Promise<void> => {
+    while (steps.length > 0) await steps.pop()!();
+  };
+  outer.cleanup(cleanUp);
+  const context: Context = { ...outer, cleanup: (step) => steps.push(step) };
+  try {
+    return await work(start ? await start(context) : { url: target, faults: {} }, context);
+  } finally {
+    await cleanUp();
+  }
+}
+
+/** Clients connect through a proxy, which a failover points at the new primary. */
+async function startPrimary({ cleanup }: Context): Promise<RunningEngine> {
+  let primary = await startPostgres();
+  cleanup(() => primary.stop());
+  const proxy = await startProxy(primary.port);
+  cleanup(() => proxy.close());
+  const restart = async (): Promise<void> => {
+    // Unlike SIGKILL, this crash also ends the backends, beside which no server would start.
+    primary.signal('SIGQUIT');
+    await pause(1_000);
+    await primary.kill();
+    primary = await primary.restart();
+  };
+  const failOver = async (): Promise<void> => {
+    const standby = await startStandby(primary);
+    cleanup(() => standby.stop());
+    await query(standby, `alter system set primary_conninfo = ''`);
+    await query(standby, 'select pg_reload_conf()');
+    await pause(1_500);
+    const written = await query(primary, 'select pg_current_wal_flush_lsn()');
+    await primary.stop();
+    if ((await query(standby, `select pg_last_wal_replay_lsn() < '${written}'`)) !== 't')
+      throw new Error('the standby does not lag');
+    await query(standby, 'select pg_promote()');
+    primary = standby;
+    proxy.target = standby.port;
+  };
+  return {
+    url: `postgres://postgres@127.0.0.1:${proxy.port}/postgres`,
+    faults: { 'engine restart': restart, 'failover to a lagging standby': failOver },
+  };
+}
+
+async function query(server: Postgres, sql: string): Promise<string> {
+  const { code, stdout, stderr } = await server.psql(sql);
+  if (code !== 0) throw new Error(stderr);
+  return stdout;
+}
+
+async function startPooler(context: Context): Promise<RunningEngine> {
+  const { url, faults } = await startPrimary(context);
+  const pooler = await startPgBouncer({ port: Number(new URL(url).port) }, { poolSize: 4 });
+  context.cleanup(() => pooler.stop());
+  return { url: pooler.url, faults };
+}
+
+async function startCluster({ cleanup }: Context): Promise<RunningEngine> {
+  const members = [...(await startEtcdCluster()).members];
+  cleanup(() => Promise.all(members.map((member) => member.stop())));
+  const findLeader = async (): Promise<Etcd> => {
+    let leader: Etcd | undefined;
+    await eventually(async () => {
+      leader = members[(await Promise.all(members.map(isLeader))).indexOf(true)];
+      return leader !== undefined;
+    }, 'a leader');
+    return leader!;
+  };
+  const revive = async (member: Etcd): Promise<void> => {
+    members[members.indexOf(member)] = await member.restart();
+  };
+  const restart = async (): Promise<void> => {
+    await Promise.all(members.map((member) => member.kill()));
+    await Promise.all(members.map(revive));
+  };
+  const failOver = async (): Promise<void> => {
+    const leader = await findLeader();
+    await leader.kill();
+    await findLeader();
+    await revive(leader);
+  };
+  return {
+    url: `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`,
+    faults: { 'engine restart': restart, 'failover to another member': failOver },
+  };
+}
+
+async function isLeader({ url }: Etcd): Promise<boolean> {
+  const metrics = await fetch(`${url}/metrics`).then(
+    (answer) => answer.text(),
+    () => '',
+  );
+  return metrics.includes('etcd_server_is_leader 1');
+}
+
+async function startServer({ scratch, cleanup }: Context): Promise<RunningEngine> {
+  const port = await freePort();
+  const args = [
+    '--engine',
+    `file:${await mkdtemp(join(scratch, 'server-'))}`,
+    '--listen',
+    String(port),
+  ];
+  let server = await serving(args);
+  const kill = async (): Promise<void> => {
+    server.child.kill('SIGKILL');
+    await server.ended;
+  };
+  cleanup(kill);
+  const restart = async (): Promise<void> => {
+    await kill();
+    server = await serving(args);
+  };
+  return { url: `etcd://127.0.0.1:${port}`, faults: { 'engine restart': restart } };
+}

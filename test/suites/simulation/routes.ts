@@ -1,0 +1,84 @@
+/** Sends all messages of an engine, or of a key-value store, along a route. A request that has left cannot be aborted. */
+import type { Engine } from '../../../src/engine/contract.ts';
+import type { Kv } from '../../../src/kv/contract.ts';
+import {
+  EngineWrapper,
+  type Message,
+  type OpenStream,
+  type Send,
+} from '../../../src/testing/engine-wrapper.ts';
+import { KvWrapper } from '../kv/kv-wrapper.ts';
+
+export interface Route {
+  send<T>(request: () => Promise<T>): Promise<T>;
+  /** Resolves when the next item of a stream arrives, or its end. Rejects if the stream breaks. */
+  receive(): Promise<void>;
+}
+
+export class RoutedEngine extends EngineWrapper {
+  readonly #route: Route;
+
+  constructor(engine: Engine, route: Route) {
+    super(engine);
+    this.#route = route;
+  }
+
+  protected override call<T>(_message: Message, send: Send<T>): Promise<T> {
+    return this.#route.send(send);
+  }
+
+  protected override async *stream<T>(
+    _message: Message,
+    open: OpenStream<T>,
+    signal: AbortSignal,
+  ): AsyncIterable<T> {
+    await this.#route.receive();
+    yield* receiveAll(open(signal), this.#route);
+  }
+}
+
+export class RoutedKv extends KvWrapper {
+  readonly #route: Route;
+
+  constructor(kv: Kv, route: Route) {
+    super(kv);
+    this.#route = route;
+  }
+
+  override range: Kv['range'] = (request) => this.#route.send(() => this.inner.range(request));
+  override txn: Kv['txn'] = (request, options) =>
+    this.#route.send(() => this.inner.txn(request, { ...options, signal: undefined }));
+  override grantLease: Kv['grantLease'] = (request) =>
+    this.#route.send(() => this.inner.grantLease(request));
+  override keepAlive: Kv['keepAlive'] = (id) => this.#route.send(() => this.inner.keepAlive(id));
+  override revokeLease: Kv['revokeLease'] = (id) =>
+    this.#route.send(() => this.inner.revokeLease(id));
+  override leaseInfo: Kv['leaseInfo'] = (id, options) =>
+    this.#route.send(() => this.inner.leaseInfo(id, { ...options, signal: undefined }));
+  override status: Kv['status'] = () => this.#route.send(() => this.inner.status());
+
+  override watch: Kv['watch'] = (request, options) => {
+    const watch = this.inner.watch(request, options);
+    const created = watch.created.finally(() => this.#route.receive());
+    created.catch(() => watch.close());
+    return {
+      created,
+      requestProgress: () => watch.requestProgress(),
+      close: () => watch.close(),
+      [Symbol.asyncDispose]: () => watch.close(),
+      [Symbol.asyncIterator]: () => receiveAll(watch, this.#route),
+    };
+  };
+}
+
+async function* receiveAll<T>(items: AsyncIterable<T>, route: Route): AsyncGenerator<T> {
+  try {
+    for await (const item of items) {
+      await route.receive();
+      yield item;
+    }
+  } catch (error) {
+    await route.receive();
+    throw error;
+  }
+}
