@@ -1,7 +1,7 @@
 /**
- * Compares durable lock cycles (acquire and release) on the embedded engine and through our client
+ * Compares durable lock cycles (acquire and release) on a directory and through our client
  * and server with redlock on one Redis that syncs every write. Also measures the handover time in
- * long queues.
+ * long queues, and a program that takes one lock and exits.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdir } from 'node:fs/promises';
@@ -9,16 +9,15 @@ import { join } from 'node:path';
 import { Redis } from 'ioredis';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { locate } from '../scripts/packages.mjs';
-import { utf8 } from '../src/base/bytes.ts';
 import { Client, connect } from '../src/client/client.ts';
-import type { Kv } from '../src/kv/contract.ts';
-import { openFileKv } from '../src/kv/file/kv.ts';
-import { prefixRange } from '../src/kv/model/range.ts';
+import type { Engine } from '../src/engine/contract.ts';
+import { DirectoryEngine } from '../src/engine/directory/engine.ts';
 import { freePort } from '../test/support/servers/daemon.ts';
 import { startHoldfast } from './support/holdfast-server.ts';
+import { measureOneLock, type OneLock } from './support/one-lock.ts';
 
 const OUTSTANDING = [1, 64, 512];
-const LINES = [2, 100, 1_000];
+const WAITERS = [8, 100, 1_000];
 const HANDOVERS = 80;
 const HANDOVER_TURNS = 4;
 const TTL_MS = 60_000;
@@ -33,11 +32,11 @@ interface Redlock {
 }
 
 export const experiment: Experiment = {
-  about: 'lock cycles, embedded and served, beside redlock on a syncing Redis; handover in a line',
+  about: 'lock cycles, embedded and served, beside redlock on a syncing Redis; handover in a queue',
   needs: { 'redis-server': 'redis-server' },
   async run(context: Context): Promise<Report> {
     const ms = context.options.quick === true ? 2_000 : 8_000;
-    const engine = await openFileKv(join(context.scratch, 'store'));
+    const engine = await DirectoryEngine.open(join(context.scratch, 'store'));
     context.cleanup(() => engine.close());
     const hf = new Client(engine, { ttl: TTL_MS });
     context.cleanup(() => hf.close());
@@ -62,7 +61,7 @@ export const experiment: Experiment = {
         `${outstanding} at once, cycles/s (median): ${format(ours!)}, through our server ${format(through!)}, redlock ${format(theirs!)}`,
       );
     }
-    const handovers = new Map(LINES.map((length): [number, number[]] => [length, []]));
+    const handovers = new Map(WAITERS.map((length): [number, number[]] => [length, []]));
     for (let turn = 0; turn < HANDOVER_TURNS; turn++) {
       for (const [length, times] of handovers) times.push(...(await handover(engine, length)));
     }
@@ -71,11 +70,19 @@ export const experiment: Experiment = {
       results[`handover with ${length} waiters, median ms`] = medianMs;
       context.log(`handover with ${length} waiters: median ${medianMs} ms`);
     }
-    return verdict(results, control);
+    return verdict(
+      results,
+      control,
+      measureOneLock(context.scratch, context.options.quick ? 9 : 31),
+    );
   },
 };
 
-function verdict(results: Results, control: Results): Report {
+function verdict(
+  results: Results,
+  control: Results,
+  { oursMs, theirsMs, leftBytes }: OneLock,
+): Report {
   const ratio = (name: string): number =>
     Number((Number(results[name]) / Number(control[name])).toFixed(2));
   const of = (length: number): number =>
@@ -84,8 +91,8 @@ function verdict(results: Results, control: Results): Report {
     'throughput against redlock, 64 at once (must be 2 or more)': ratio('cycles/s, 64 at once'),
     'median latency against redlock, 1 at a time (must be 0.7 or less)':
       ratio('median ms, 1 at once'),
-    'handover, 1,000 waiters against 2 (must be 1.3 or less)': Number(
-      (of(1_000) / of(2)).toFixed(2),
+    'handover, 1,000 waiters against 8 (must be 1.3 or less)': Number(
+      (of(1_000) / of(8)).toFixed(2),
     ),
     'throughput through our server against redlock, 64 at once (must be 1 or more)': Number(
       (
@@ -96,8 +103,22 @@ function verdict(results: Results, control: Results): Report {
   };
   const [throughput = 0, latency = 0, handovers = 0, served = 0] = Object.values(ratios);
   return {
-    ok: throughput >= 2 && latency <= 0.7 && handovers <= 1.3 && served >= 1,
-    results: { ...results, ...ratios },
+    ok:
+      throughput >= 2 &&
+      latency <= 0.7 &&
+      handovers <= 1.3 &&
+      served >= 1 &&
+      oursMs <= 3 * theirsMs &&
+      leftBytes <= 2e6,
+    results: {
+      ...results,
+      ...ratios,
+      'one lock and exit, CPU ms above bare Node': Math.round(oursMs),
+      'one lock and exit, CPU against proper-lockfile 4.1.2 (must be 3 or less)': Number(
+        (oursMs / theirsMs).toFixed(2),
+      ),
+      'one lock and exit, bytes left on disk (must be 2 MB or less)': leftBytes,
+    },
     control: { what: 'redlock 4.2.0, ioredis, Redis with appendfsync always', ...control },
   };
 }
@@ -189,7 +210,7 @@ function record(
  * Measures the time from the call of `release` until the next waiter has its grant. The queue is
  * refilled between handovers, outside the measured time.
  */
-async function handover(engine: Kv, length: number): Promise<number[]> {
+async function handover(engine: Engine, length: number): Promise<number[]> {
   const clients = Array.from(
     { length: length + 1 },
     (_, i) => new Client(engine, { ttl: TTL_MS * 10, holder: `w${i}` }),
@@ -201,7 +222,7 @@ async function handover(engine: Kv, length: number): Promise<number[]> {
     controllers.add(controller);
     const before = await queueLength(engine);
     const grant = client
-      .lock('line')
+      .lock('queue')
       .acquire({ signal: controller.signal })
       .then(({ release }): Turn => ({ client, release, atMs: performance.now() }))
       .catch(() => undefined)
@@ -209,16 +230,16 @@ async function handover(engine: Kv, length: number): Promise<number[]> {
     while ((await queueLength(engine)) <= before) await new Promise((soon) => setTimeout(soon, 1));
     return { grant };
   };
-  const line: Promise<Turn | undefined>[] = [];
-  for (const client of clients) line.push((await join(client)).grant);
-  let holder = await line.shift();
+  const queue: Promise<Turn | undefined>[] = [];
+  for (const client of clients) queue.push((await join(client)).grant);
+  let holder = await queue.shift();
   while (holder && times.length < HANDOVERS) {
     const releasedAt = performance.now();
     const releasing = holder.release();
-    const next: Turn | undefined = await line.shift();
+    const next: Turn | undefined = await queue.shift();
     if (next) times.push(next.atMs - releasedAt);
     await releasing;
-    line.push((await join(holder.client)).grant);
+    queue.push((await join(holder.client)).grant);
     holder = next;
   }
   for (const controller of controllers) controller.abort();
@@ -227,9 +248,9 @@ async function handover(engine: Kv, length: number): Promise<number[]> {
   return times.slice(10);
 }
 
-async function queueLength(engine: Kv): Promise<number> {
-  const { count } = await engine.range({ ...prefixRange(utf8('line/')), countOnly: true });
-  return count;
+async function queueLength(engine: Engine): Promise<number> {
+  const [queue] = (await engine.queues({ exactly: ['queue'] })).items;
+  return queue ? queue.holders.length + queue.waiters.length : 0;
 }
 
 interface Turn {

@@ -46,11 +46,6 @@ import {
 
 /** A call gives up after so many owners, because a broken disk fails each of them. */
 const OWNERS_PER_CALL = 4;
-/**
- * A client renews after a third of its TTL, and again after each further tenth. At the third renewal without an answer,
- * almost half of the TTL is left for a takeover. The engine cannot tell that from `ttlMs`, which includes a lock delay.
- */
-const URGENT_RENEWALS = 3;
 
 export class DirectoryEngine implements Engine {
   readonly properties: Properties = PROPERTIES;
@@ -96,7 +91,7 @@ export class DirectoryEngine implements Engine {
   }
 
   async renew(session: SessionId, signal?: AbortSignal): Promise<void> {
-    if (this.#member) this.#renewals.set(session, (this.#renewals.get(session) ?? 0) + 1);
+    this.#renewals.set(session, (this.#renewals.get(session) ?? 0) + 1);
     await this.#call('renew', session, signal).finally(() => this.#renewals.delete(session));
   }
 
@@ -219,7 +214,7 @@ export class DirectoryEngine implements Engine {
       create: this.#storeId === undefined && this.#settings.create,
       unresponsiveSocket,
       signal: this.#closed.signal,
-      isUrgent: () => [...this.#renewals.values()].some((count) => count >= URGENT_RENEWALS),
+      renewals: this.#renewals,
     });
     this.#storeId ??= storeId;
     this.#isStoreReplaced = storeId !== this.#storeId;
@@ -235,7 +230,6 @@ export class DirectoryEngine implements Engine {
     const member = this.#member;
     if (!member) return;
     this.#member = undefined;
-    this.#renewals.clear();
     // All that was acknowledged is durable, so a failure to close loses nothing.
     this.#leaving = member.close().catch(() => {});
     if (member.unresponsiveSocket) this.#join(member.unresponsiveSocket).catch(() => {});

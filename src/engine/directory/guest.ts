@@ -6,6 +6,7 @@ import { socketAddress } from '../../base/node/local-socket.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type Owner, ownerText } from '../../storage/file/owner.ts';
+import type { SessionId } from '../contract.ts';
 import { startHeartbeat } from './heartbeat.ts';
 import { isStopped, processorWaitMs } from './owner-process.ts';
 import {
@@ -23,9 +24,17 @@ import {
 
 export interface GuestOptions {
   readonly ownerTimeoutMs: number;
-  /** Whether a session will be lost if this process waits much longer. */
-  readonly isUrgent: () => boolean;
+  /** For each session, the renewals without an answer. The engine counts them, and each new owner starts at none. */
+  readonly renewals: Map<SessionId, number>;
 }
+
+/**
+ * A client renews after a third of its TTL, and again after each further tenth. At the third renewal without an answer,
+ * almost half of the TTL is left for a takeover. A guest cannot tell that from `ttlMs`, which includes a lock delay.
+ */
+const URGENT_RENEWALS = 3;
+/** An owner that is opening the store blocks in its syncs. On a slow disk, owners must not replace each other for ever. */
+const FIRST_ANSWER_FACTOR = 5;
 
 export class Guest implements Membership {
   readonly role = 'guest';
@@ -41,7 +50,8 @@ export class Guest implements Membership {
     const address = socketAddress(path, owner.socket);
     const guest = new Guest(connect(address.path).unref().once('close', address.release), owner);
     guest.#listen();
-    guest.#watchOwner(options);
+    options.renewals.clear();
+    void guest.#watchOwner(options);
     return guest;
   }
 
@@ -105,11 +115,21 @@ export class Guest implements Membership {
     });
   }
 
+  async #watchOwner({ ownerTimeoutMs, renewals }: GuestOptions): Promise<void> {
+    const isUrgent = (): boolean =>
+      [...renewals.values()].some((count) => count >= URGENT_RENEWALS);
+    const first = this.call('hello', null);
+    const stop = this.#startHeartbeat(FIRST_ANSWER_FACTOR * ownerTimeoutMs, isUrgent);
+    await first.then(stop, stop);
+    if (!this.lost.aborted)
+      this.lost.addEventListener('abort', this.#startHeartbeat(ownerTimeoutMs, isUrgent));
+  }
+
   /** A guest that waits for nothing sends nothing. */
-  #watchOwner({ ownerTimeoutMs, isUrgent }: GuestOptions): void {
-    const stop = startHeartbeat({
+  #startHeartbeat(timeoutMs: number, isUrgent: () => boolean): () => void {
+    return startHeartbeat({
       clock: systemClock,
-      timeoutMs: ownerTimeoutMs,
+      timeoutMs,
       isUrgent,
       isStopped: () => this.#pending.size > 0 && isStopped(this.#owner),
       processorWaitMs: () => processorWaitMs(this.#owner),
@@ -117,7 +137,6 @@ export class Guest implements Membership {
       failed: (reason) =>
         reason === 'unresponsive' ? this.#giveUp() : this.#lose('refuses requests'),
     });
-    this.lost.addEventListener('abort', stop);
   }
 
   #giveUp(): void {

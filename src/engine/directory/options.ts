@@ -19,7 +19,7 @@ export interface DirectoryOptions {
   readonly quotaBytes?: number | undefined;
   /**
    * An owner that does not answer for this long is replaced. That happens sooner if it is stopped by a signal, or if
-   * a session would be lost. @default 2,000
+   * a session would be lost. @default 1,000
    */
   readonly ownerTimeout?: Duration | undefined;
   readonly clock?: Clock | undefined;
@@ -34,7 +34,8 @@ export interface Settings extends DirectoryOptions, StoreTestOptions {
   readonly random: Random;
 }
 
-const OWNER_TIMEOUT_MS = 2_000;
+/** Leaves time for a takeover within one `tryAcquire`. */
+const OWNER_TIMEOUT_MS = 1_000;
 /** On a busy machine, a healthy process may pause for this long. */
 const OWNER_TIMEOUT_MS_MIN = 100;
 

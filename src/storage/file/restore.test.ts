@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { restore } from '../../cli/store/formats.ts';
-import { connect } from '../../client/client.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
 import { dump } from '../../kv/mvcc/backup.ts';
 import { encodeState, FRESH_STATE, STATE_KEY } from '../../kv/mvcc/layout.ts';
@@ -81,8 +80,8 @@ test('a restore may reach the last era, and changes nothing if it would use up e
 test('tokens rise when a snapshot from before a restore is written into the same files', async () => {
   const grant = async (): Promise<{ token: number; era: number }> => {
     await using engine = await openFileKv(path);
-    await using hf = await connect(engine);
-    return await hf.lock('a').run(({ token, session }) => ({ token, era: session.era }));
+    const { header } = await engine.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+    return { token: header.revision, era: header.era };
   };
   await grant();
   const files = readdirSync(path, { withFileTypes: true }).filter((entry) => entry.isFile());
