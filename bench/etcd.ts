@@ -4,7 +4,7 @@
  *
  * Both clients are used as documented. `etcd3` grants a lease for every lock and revokes it to
  * release. Our client keeps one lease and needs two transactions, which it batches with those of
- * other locks. The third contender sends the same two transactions without batching.
+ * other locks. The third contender sends two bare transactions without batching.
  */
 import { Etcd3 } from 'etcd3';
 import type { Context, Experiment } from '../scripts/experiment.ts';
@@ -25,6 +25,9 @@ const OURS = 'holdfast';
 const THEIRS = 'etcd3';
 /** Required factor over `etcd3` with 64 locks at once. */
 const TIMES_MIN = 15;
+const HAND_OVERS = 200;
+/** How much slower a hand-over may be with 1,000 waiters than with 8. */
+const SLOWDOWN_MAX = 1.3;
 
 export const experiment: Experiment = {
   about: 'lock cycles on a real etcd, ours against npm etcd3, 1 and 64 at once',
@@ -64,7 +67,11 @@ export const experiment: Experiment = {
         ).toFixed(2),
       );
     }
-    return { ok: results['64 at once: times etcd3']! >= TIMES_MIN, results, control: {} };
+    const [shortMs, longMs] = [await measureHandOver(url, 8), await measureHandOver(url, 1_000)];
+    results['hand-over, 8 waiters: median ms'] = Number(shortMs.toFixed(2));
+    results['hand-over, 1,000 waiters: median ms'] = Number(longMs.toFixed(2));
+    const ok = results['64 at once: times etcd3']! >= TIMES_MIN && longMs <= SLOWDOWN_MAX * shortMs;
+    return { ok, results, control: {} };
   },
 };
 
@@ -80,4 +87,26 @@ function theirs(context: Context, server: Etcd): Cycle {
     await lock.acquire();
     await lock.release();
   };
+}
+
+/** The median time from a release until the next waiter has the lock, while `length` claims of another client wait. */
+async function measureHandOver(url: string, length: number): Promise<number> {
+  await using first = await connect(url);
+  await using others = await connect(url);
+  const name = `queue-${length}`;
+  const lock = others.lock(name);
+  let grant = await first.lock(name).acquire();
+  const join = () => lock.acquire().catch(() => undefined);
+  const waiters = Array.from({ length }, join);
+  const timesMs: number[] = [];
+  while (timesMs.length < HAND_OVERS) {
+    // Batches keep their order, so all waiters have joined when this write is answered.
+    await others.counter(name).add(1);
+    const fromMs = performance.now();
+    void grant.release();
+    grant = (await waiters.shift())!;
+    timesMs.push(performance.now() - fromMs);
+    waiters.push(join());
+  }
+  return timesMs.sort((a, b) => a - b)[HAND_OVERS >> 1]!;
 }

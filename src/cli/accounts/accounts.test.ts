@@ -33,7 +33,7 @@ async function holdfast(place: string, line: string, input = ''): Promise<Ran> {
 const ETCD_RIGHTS = [
   'read .holdfast/era',
   'read .holdfast/authority',
-  'readwrite .holdfast/attempt/ --prefix',
+  'readwrite .holdfast/session/ --prefix',
 ];
 
 /** Ends with access control turned on. */

@@ -20,6 +20,9 @@ interface Entry {
 
 type BatchContext = Pick<ClientContext, 'engine' | 'clock' | 'requests'>;
 
+/** On etcd, each claim on one name takes a request of its own, and a batch must be answered well within the TTL. */
+const CLAIMS_PER_NAME_MAX = 16;
+
 // Not looked up at each call, because the fake timers of a test may replace it.
 const { nextTick } = process;
 
@@ -106,12 +109,18 @@ export class Batches {
 
   #takeBatch(): Entry[] {
     const entries: Entry[] = [];
+    const claimsByName = new Map<string, number>();
     let sizeBytes = 0;
     for (const entry of this.#unsent) {
       sizeBytes += entry.sizeBytes;
       if (sizeBytes > LIMITS.batchBytes || entries.length === LIMITS.operations) break;
       this.#unsent.delete(entry);
       entries.push(entry);
+      if (entry.operation.type !== 'claim') continue;
+      const name = entry.operation.names[0]!;
+      const claims = (claimsByName.get(name) ?? 0) + 1;
+      if (claims === CLAIMS_PER_NAME_MAX) break;
+      claimsByName.set(name, claims);
     }
     return entries;
   }

@@ -60,6 +60,7 @@ export class Sessions {
   /** Lost sessions that the engine may still have. */
   readonly #ending = new Map<Session, Promise<void>>();
   readonly #closing = new AbortController();
+  #hasWarnedOfName = false;
 
   constructor(context: SessionContext, options: SessionOptions) {
     this.#context = context;
@@ -150,6 +151,7 @@ export class Sessions {
     await abortable(this.#tidy(ttlMs), signal);
     const life = delayMs > 0 ? 'ttl' : 'process';
     const opened = await this.#request({ ttlMs: Math.ceil(ttlMs + delayMs), life }, signal, ttlMs);
+    if (opened.authority === undefined) this.#warnOfMissingName();
     const watchdog = hasWatchdog
       ? await (await import('./watchdog.ts')).startWatchdog()
       : undefined;
@@ -185,6 +187,14 @@ export class Sessions {
       session.lose('closed', 'the session was idle');
     if (ends.length > 0)
       await waitAtMost(inBackground(clock), Math.min(ttlMs / 10, 1_000), Promise.all(ends));
+  }
+
+  #warnOfMissingName(): void {
+    if (this.#hasWarnedOfName) return;
+    this.#hasWarnedOfName = true;
+    const text =
+      'grants of this client carry no authority name, so guards cannot detect another authority: allow the user to read the key';
+    this.#context.log('warn', text, { key: '.holdfast/authority' });
   }
 
   /** `patienceMs`: the TTL by which requests are repeated. */

@@ -13,6 +13,9 @@ import { isFatal, type Outcome } from './sequence.ts';
 import type { Session } from './session.ts';
 import { type Ahead, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
 
+/** How often a try reads its queues again because a key was added meanwhile. */
+const RACES_MAX = 8;
+
 /** An exclusive try first assumes that no key has the prefix of its queues, which saves a read. */
 export function planClaim(
   session: Session,
@@ -20,11 +23,17 @@ export function planClaim(
 ): Plan | (() => Promise<Result>) {
   if (operation.wait) return planJoin(session, operation, []);
   if (operation.mode !== 'exclusive') return () => tryClaim(session, operation);
-  return planJoin(
+  const plan = planJoin(
     session,
     operation,
     operation.names.map((name) => noKeyAfter(name, 0)),
   );
+  const finish = (outcome: Outcome) => {
+    if (outcome.succeeded) return plan.finish(outcome);
+    plan.cancel?.();
+    return tryClaim(session, operation);
+  };
+  return { ...plan, finish };
 }
 
 export function planRelease({ claims, lease }: Session, id: ClaimId): Plan {
@@ -66,24 +75,26 @@ function planJoin(session: Session, operation: ClaimOperation, compare: readonly
     });
   }
   const cancel = (): void => claims.remove(id, true);
-  const finish = (outcome: Outcome): Promise<Result> => {
-    if (outcome.succeeded) return finishJoin(session, operation, outcome);
-    cancel();
-    return tryClaim(session, operation);
-  };
-  return { compare, success, cancel, finish };
+  return { compare, success, cancel, finish: (outcome) => finishJoin(session, operation, outcome) };
 }
 
-/** Reads the queues, and joins them if they are free and no claim has joined since. */
+/**
+ * Reads the queues, and joins them if they are free and no key was added since. Other keys with the same prefix can make
+ * that comparison too costly, or fail it for ever. The try then joins without it, and leaves again if it has lost a race.
+ */
 async function tryClaim(session: Session, operation: ClaimOperation): Promise<Result> {
-  const compare: Compare[] = [];
-  for (const name of operation.names) {
-    const { header, claims, hasOtherKeys } = await readQueue(session.read, name);
-    if (!isFree(operation.mode, claims)) return { type: 'busy' };
-    // Other keys could fail the comparison for ever. Without it, a try that loses a race leaves the queue again.
-    if (!hasOtherKeys) compare.push(noKeyAfter(name, header.revision));
+  for (let races = 0; ; races++) {
+    const compare: Compare[] = [];
+    for (const name of operation.names) {
+      const { header, claims, isLong } = await readQueue(session.read, name);
+      if (!isFree(operation.mode, claims)) return { type: 'busy' };
+      if (!isLong && races < RACES_MAX) compare.push(noKeyAfter(name, header.revision));
+    }
+    const plan = planJoin(session, operation, compare);
+    const outcome = await commitPlan(session, plan);
+    if (outcome.succeeded) return await plan.finish(outcome);
+    plan.cancel?.();
   }
-  return await commitPlan(session, planJoin(session, operation, compare));
 }
 
 async function finishJoin(
@@ -103,7 +114,8 @@ async function finishJoin(
   const notices = places.flatMap(({ notice }) => notice ?? []);
   if (wait || notices.length === places.length)
     return { type: 'claimed', token: revision + session.tokenOffset, notices };
-  await commitPlan(session, planRelease(session, id)).catch(() =>
+  const release = planRelease(session, id);
+  await commitPlan(session, release).then(release.finish, () =>
     Promise.reject(sessionEnded(session.id)),
   );
   return { type: 'busy' };
@@ -122,12 +134,12 @@ async function takeTurnOrWait(
   if (!place.notice) void waitForTurn(session, place, ahead);
 }
 
-async function commitPlan({ sequence }: Session, plan: Plan): Promise<Result> {
+async function commitPlan({ sequence }: Session, plan: Plan): Promise<Outcome> {
   const [outcome] = await sequence.commit([plan]).catch((error) => {
     plan.cancel?.();
     throw error;
   });
-  return await plan.finish(outcome!);
+  return outcome!;
 }
 
 function noKeyAfter(name: string, revision: number): Compare {

@@ -116,3 +116,14 @@ it('the values of data whose keys look like claims are not read', async () => {
   expect((await connect('a').lock('orders').inspect()).holder).toBeUndefined();
   expect(engine.bytes).toBeLessThan(200_000);
 });
+
+it('a try succeeds above more keys than a comparison may visit', async () => {
+  const { engine, connect } = await setUp();
+  for (let i = 0; i < 110; i++) {
+    const put = (_: unknown, j: number) =>
+      ({ type: 'put', key: utf8(`orders/${i}x${j}`) }) as const;
+    await engine.txn({ success: Array.from({ length: 100 }, put) });
+  }
+  expect(await connect('a').lock('orders').tryAcquire()).toBeDefined();
+  expect(await connect('b').lock('orders').tryAcquire()).toBeUndefined();
+});

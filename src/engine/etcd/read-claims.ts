@@ -19,7 +19,8 @@ export interface Snapshot {
   readonly header: Header;
   /** Oldest first. */
   readonly claims: readonly StoredClaim[];
-  readonly hasOtherKeys: boolean;
+  /** The range has many keys, of claims or not. */
+  readonly isLong: boolean;
 }
 
 type IsWanted = (name: string) => boolean;
@@ -40,8 +41,7 @@ export async function readClaims(txn: Txn, range: KeyRange, isWanted: IsWanted):
         .map(({ key }) => utf8(candidateKey(key)));
       // A user with rights only for the queue sees candidates as etcd's clients do.
       const descriptions = await readKeys(txn, keys, revision).catch(ignore('permission-denied'));
-      const hasOtherKeys = more || claims.length < kvs.length;
-      return { header, claims: describeCandidates(claims, descriptions ?? []), hasOtherKeys };
+      return { header, claims: describeCandidates(claims, descriptions ?? []), isLong: more };
     } catch (error) {
       if (!isOutdated(error)) throw error;
     }

@@ -202,7 +202,8 @@ export class Sequence {
       throw mayArrive || isUnknown || isFatal(refusal) ? sessionEnded(session.id) : error;
     });
     const isStillOpen = (found.kvs[0]?.version ?? 0) === this.#version;
-    if (isStillOpen && mayArrive) throw sessionEnded(session.id);
+    const isUnanswered = mayArrive || (isUnknown && !HoldfastError.is(error, 'no-space'));
+    if (isStillOpen && isUnanswered) throw sessionEnded(session.id);
     const outcomes = isStillOpen ? undefined : this.#recall(steps, serial, found);
     if (!outcomes) throw error;
     return outcomes;

@@ -10,7 +10,7 @@ import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 /** See `noteKey`. */
 const NOTE_KEY = /\.holdfast\/session\/[^/]+\/broken\//;
 /** Longer notes are not parsed, because deeply nested JSON would block the event loop. */
-const NOTE_BYTES_MAX = 4_096;
+const NOTE_BYTES_MAX = 2_048;
 
 /** A cheap filter before `detectForcedRelease`, because it runs for every transaction. */
 export function mayForceRelease({ success }: TxnRequest): boolean {

@@ -55,12 +55,12 @@ test('a forced release is logged with its reason, and a pretended one is not', a
   }
   const success = [
     { requestDeleteRange: { key: utf8('nothing') } },
-    { requestPut: { key: utf8('.holdfast/session/1/broken/1'), value: utf8('{"reason":"x"}') } },
+    { requestPut: { key: utf8('.holdfast/session/1/broken/1'), value: utf8('{"note":"x"}') } },
   ];
   await (await fixture.as('root')).unary(KVService.Txn, { success });
   const key = expect.stringMatching(/^orders\/42\//);
   expect(lines('forced release')).toMatchObject([
-    { user: 'root', key, reason: 'stuck since noon (by the operator)' },
+    { user: 'root', key, reason: 'forced release by the operator: stuck since noon' },
     { reason: '(the reason is too long)' },
   ]);
 });
