@@ -1,92 +1,69 @@
-/** The example of docs/testing.md: tests user code on an engine with injected faults. */
+/** The examples of docs/testing.md: tests of user code on an engine with faults. */
 import { expect, it } from 'vitest';
-import { seededRandom } from '../../src/base/random.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { dropAnswer, faultyKv, onCall } from '../../src/testing/index.ts';
+import { type Client, connect } from '../../src/index.ts';
+import {
+  dropAnswer,
+  faultyEngine,
+  ManualClock,
+  onMethod,
+  openMemoryEngine,
+  PausableClock,
+} from '../../src/testing/index.ts';
 
-const utf8 = (text: string) => new TextEncoder().encode(text);
-const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
+type Charge = (hf: Client, order: string) => Promise<void>;
 
-type Charge = (engine: Kv, order: string) => Promise<void>;
-
-/**
- * Adds a charge and retries after a lost connection. This is wrong, because it may add the charge
- * twice.
- */
-const chargeTwice: Charge = (engine, order) =>
-  untilAnswered(async () => {
-    const key = utf8(`total/${order}`);
-    const { total } = await read(engine, key);
-    const value = utf8(String(total + 1));
-    await engine.txn({ success: [{ type: 'put', key, value }] });
-    return true;
-  });
-
-/**
- * Adds a charge together with a marker key, in one transaction, so that a retry finds the marker.
- */
-const chargeOnce: Charge = (engine, order) =>
-  untilAnswered(async () => {
-    const key = utf8(`total/${order}`);
-    const mark = utf8(`charged/${order}`);
-    const { total, modRevision } = await read(engine, key);
-    const { succeeded, results } = await engine.txn({
-      compare: [
-        { key: mark, target: 'version', result: '=', value: 0 },
-        { key, target: 'mod', result: '=', value: modRevision },
-      ],
-      success: [
-        { type: 'put', key: mark },
-        { type: 'put', key, value: utf8(String(total + 1)) },
-      ],
-      failure: [{ type: 'range', key: mark }],
-    });
-    const [marked] = results;
-    return succeeded || (marked?.type === 'range' && marked.count > 0);
-  });
-
-async function read(engine: Kv, key: Uint8Array) {
-  const [kv] = (await engine.range({ key })).kvs;
-  return { total: kv ? Number(text(kv.value)) : 0, modRevision: kv?.modRevision ?? 0 };
+function charging({ remembers }: { readonly remembers: boolean }): Charge {
+  return (hf, order) =>
+    hf.transact(
+      async (transaction) => {
+        if (remembers && (await transaction.get(`charged/${order}`))) return;
+        transaction.put(`charged/${order}`, '');
+        transaction.put('total', String(Number((await transaction.get('total'))?.value ?? 0) + 1));
+      },
+      { wait: '1s' },
+    );
 }
 
-/** Repeats `work` until it returns true. Retries after a lost connection. */
-async function untilAnswered(work: () => Promise<boolean>): Promise<void> {
-  for (;;) {
-    try {
-      if (await work()) return;
-    } catch (error) {
-      if (!HoldfastError.is(error, 'unavailable')) throw error;
-    }
-  }
+async function totalAfterRetry(charge: Charge): Promise<string | undefined> {
+  await using engine = faultyEngine(openMemoryEngine());
+  await using hf = await connect(engine);
+  const fault = engine.inject(onMethod('apply', dropAnswer()));
+  await expect(charge(hf, '42')).rejects.toMatchObject({ outcome: 'unknown' });
+  fault.uninstall();
+  await charge(hf, '42');
+  return (await hf.cell('total').get())?.value;
 }
 
-/**
- * Runs the charge once for each of its calls, loses the answer to that call, and returns the
- * resulting totals.
- */
-async function totalsUnderLoss(charge: Charge): Promise<readonly number[]> {
-  const totals: number[] = [];
-  for (let lost = 1; ; lost++) {
-    const engine = faultyKv(await openMemoryKv(), { random: seededRandom(1) });
-    const fault = engine.inject(onCall(lost, dropAnswer()));
-    try {
-      await charge(engine, '42');
-      fault.uninstall();
-      if (fault.hits === 0) return totals;
-      totals.push((await read(engine, utf8('total/42'))).total);
-    } finally {
-      await engine.close();
-    }
-  }
-}
-
-it('a charge counts once, whichever answer is lost', async () => {
-  expect(await totalsUnderLoss(chargeOnce)).toEqual([1, 1]);
+it('a charge counts once, even if it is repeated after an unknown outcome', async () => {
+  expect(await totalAfterRetry(charging({ remembers: true }))).toBe('1');
 });
 
 it('control: the test detects a charge that counts twice', async () => {
-  expect(await totalsUnderLoss(chargeTwice)).toEqual([1, 2]);
+  expect(await totalAfterRetry(charging({ remembers: false }))).toBe('2');
+});
+
+it('work learns that its session has expired', async () => {
+  await using engine = faultyEngine(openMemoryEngine());
+  await using hf = await connect(engine, { log: () => {} });
+  const grant = await hf.lock('report').acquire();
+  await engine.expireSessions();
+  await expect.poll(() => grant.signal.aborted).toBe(true);
+});
+
+it('a paused holder believes in a lock that another client has', async () => {
+  const clock = new ManualClock();
+  await using engine = openMemoryEngine({ clock });
+  const holder = new PausableClock(clock);
+  await using paused = await connect(faultyEngine(engine, { clock, holder }), {
+    clock: holder,
+    log: () => {},
+  });
+  await using other = await connect(engine, { clock });
+  const stale = await paused.lock('report').acquire();
+  holder.pause();
+  clock.advance(60_000);
+  const fresh = await other.lock('report').acquire();
+  expect([stale.held, fresh.held]).toEqual([true, true]);
+  holder.resume();
+  expect(stale.held).toBe(false);
 });

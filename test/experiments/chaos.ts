@@ -1,0 +1,117 @@
+/**
+ * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
+ * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
+ * after each fault. The money is in a PostgreSQL of its own, which has no faults.
+ *
+ * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
+ * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`.
+ *
+ * Control: the same processes and locks, without the guard. A paused holder then overwrites newer balances.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { seededRandom } from '../../src/base/random.ts';
+import { withoutCredentials } from '../../src/base/url.ts';
+import { type Audit, openBank } from './chaos/bank.ts';
+import { Fleet } from './chaos/fleet.ts';
+import {
+  chooseEngines,
+  ENGINE_PACKAGES,
+  type Faults,
+  type RunningEngine,
+  withEngine,
+} from './support/engines.ts';
+
+const LONG_SECONDS = 300;
+/** A late write does no harm if the balances happen to be the same again. */
+const CONTROL_PAUSES_MAX = 3;
+
+export const experiment: Experiment = {
+  about: 'processes move money under pauses, kills, deployments and failovers: none is lost',
+  needs: ENGINE_PACKAGES,
+  async run(context) {
+    const results: Record<string, number> = {};
+    const control: Record<string, number> = {};
+    let ok = true;
+    let broke = true;
+    for (const target of chooseEngines(context)) {
+      const name = withoutCredentials(target);
+      context.log(`on ${name}`);
+      await withEngine(context, target, async (engine, own) => {
+        const { events, audit } = await runGuarded(own, engine);
+        const harm = await runUnguarded(own, engine);
+        for (const [what, count] of Object.entries({ ...events, ...audit }))
+          results[`${name}: ${what}`] = count;
+        for (const [what, count] of Object.entries(harm)) control[`${name}: ${what}`] = count;
+        ok &&=
+          Object.values(events).every((count) => count > 0) &&
+          Object.values(audit).every((count) => count === 0);
+        broke &&= harm['money lost or made'] > 0;
+      });
+    }
+    return { ok: ok && broke, results, control: { broke, ...control } };
+  },
+};
+
+/** Each of `events` must have occurred. Throws if the work does not go on after a fault. */
+async function runGuarded(
+  context: Context,
+  engine: RunningEngine,
+): Promise<{ readonly events: Record<string, number>; readonly audit: Audit }> {
+  const { long, options, seed, log } = context;
+  const random = seededRandom(seed);
+  const bank = await openBank(context);
+  const fleet = await Fleet.start(context, {
+    engineUrl: engine.url,
+    bankUrl: bank.url,
+    isGuarded: true,
+  });
+  const faults: Faults = {
+    'pause in a transfer': () => fleet.pauseIn('transfer'),
+    'pause in a tick': () => fleet.pauseIn('tick'),
+    'pause at any moment': () => fleet.pauseOne(),
+    kill: () => fleet.killOne(),
+    'kill of all processes': () => fleet.killAll(),
+    'rolling deployment': () => fleet.deploy(),
+    ...engine.faults,
+  };
+  const counts: Record<string, number> = {};
+  const untilMs = performance.now() + 1_000 * Number(options.seconds ?? (long ? LONG_SECONDS : 0));
+  const notMade = Object.keys(faults);
+  let recoveryMs = 0;
+  while (notMade.length > 0 || performance.now() < untilMs) {
+    const fault = notMade.shift() ?? random.pick(Object.keys(faults));
+    await pause(random.integer(0, 500));
+    await faults[fault]!();
+    const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
+    log(`${fault}: work goes on after ${tookMs} ms`);
+    recoveryMs = Math.max(recoveryMs, tookMs);
+    counts[fault] = (counts[fault] ?? 0) + 1;
+  }
+  await bank.waitForMissedTicks();
+  await fleet.stop();
+  const events = {
+    ...counts,
+    transfers: fleet.transfers.length,
+    ticks: fleet.ticks,
+    'late writes refused': fleet.refusals,
+    'longest recovery, ms': recoveryMs,
+  };
+  return { events, audit: await bank.audit(fleet.transfers) };
+}
+
+async function runUnguarded(context: Context, engine: RunningEngine): Promise<Audit> {
+  const bank = await openBank(context);
+  const fleet = await Fleet.start(context, {
+    engineUrl: engine.url,
+    bankUrl: bank.url,
+    isGuarded: false,
+  });
+  for (let pauses = 0; pauses < CONTROL_PAUSES_MAX; pauses++) {
+    await fleet.pauseIn('transfer');
+    await fleet.waitForProgress('in the control');
+    if ((await bank.audit([]))['money lost or made'] > 0) break;
+  }
+  await fleet.stop();
+  return await bank.audit(fleet.transfers);
+}
