@@ -33,7 +33,7 @@ export class FaultyEngine extends EngineWrapper {
 
   constructor(engine: Engine, options: FaultOptions = {}) {
     super(engine);
-    this.#injector = new Injector(options);
+    this.#injector = new Injector<Message>(options);
   }
 
   /** Installs a rule after the existing ones. */

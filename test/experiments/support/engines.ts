@@ -5,7 +5,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Context } from '../../../scripts/experiment.ts';
 import { freePort } from '../../support/servers/daemon.ts';
 import { type Etcd, startEtcdCluster } from '../../support/servers/etcd.ts';
-import { serving } from '../../support/servers/holdfast.ts';
 import {
   type Postgres,
   startPgBouncer,
@@ -150,6 +149,8 @@ async function isLeader({ url }: Etcd): Promise<boolean> {
 }
 
 async function startServer({ scratch, cleanup }: Context): Promise<RunningEngine> {
+  // Loading this module bundles the whole program.
+  const { serving } = await import('../../support/servers/holdfast.ts');
   const port = await freePort();
   const args = [
     '--engine',

@@ -46,7 +46,9 @@ function changing<T extends Operation['type']>(
 ): Plant {
   return (engine) =>
     changeOperations(engine, (one) =>
-      one.type === type ? { ...one, ...change(one as Operation & { type: T }) } : one,
+      one.type === type
+        ? ({ ...one, ...change(one as Operation & { type: T }) } as Operation)
+        : one,
     );
 }
 

@@ -41,7 +41,7 @@ export class FaultyKv extends KvWrapper {
 
   constructor(engine: Kv, options: FaultOptions<Call> = {}) {
     super(engine);
-    this.#injector = new Injector(options);
+    this.#injector = new Injector<Message<Requests>>(options);
   }
 
   // ─── for the test ────────────────────────────────────────────────────────────────────────────
