@@ -6,13 +6,18 @@ import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import type { Engine, OnRetry } from './contract.ts';
 import type { DirectoryOptions } from './directory/options.ts';
-import type { PostgresUrlOptions } from './postgres/open.ts';
+import type { PgPool } from './postgres/driver.ts';
+import type { PostgresOptions } from './postgres/open.ts';
 
-export type EngineTarget = string | URL;
-export type EngineOptions = DirectoryOptions | EtcdOptions | PostgresUrlOptions;
+export type EngineTarget = string | URL | PgPool;
+export type EngineOptions = DirectoryOptions | EtcdOptions | PostgresOptions;
 
 interface EngineModule {
-  open(url: string, options: Readonly<Record<string, unknown>>, onRetry?: OnRetry): Promise<Engine>;
+  open(
+    target: string | PgPool,
+    options: Readonly<Record<string, unknown>>,
+    onRetry?: OnRetry,
+  ): Promise<Engine>;
   readonly URL_OPTIONS: Readonly<Record<string, true>>;
 }
 
@@ -28,7 +33,7 @@ const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
 
 /**
  * Opens the engine of a URL: `file:./path` or `./path`, `memory:`, `etcd://a:2379,b:2379`,
- * `postgres://…`.
+ * `postgres://…`. A pool of `pg` stands for its database.
  */
 export async function openEngine(
   target: EngineTarget,
@@ -50,18 +55,23 @@ export async function openEngine(
   const { open, URL_OPTIONS } = (await engine()) as EngineModule;
   // `connect` gives its tracer and a signal to every engine.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
-  return await open(url, options, onRetry);
+  return await open(isPool(target) ? target : url, options, onRetry);
 }
 
 /** Names the target in messages. Errors: `invalid-argument`. */
 export function describeTarget(target: EngineTarget): string {
-  return withoutCredentials(urlOf(target));
+  return isPool(target) ? 'the database of the pool' : withoutCredentials(urlOf(target));
+}
+
+function isPool(target: EngineTarget): target is PgPool {
+  return typeof (target as PgPool)?.totalCount === 'number';
 }
 
 function urlOf(target: EngineTarget): string {
+  if (isPool(target)) return 'postgres:';
   const url = (target as URL)?.href ?? target;
   if (typeof url === 'string' && url !== '') return url;
   throw invalidArgument(
-    `connect: expected a URL, a path or an engine, got ${url === '' ? '""' : url}; is a setting missing?`,
+    `connect: expected a URL, a path, a Pool of "pg" or an engine, got ${url === '' ? '""' : url}; is a setting missing?`,
   );
 }

@@ -1,6 +1,6 @@
 /** Checks a PostgreSQL: its version and clock, poolers on the way, and the guard in it. */
 import { systemClock } from '../../base/node/system.ts';
-import { loadPg } from '../../engine/postgres/open.ts';
+import { loadPg } from '../../engine/postgres/driver.ts';
 import { checkClock } from './clock.ts';
 import { type Finding, ok, warning } from './finding.ts';
 import { compareWithGuard, type FreshGrant } from './guards.ts';
@@ -64,7 +64,7 @@ function checkPooler(isDirect: boolean): Finding {
   if (isDirect) return ok('pooler', 'the connection is direct');
   const text = 'there is a pooler such as PgBouncer. Locks work, but waiting programs poll';
   const advice =
-    'for a quicker handover, name a direct connection: connect(url, { engine: { direct: DIRECT_URL } })';
+    'for a quicker hand-over, give Holdfast the URL of the server itself: a client needs two connections';
   return warning('pooler', text, advice);
 }
 

@@ -1,6 +1,6 @@
 /** `holdfast sql`: prints the SQL objects that Holdfast needs in PostgreSQL. */
 import { SEARCH_PATH } from '../../base/search-path.ts';
-import { creation } from '../../engine/postgres/sql/schema.ts';
+import { creationSql, grantsSql } from '../../engine/postgres/schema.ts';
 import { literal } from '../../guard/postgres/literal.ts';
 import { installSql, type Roles } from '../../guard/postgres/sql/schema.ts';
 import { Command } from '../command.ts';
@@ -37,14 +37,12 @@ begin
     execute format('create schema if not exists holdfast authorization %I', owner);
   end if;
   perform set_config('role', owner, true);
-  ${creation('holdfast')};
+  ${creationSql('holdfast')};
   -- Another role may have created the engine's schema by connecting.
   select tableowner into owner from pg_tables where schemaname = 'holdfast' and tablename = 'meta';
   foreach app in array array_remove(${literal(apps)}, owner) loop
     perform set_config('role', owner, true);
-    execute format('grant usage on schema holdfast to %I', app);
-    execute format('grant select, insert, update, delete on all tables in schema holdfast to %I', app);
-    execute format('grant execute on all routines in schema holdfast to %I', app);
+    execute format('${grantsSql('holdfast', '%1$I')}', app);
   end loop;
   perform set_config('role', usual_role, true), set_config('search_path', usual_path, true);
 end

@@ -1,95 +1,43 @@
-/**
- * Classifies failed messages: whether they may have been applied, and whether a retry can succeed. Only the
- * SQLSTATE and the severity count, never the text of the error.
- *
- * A transaction counts as rolled back only after the errors that are listed here. All others can follow a commit: a
- * shutdown, a cancelled message, a failed sync, an answer that is too large, or a pooler that has lost its server.
- */
+/** Maps the errors of PostgreSQL to ours. Only the SQLSTATE and the severity count, never the text. */
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
-import { endsConnection, isPanic, NotSentError, sqlState } from './driver.ts';
 
-export interface Fault {
-  readonly code: ErrorCode;
-  readonly message: string;
-  /** The message may have been applied. */
-  readonly mayBeApplied: boolean;
-  /** The same message may succeed later. */
-  readonly canRetry: boolean;
-  readonly cause: unknown;
+/** The first match decides. All others may pass: deadlocks, lock timeouts, standbys, shutdowns, a lack of resources. */
+const PERMANENT: readonly (readonly [RegExp, ErrorCode])[] = [
+  [/^28/, 'unauthenticated'],
+  [/^42501/, 'permission-denied'],
+  [/^(3D|3F|42P01|42883|42704)/, 'not-found'],
+  [/^54/, 'request-too-large'],
+  [/^(0A|2[0-3]|2D|42|P0)/, 'internal'],
+];
+
+/** `serve` commits in the middle of a statement, so any error of a request that was sent may follow a commit. */
+export function toHoldfastError(cause: unknown, isSent: boolean): HoldfastError {
+  const state = sqlState(cause) ?? '';
+  const code = PERMANENT.find(([pattern]) => pattern.test(state))?.[1];
+  // The error for a host with several addresses has only a code.
+  const reason = errorMessage(cause) || (cause as { code?: string }).code;
+  const text = `the database ${code ? 'refused a request' : 'cannot answer now'}: ${reason}`;
+  const isRolledBack = /^(40P01|25006)$/.test(state);
+  return new HoldfastError(code ?? 'unavailable', text, {
+    cause,
+    outcome: isSent && !isRolledBack ? 'unknown' : 'rejected',
+  });
 }
 
-/**
- * Thrown by `Exchange`. Callers convert it to a HoldfastError with `report`, because they know if it was a
- * write.
- */
-export class ExchangeError extends Error {
-  override readonly name = 'ExchangeError';
-  readonly fault: Fault;
-
-  constructor(fault: Fault) {
-    super(fault.message, { cause: fault.cause });
-    this.fault = fault;
-  }
-
-  /** The error for the user of the engine. */
-  report(mayBeApplied: boolean): HoldfastError {
-    const { code, message, cause } = this.fault;
-    return new HoldfastError(code, message, {
-      outcome: mayBeApplied ? 'unknown' : 'rejected',
-      cause,
-    });
-  }
+/** The errors that `apply_or_refuse` catches. */
+export function mayConcernOneOperation({ cause }: HoldfastError): boolean {
+  return /^(22|23|54|P0|53100|42501)/.test(sqlState(cause) ?? '');
 }
 
-/** Rolled back for a temporary reason: conflict, deadlock, lock timeout, standby, too many connections. */
-const TEMPORARY = new Set(['40001', '40P01', '55P03', '25006', '53300', '53400']);
-
-/** The classes of errors that a statement causes: its data, constraints, syntax, complexity, state or procedures. */
-const OF_STATEMENT = /^(0A|2|3|42|44|54(?!000)|55|P0)/;
-
-/** Rolled back for a permanent reason, so a retry would fail, too. */
-const PERMANENT: Readonly<Record<string, readonly [ErrorCode, string]>> = {
-  '53100': ['no-space', 'the database has no space left on its disk'],
-  '42P01': ['not-found', 'the tables of the schema are gone'],
-  '3F000': ['not-found', 'the schema is gone'],
-  '3D000': ['not-found', 'the database does not exist'],
-  '42883': ['not-found', 'the functions of the schema are gone'],
-  '42501': ['permission-denied', 'the database user may not do this'],
-};
-
-/** Whether a part of the schema is missing, or may not be used. A dump restores the rights last. */
-export function concernsSchema({ cause, mayBeApplied }: Fault): boolean {
-  return !mayBeApplied && /^(42|3F|3D)/.test(sqlState(cause) ?? '');
+/** A server that accepts no writes is left too, because a new connection may reach the new primary. */
+export function isConnectionUsable(error: unknown): boolean {
+  const { severity } = error as { readonly severity?: string };
+  return !/^(FATAL|PANI)/.test(severity ?? '') && !/^(08|57P|25)/.test(sqlState(error) ?? '08');
 }
 
-/** While a dump is restored, the parts of the schema disappear and come back one by one. */
-export function whileRestoring(fault: Omit<Fault, 'code' | 'canRetry'>): Fault {
-  const message = `${fault.message}; is the database being restored?`;
-  return { ...fault, code: 'unavailable', message, canRetry: true };
-}
-
-export function faultOf(error: unknown): Fault {
-  const notSent = error instanceof NotSentError;
-  const cause = notSent ? error.cause : error;
-  const text = errorMessage(cause);
-  // A full disk at the sync of a commit is a panic, and the recovery may find the commit.
-  const state = isPanic(cause) ? undefined : sqlState(cause);
-  const permanent = state === undefined ? undefined : PERMANENT[state];
-  if (permanent) {
-    const [code, message] = permanent;
-    return { code, message: `${message}: ${text}`, mayBeApplied: false, canRetry: false, cause };
-  }
-  if (state?.startsWith('28')) {
-    const message = `the database refused the credentials: ${text}`;
-    return { code: 'unauthenticated', message, mayBeApplied: false, canRetry: false, cause };
-  }
-  const message = `the database cannot answer now: ${text}`;
-  if (notSent || (state !== undefined && TEMPORARY.has(state))) {
-    return { code: 'unavailable', message, mayBeApplied: false, canRetry: true, cause };
-  }
-  if (state === undefined || endsConnection(cause) || !OF_STATEMENT.test(state)) {
-    return { code: 'unavailable', message, mayBeApplied: true, canRetry: true, cause };
-  }
-  const refused = `the database refused a request: ${text} (${state})`;
-  return { code: 'internal', message: refused, mayBeApplied: false, canRetry: false, cause };
+/** The SQLSTATE of an error that the server reported. */
+export function sqlState(error: unknown): string | undefined {
+  const code = (error as { readonly code?: unknown } | undefined)?.code;
+  // System error codes, such as `EPIPE`, can have five letters too, but they contain no digit.
+  return typeof code === 'string' && /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }

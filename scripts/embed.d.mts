@@ -1,0 +1,1 @@
+export function embeddedModules(): Map<string, string>;

@@ -1,0 +1,161 @@
+/** One connection, which runs one query at a time. It opens on demand, and closes when it is idle or seems dead. */
+import { onAbort } from '../../base/abort.ts';
+import type { Clock } from '../../base/clock.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import type { Connector, PgClient } from './driver.ts';
+import { isConnectionUsable, toHoldfastError } from './faults.ts';
+
+const ANSWER_MS_MAX = 5_000;
+/** A query whose caller has given up gets this long, because a new connection is expensive. */
+const GRACE_MS = 100;
+const IDLE_MS = 10_000;
+
+export interface QueryOptions {
+  readonly values?: readonly string[];
+  readonly signal?: AbortSignal | undefined;
+  /** The connection counts as dead if the query runs longer. */
+  readonly limitMs?: number | undefined;
+  /** It takes turns with all other queries. If one of these runs until `signal` aborts, the connection counts as dead. */
+  readonly isUrgent?: boolean;
+}
+
+export interface Listener {
+  isNeeded(): boolean;
+  onNotification(payload: string): void;
+  /** Notifications may have been missed, and no more will come. */
+  onDisconnect(): void;
+}
+
+interface Running {
+  isSent: boolean;
+  reject(error: unknown): void;
+}
+
+type Rows = { readonly rows: readonly { readonly reply?: string }[] };
+
+export class Connection {
+  readonly #connector: Connector;
+  readonly #clock: Clock;
+  readonly #listener: Listener | undefined;
+  readonly #turns = new ConcurrencyLimit(1);
+  #client: PgClient | undefined;
+  #running: Running | undefined;
+  #isClosed = false;
+  #cancelTimer = (): void => {};
+
+  constructor(connector: Connector, clock: Clock, listener?: Listener) {
+    this.#connector = connector;
+    this.#clock = clock;
+    this.#listener = listener;
+  }
+
+  /** The process id that the server or pooler has reported at the login. */
+  get reportedPid(): number | undefined {
+    return this.#client?.processID;
+  }
+
+  /** Returns the column `reply` of the last statement. */
+  query(sql: string, options: QueryOptions = {}): Promise<string | undefined> {
+    const { signal, isUrgent } = options;
+    if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
+    return new Promise((resolve, reject) => {
+      const own: Running = { isSent: false, reject };
+      const ahead = isUrgent ? this.#running : undefined;
+      const giveUp = (): void => {
+        reject(abortError(signal!, own.isSent ? 'unknown' : 'rejected'));
+        // A login may take longer than one attempt of a caller, so it keeps its own limit.
+        if (this.#running?.isSent && (this.#running === own || this.#running === ahead))
+          this.#limit(GRACE_MS);
+      };
+      const forget = signal && onAbort(signal, giveUp);
+      const run = () => this.#run(own, sql, options);
+      this.#turns
+        .run(run, signal, isUrgent ? 'urgent' : 'usual')
+        .finally(forget)
+        .then(resolve, reject);
+    });
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#cancelTimer();
+    this.#disconnect(engineClosed());
+  }
+
+  async #run(running: Running, sql: string, options: QueryOptions): Promise<string | undefined> {
+    if (this.#isClosed) throw engineClosed();
+    this.#running = running;
+    try {
+      const answer = await new Promise<Rows | Rows[]>((resolve, reject) => {
+        running.reject = reject;
+        this.#send(running, sql, options).then(resolve, reject);
+      });
+      return [answer].flat().at(-1)?.rows[0]?.reply;
+    } catch (error) {
+      if (HoldfastError.is(error))
+        throw withOutcome(error, running.isSent ? 'unknown' : 'rejected');
+      if (!running.isSent || !isConnectionUsable(error)) this.#disconnect(error);
+      throw toHoldfastError(error, running.isSent);
+    } finally {
+      this.#running = undefined;
+      if (!this.#isClosed) this.#closeWhenIdle();
+    }
+  }
+
+  async #send(
+    running: Running,
+    sql: string,
+    { values, signal, limitMs = ANSWER_MS_MAX }: QueryOptions,
+  ): Promise<Rows | Rows[]> {
+    const client = this.#client ?? (await this.#connect());
+    if (signal?.aborted) throw abortError(signal, 'rejected');
+    if (client !== this.#client) throw new Error('the connection was lost');
+    running.isSent = true;
+    this.#limit(limitMs);
+    return (await client.query(sql, values)) as Rows | Rows[];
+  }
+
+  async #connect(): Promise<PgClient> {
+    const client = this.#connector.create();
+    this.#client = client;
+    const onEnd = (error: unknown = new Error('the connection was closed')): void => {
+      if (this.#client === client) this.#disconnect(error);
+    };
+    client.on('error', onEnd);
+    client.on('end', onEnd);
+    client.on('notification', ({ payload = '' }) => this.#listener?.onNotification(payload));
+    this.#limit(ANSWER_MS_MAX);
+    const connecting = client.connect();
+    client.unref?.();
+    await connecting;
+    await this.#connector.onConnect?.(client);
+    return client;
+  }
+
+  #disconnect(reason?: unknown): void {
+    const client = this.#client;
+    if (!client) return;
+    this.#client = undefined;
+    this.#running?.reject(reason);
+    // `end` says goodbye, but would then wait for a server that may be gone.
+    client.end().catch(() => {});
+    client.connection?.stream.destroy();
+    this.#listener?.onDisconnect();
+  }
+
+  #limit(ms: number): void {
+    this.#setTimer(ms, () => this.#disconnect(new Error('no answer came in time')));
+  }
+
+  #closeWhenIdle(): void {
+    this.#setTimer(IDLE_MS, () =>
+      this.#listener?.isNeeded() ? this.#closeWhenIdle() : this.#disconnect(),
+    );
+  }
+
+  #setTimer(ms: number, fire: () => void): void {
+    this.#cancelTimer();
+    this.#cancelTimer = this.#clock.wakeAt(this.#clock.now() + ms, fire, true);
+  }
+}

@@ -1,0 +1,102 @@
+/** The notices of a session, from answers, notifications and polls. While no claim waits, the stream sends nothing. */
+import { abortable } from '../../base/abort.ts';
+import type { ClaimId, Notice, SessionId } from '../contract.ts';
+import type { Database } from './database.ts';
+import type { ClaimState } from './protocol.ts';
+import { type ClaimChanges, Subscription } from './subscriptions.ts';
+
+/** A program that takes a free lock and ends within this time never needs the second connection. */
+const START_MS = 100;
+/** About the time that a hand-over takes. */
+const POLL_MS_PER_WAITER = 2;
+
+export async function* followNotices(
+  database: Database,
+  session: SessionId,
+  signal: AbortSignal,
+): AsyncIterable<readonly Notice[]> {
+  const { clock } = database;
+  const subscription = new Subscription(clock);
+  const unsubscribe = database.subscriptions.add({ kind: 'session', topic: session }, subscription);
+  const claims = new KnownClaims();
+  let hasStarted = false;
+  let position = { ahead: 0, sinceMs: clock.now() };
+
+  /** Polls become rarer far back in a queue, and while it stands still. */
+  const planPoll = (dueMs: ClaimChanges['dueMs']): void => {
+    const pollMs = Math.max(
+      position.ahead * POLL_MS_PER_WAITER,
+      (clock.now() - position.sinceMs) / 4,
+    );
+    subscription.wakeWithin(hasStarted ? database.choosePause(dueMs, pollMs) : 0);
+  };
+
+  const read = async (names?: string[]): Promise<ClaimChanges> => {
+    await database.listen();
+    const { answer, dueMs } = await database.call('notices', {
+      session,
+      names,
+      isWaiting: database.channel !== undefined,
+    });
+    if (answer.ahead !== position.ahead) position = { ahead: answer.ahead, sinceMs: clock.now() };
+    return { notices: answer.notices, dueMs };
+  };
+
+  try {
+    subscription.wakeWithin(START_MS);
+    while (await subscription.wait(signal)) {
+      for (const event of subscription.take()) {
+        const isWhole = event === 'stale' || (event === 'due' && !hasStarted);
+        if (event === 'due' && !isWhole && !claims.isWaiting) continue;
+        const isRead = typeof event === 'string';
+        const changes = isRead
+          ? await abortable(read(isWhole ? undefined : claims.awaitedNames()), signal)
+          : event;
+        hasStarted ||= isWhole;
+        const { notices, hasJoined } = claims.update(changes);
+        if (hasJoined) position = { ahead: 0, sinceMs: clock.now() };
+        if (claims.isWaiting && (isRead || hasJoined)) planPoll(changes.dueMs);
+        if (notices.length > 0 || isWhole) yield notices;
+      }
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  } finally {
+    unsubscribe();
+  }
+}
+
+/** The names for which the claims of a session wait, and those for which they have ended. */
+class KnownClaims {
+  readonly #waiting = new Map<ClaimId, Set<string>>();
+  readonly #ended = new Map<ClaimId, Set<string>>();
+
+  get isWaiting(): boolean {
+    return this.#waiting.size > 0;
+  }
+
+  awaitedNames(): string[] {
+    return [...new Set([...this.#waiting.values()].flatMap((names) => [...names]))];
+  }
+
+  /** Returns the notices to pass on, and whether a claim has joined a queue. */
+  update({ notices, released = [] }: ClaimChanges): { notices: Notice[]; hasJoined: boolean } {
+    const current = notices.filter((claim) => this.#note(claim));
+    for (const id of released) {
+      this.#waiting.delete(id);
+      this.#ended.delete(id);
+    }
+    const passed = current.filter((claim) => claim.state !== 'waiting');
+    return { notices: passed, hasJoined: passed.length < current.length };
+  }
+
+  /** Returns false after the end of a claim: a notification of its grant can arrive later. */
+  #note({ id, name, state }: ClaimState): boolean {
+    if (this.#ended.get(id)?.has(name)) return false;
+    const awaited = this.#waiting.get(id);
+    if (state === 'waiting') this.#waiting.set(id, (awaited ?? new Set<string>()).add(name));
+    else if (awaited?.delete(name) && awaited.size === 0) this.#waiting.delete(id);
+    if (state === 'ended') this.#ended.set(id, new Set(this.#ended.get(id)).add(name));
+    return true;
+  }
+}

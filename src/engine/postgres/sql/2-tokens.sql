@@ -1,0 +1,90 @@
+-- Tokens and histories. Tokens follow the clock, so they also rise across a loss of data that is not detected.
+
+-- Steps of 10 microseconds since 2020.
+create function holdfast.clock_token() returns bigint language sql as $$
+  select ((date_part('epoch', clock_timestamp()) - 1577836800) * 1e5)::bigint
+$$;
+
+-- Locks names and keys until the commit. The `count` numbers after the result are above all their earlier tokens.
+create function holdfast.lock_stripes(names text[], count int, floor bigint) returns bigint language plpgsql as $$
+declare
+  wanted bigint := greatest(holdfast.clock_token(), floor) + count;
+  highest bigint := wanted;
+  reached bigint;
+  locked int := 0;
+begin
+  for reached in
+    insert into holdfast.stripe as s select distinct hashtext(name) & 16383, wanted from unnest(names) name order by 1
+    on conflict (id) do update set last = greatest(s.last + count, wanted) returning last
+  loop
+    highest := greatest(highest, reached);
+    locked := locked + 1;
+  end loop;
+  if highest > wanted and locked > 1 then
+    update holdfast.stripe set last = highest where id = any (array(select hashtext(name) & 16383 from unnest(names) name));
+  end if;
+  return highest - count;
+end $$;
+
+create function holdfast.last_token() returns bigint language sql stable as $$
+  select greatest(floor, (select max(last) from holdfast.stripe)) from holdfast.meta
+$$;
+
+create function holdfast.status() returns jsonb language sql stable as $$
+  select jsonb_build_object('authority', authority, 'history', history, 'lastToken', holdfast.last_token())
+  from holdfast.meta
+$$;
+
+create function holdfast.random_name() returns text language sql as $$
+  select left(encode(sha256(uuid_send(gen_random_uuid())), 'hex'), 16)
+$$;
+
+-- Does nothing unless the present history is `after`. Returns messages for all listeners.
+create function holdfast.begin_history(after text, above bigint, new_authority text) returns jsonb[] language plpgsql as $$
+begin
+  -- Waits for running batches, and keeps new ones out.
+  lock table holdfast.session in exclusive mode;
+  update holdfast.meta set history = holdfast.random_name(), floor = greatest(holdfast.last_token(), above),
+    authority = coalesce(new_authority, authority)
+  where history = after;
+  if not found then return null; end if;
+  update holdfast.session set is_live = false where is_live;
+  delete from holdfast.claim where state = 'waiting';
+  return array(select jsonb_build_object('channel', channel) from holdfast.session
+    union select jsonb_build_object('channel', channel) from holdfast.follower);
+end $$;
+
+-- A restored dump has a new table, and a promoted standby a new timeline. Where the server hides its timeline, each
+-- start counts as a loss. It runs as its owner, so that all roles get the same result.
+create function holdfast.incarnation() returns text language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  return concat_ws('/', 'holdfast.meta'::regclass::oid, (select system_identifier from pg_control_system()),
+    left(pg_walfile_name(pg_current_wal_lsn()), 8));
+exception when insufficient_privilege or feature_not_supported or undefined_function or object_not_in_prerequisite_state then
+  return concat_ws('/', 'holdfast.meta'::regclass::oid, date_part('epoch', pg_postmaster_start_time())::numeric);
+end $$;
+
+-- Begins a new history if data may have been lost.
+create function holdfast.check_incarnation() returns jsonb[] language plpgsql as $$
+declare
+  known holdfast.meta;
+  above bigint;
+  messages jsonb[];
+begin
+  lock table holdfast.session in exclusive mode;
+  select * into known from holdfast.meta for update;
+  if not found or not holdfast.is_complete() then raise undefined_table using message = 'the schema is incomplete'; end if;
+  if known.incarnation <> holdfast.incarnation() then
+    above := holdfast.last_token();
+    -- A clock that is behind the known tokens says nothing about the lost ones.
+    if above > holdfast.clock_token() then above := above + 1000000000; end if;
+    messages := holdfast.begin_history(known.history, above, null);
+    -- Transaction ids of another cluster mean nothing here.
+    delete from holdfast.tombstone;
+    update holdfast.meta set pruned = '0';
+  end if;
+  update holdfast.meta
+  set incarnation = holdfast.incarnation(), checked_start = pg_postmaster_start_time(), checked_table = tableoid;
+  return messages;
+end $$;

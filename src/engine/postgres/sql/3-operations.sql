@@ -1,0 +1,202 @@
+-- The operations of a batch, with the rules of `local/machine.ts`. The caller has locked their stripes.
+
+create function holdfast.notice(c holdfast.claim) returns jsonb language sql stable as $$
+  select jsonb_strip_nulls(jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
+    'slot', case when c.state = 'held' then c.slot end))
+$$;
+
+-- A message without a notice makes the session read all its claims.
+create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql as $$
+begin
+  return (select jsonb_build_object('channel', channel, 'kind', 'session', 'topic', id, 'notice', notice)
+    from holdfast.session where id = receiver);
+end $$;
+
+-- Whether a claim can hold the name beside its holders, which all have the same kind of mode.
+create function holdfast.fits(queue text, wanted jsonb) returns boolean language plpgsql as $$
+declare
+  held jsonb;
+begin
+  select mode into held from holdfast.claim where name = queue and state = 'held' limit 1;
+  if not found then return true; end if;
+  if jsonb_typeof(wanted) = 'object' and jsonb_typeof(held) = 'object' then
+    return (select count(*) from holdfast.claim where name = queue and state = 'held') < (wanted -> 'permits')::numeric;
+  end if;
+  return wanted = '"shared"' and held = '"shared"';
+end $$;
+
+create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql as $$
+declare
+  newest text;
+begin
+  select state into newest from holdfast.claim where name = queue and state >= 'held' order by state desc limit 1;
+  return not found or (newest = 'held' and holdfast.fits(queue, wanted));
+end $$;
+
+-- The lowest free slot for a permit. Null for other modes.
+create function holdfast.free_slot(queue text, wanted jsonb) returns int language plpgsql as $$
+begin
+  if jsonb_typeof(wanted) <> 'object' then return null; end if;
+  return (select count(*) from (select slot, row_number() over (order by slot) - 1 as rank
+    from holdfast.claim where name = queue and state = 'held') taken where slot = rank);
+end $$;
+
+-- Grants the name to the oldest waiters, as far as they fit. Returns messages for them.
+create function holdfast.promote(queue text) returns jsonb[] language plpgsql as $$
+declare
+  c holdfast.claim;
+  messages jsonb[];
+begin
+  loop
+    select * into c from holdfast.claim where name = queue and state = 'waiting' order by token limit 1;
+    exit when not found or not holdfast.fits(queue, c.mode);
+    update holdfast.claim set state = 'held', held_since = now(), slot = holdfast.free_slot(queue, mode)
+    where name = queue and state = 'waiting' and token = c.token returning * into c;
+    messages := messages || holdfast.message(c.session, holdfast.notice(c));
+    exit when c.mode = '"exclusive"';
+  end loop;
+  return messages;
+end $$;
+
+create function holdfast.apply_claim(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
+declare
+  names text[] := holdfast.texts(operation -> 'names');
+  wanted jsonb := operation -> 'mode';
+  free boolean[];
+  c holdfast.claim;
+  notices jsonb := '[]';
+begin
+  for i in 1 .. cardinality(names) loop free[i] := holdfast.is_free(names[i], wanted); end loop;
+  if operation -> 'wait' = 'false' and false = any (free) then return '{"type": "busy"}'; end if;
+  for i in 1 .. cardinality(names) loop
+    c := row(names[i], 'waiting'::text, drawn, 0::bigint, me, (operation -> 'id')::bigint, wanted, null,
+      operation ->> 'value', null, now(), null)::holdfast.claim;
+    if free[i] then
+      c.state := 'held';
+      c.held_since := now();
+      c.slot := holdfast.free_slot(c.name, wanted);
+      notices := notices || holdfast.notice(c);
+    end if;
+    insert into holdfast.claim values (c.*);
+  end loop;
+  return jsonb_build_object('type', 'claimed', 'token', drawn, 'notices', notices);
+end $$;
+
+create function holdfast.apply_release(me text, claim_id bigint) returns jsonb[] language plpgsql as $$
+declare
+  queue text;
+  messages jsonb[];
+begin
+  for queue in delete from holdfast.claim where session = me and id = claim_id returning name loop
+    messages := messages || holdfast.promote(queue);
+  end loop;
+  return messages;
+end $$;
+
+create function holdfast.apply_proclaim(me text, operation jsonb) returns jsonb language plpgsql as $$
+declare
+  c holdfast.claim;
+begin
+  select * into c from holdfast.claim where session = me and id = (operation -> 'id')::bigint;
+  if c.state is distinct from 'held' then return '{"type": "not-held"}'; end if;
+  update holdfast.claim set value = operation ->> 'value' where session = me and id = c.id;
+  return '{"type": "done"}';
+end $$;
+
+-- A holder of an older history may have been replaced in the part that was lost.
+create function holdfast.is_held(hold jsonb) returns boolean language plpgsql as $$
+begin
+  return (select (select is_live from holdfast.session where id = c.session) from holdfast.claim c
+    where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
+      and generation = (hold -> 'generation')::bigint) is true;
+end $$;
+
+-- Returns null if there is no such holder.
+create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.claim language sql as $$
+  update holdfast.claim set state = 'ended', note = reason
+  where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
+    and generation = (hold -> 'generation')::bigint
+  returning *
+$$;
+
+-- Like `apply_break`, it returns messages, or null if the name is not held.
+create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql as $$
+declare
+  c holdfast.claim;
+begin
+  if not holdfast.is_held(operation -> 'hold') then return null; end if;
+  c := holdfast.end_hold(operation -> 'hold', null);
+  insert into holdfast.claim (name, state, token, generation, session, id, mode, slot, value, since, held_since)
+  values (c.name, 'held', c.token, c.generation + 1, me, (operation -> 'id')::bigint, c.mode, c.slot, c.value, c.since,
+    c.held_since);
+  -- The new session may expire sooner than the waiters expect.
+  return holdfast.message(c.session, holdfast.notice(c)) || array(select holdfast.message(session, null)
+    from (select session from holdfast.claim where name = c.name and state = 'waiting' offset 0) waiter group by session);
+end $$;
+
+create function holdfast.apply_break(operation jsonb) returns jsonb[] language plpgsql as $$
+declare
+  c holdfast.claim := holdfast.end_hold(operation -> 'hold', operation ->> 'note');
+begin
+  if c.name is null then return null; end if;
+  return holdfast.message(c.session, holdfast.notice(c)) || holdfast.promote(c.name);
+end $$;
+
+create function holdfast.apply_write(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
+declare
+  item jsonb;
+begin
+  for item in select jsonb_array_elements(operation -> 'holds') loop
+    if not holdfast.is_held(item) then return '{"type": "not-held"}'; end if;
+  end loop;
+  for item in select jsonb_array_elements(operation -> 'expect') loop
+    if coalesce((select version from holdfast.record where key = item ->> 'key'), 0) <> (item -> 'version')::numeric then
+      return '{"type": "conflict"}';
+    end if;
+  end loop;
+  for item in select jsonb_array_elements(operation -> 'changes') loop
+    if item -> 'value' = 'null' then
+      delete from holdfast.record where key = item ->> 'key';
+      if found then insert into holdfast.tombstone (key) values (item ->> 'key') on conflict do nothing; end if;
+    else
+      insert into holdfast.record (key, value, version, session)
+      values (item ->> 'key', item ->> 'value', drawn, case when item -> 'isEphemeral' = 'true' then me end)
+      on conflict (key) do update set value = excluded.value, version = drawn, session = excluded.session, xid = excluded.xid;
+    end if;
+  end loop;
+  return jsonb_build_object('type', 'written', 'version', drawn);
+end $$;
+
+create function holdfast.apply_one(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql as $$
+declare
+  done holdfast.outcome;
+begin
+  case operation ->> 'type'
+    when 'claim' then done.answer := holdfast.apply_claim(me, operation, drawn);
+    when 'release' then done.messages := coalesce(holdfast.apply_release(me, (operation -> 'id')::bigint), '{}');
+    when 'proclaim' then done.answer := holdfast.apply_proclaim(me, operation);
+    when 'move' then done.messages := holdfast.apply_move(me, operation);
+    when 'break' then done.messages := holdfast.apply_break(operation);
+    when 'write' then done.answer := holdfast.apply_write(me, operation, drawn);
+  end case;
+  if done.answer is null then
+    done.answer := case when done.messages is null then '{"type": "not-held"}'::jsonb else '{"type": "done"}' end;
+  end if;
+  return done;
+end $$;
+
+-- Makes a result of the fault of one operation. That costs a subtransaction, so it is only for a batch that has failed.
+create function holdfast.apply_or_refuse(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql as $$
+declare
+  refused holdfast.outcome;
+begin
+  return holdfast.apply_one(me, operation, drawn);
+exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or disk_full
+    or insufficient_privilege then
+  refused.answer := jsonb_build_object('type', 'refused', 'message', 'the database refused it: ' || sqlerrm, 'code', case
+    when sqlstate = '53100' then 'no-space'
+    when sqlstate = '42501' then 'permission-denied'
+    when sqlstate like '54%' then 'request-too-large'
+    else 'invalid-argument' end);
+  return refused;
+end $$;

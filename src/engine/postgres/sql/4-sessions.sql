@@ -1,0 +1,122 @@
+-- Sessions and their batches. The answer for a session that has ended is the JSON value null.
+
+create function holdfast.open_session(request jsonb) returns jsonb language plpgsql as $$
+declare
+  me text := gen_random_uuid();
+  life interval := (request -> 'ttlMs')::float8 * interval '1 ms';
+begin
+  -- After this insert, no history can begin before the commit.
+  insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
+  insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);
+  return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'authority', authority, 'history', history)
+    from holdfast.meta);
+end $$;
+
+-- A batch that was answered and is missing proves a loss of data, as after the restore of a disk snapshot.
+create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql as $$
+begin
+  if known.is_live and known.batch < (request -> 'answered')::bigint then
+    update holdfast.meta set incarnation = '';
+    return false;
+  end if;
+  return known.is_live is true;
+end $$;
+
+create function holdfast.renew(request jsonb) returns jsonb language plpgsql as $$
+declare
+  known holdfast.session;
+  is_renewed boolean;
+begin
+  select * into known from holdfast.session where id = request ->> 'session';
+  if not holdfast.can_continue(known, request) then return 'null'; end if;
+  -- An overdue session stays so, even if the clock is set back.
+  update holdfast.deadline set renewed = clock_timestamp(),
+    expires = case when expires > clock_timestamp() then clock_timestamp() + ttl else 'epoch' end
+  where session = known.id returning expires > 'epoch' into is_renewed;
+  if is_renewed is not true then return 'null'; end if;
+  return jsonb_build_object('notices', array(select holdfast.notice(c)
+    from (select * from holdfast.claim where session = known.id offset 0) c where state = 'ended'));
+end $$;
+
+-- Ends those of the sessions that expire before `due`. A renewal locks the same deadline, so only one of the two wins.
+create function holdfast.end_sessions(ids text[], due timestamptz) returns holdfast.outcome language plpgsql as $$
+declare
+  done holdfast.outcome;
+  queue text;
+begin
+  perform from holdfast.session where id = any (ids) order by id for update;
+  with ended as (delete from holdfast.deadline where session = any (ids) and (expires < due) is true returning session)
+  select array(select session from ended) into ids;
+  done.messages := array(select holdfast.message(id, null) from unnest(ids) id);
+  done.names := array(select name from holdfast.claim where session = any (ids));
+  done.keys := array(select key from holdfast.record where session = any (ids) and session is not null);
+  delete from holdfast.session where id = any (ids);
+  if done.names || done.keys = '{}' then return done; end if;
+
+  perform holdfast.lock_stripes(done.names || done.keys, 0, 0);
+  delete from holdfast.claim where session = any (ids);
+  with deleted as (delete from holdfast.record where session = any (ids) and session is not null returning key)
+  insert into holdfast.tombstone (key) select key from deleted;
+  foreach queue in array done.names loop done.messages := done.messages || holdfast.promote(queue); end loop;
+  return done;
+end $$;
+
+create function holdfast.claims_of(me text) returns jsonb language plpgsql stable as $$
+begin
+  return to_jsonb(array(select holdfast.notice(c) from holdfast.claim c where session = me));
+end $$;
+
+-- The request lists the `names`, `keys` and claim `ids` that the operations touch, so that all are locked at once.
+create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql as $$
+declare
+  me text := request ->> 'session';
+  number bigint := (request -> 'number')::bigint;
+  operations jsonb := request -> 'operations';
+  known holdfast.session;
+  done holdfast.outcome;
+  one holdfast.outcome;
+  answers jsonb[] := '{}';
+  notices jsonb[] := '{}';
+  message jsonb;
+  claim_id bigint;
+  base bigint;
+begin
+  select * into known from holdfast.session where id = me for update;
+  if not holdfast.can_continue(known, request) or number - known.batch not in (0, 1) then
+    done.answer := 'null';
+    return done;
+  end if;
+  done.names := holdfast.texts(request -> 'names');
+  done.keys := holdfast.texts(request -> 'keys');
+  if number = known.batch then
+    -- The first commit may have been cut short while it waited for a synchronous standby. This one waits again.
+    update holdfast.session set batch = number where id = me;
+    done.answer := jsonb_build_object('results', known.results, 'notices', holdfast.claims_of(me));
+    return done;
+  end if;
+
+  -- Not `id = any (...)`: if that is planned for an empty table, it reads all claims of the session.
+  foreach claim_id in array holdfast.texts(request -> 'ids')::bigint[] loop
+    done.names := done.names || array(select name from holdfast.claim where session = me and id = claim_id);
+  end loop;
+  base := holdfast.lock_stripes(done.names || done.keys, jsonb_array_length(operations), floor);
+
+  for i in 1 .. jsonb_array_length(operations) loop
+    if request -> 'mayRefuse' = 'true' then
+      one := holdfast.apply_or_refuse(me, operations -> (i - 1), base + i);
+    else
+      one := holdfast.apply_one(me, operations -> (i - 1), base + i);
+    end if;
+    answers := array_append(answers, one.answer);
+    foreach message in array coalesce(one.messages, '{}') loop
+      if message ->> 'topic' = me and message -> 'notice' <> 'null' then
+        notices := array_append(notices, message -> 'notice');
+      else
+        done.messages := done.messages || message;
+      end if;
+    end loop;
+  end loop;
+  update holdfast.session set batch = number, results = to_jsonb(answers) where id = me;
+  done.answer := jsonb_build_object('results', answers, 'notices', notices);
+  return done;
+end $$;

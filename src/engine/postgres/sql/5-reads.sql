@@ -1,0 +1,105 @@
+-- Reads. The functions are stable, so each sees one snapshot. `offset 0` keeps the planner on the intended index.
+
+create function holdfast.ms(at timestamptz) returns bigint language sql stable as $$
+  select (date_part('epoch', at) * 1000)::bigint
+$$;
+
+-- Above all keys with the prefix, because a key has at most 1,800 bytes.
+create function holdfast.prefix_end(prefix text) returns text language sql immutable as $$
+  select prefix || repeat(chr(1114111), 451)
+$$;
+
+-- Without `names`: all claims of a session. With them: its notices for these, and how many wait ahead, up to 64.
+create function holdfast.read_notices(me text, names jsonb) returns jsonb language plpgsql stable as $$
+begin
+  if not exists (select from holdfast.session where id = me and is_live) then return 'null'; end if;
+  if names is null then return jsonb_build_object('notices', holdfast.claims_of(me), 'ahead', 0); end if;
+  return jsonb_build_object(
+    'notices', array(select holdfast.notice(c) from jsonb_array_elements_text(names) queue,
+      lateral (select * from holdfast.claim where name = queue and state < 'waiting' offset 0) c where session = me),
+    'ahead', (select coalesce(min(array_position(array(select session from holdfast.claim
+      where name = queue and state = 'waiting' order by token limit 64), me)) - 1, 64)
+      from jsonb_array_elements_text(names) queue));
+end $$;
+
+create function holdfast.read_claims(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable as $$
+begin
+  return to_jsonb(array(
+    select (select identity from holdfast.session where id = c.session) || jsonb_strip_nulls(jsonb_build_object(
+      'token', token, 'generation', generation, 'session', session, 'mode', mode, 'slot', slot, 'value', value,
+      'sinceMs', holdfast.ms(since), 'heldSinceMs', holdfast.ms(held_since),
+      'ttlLeftMs', (select greatest(0, holdfast.ms(expires) - holdfast.ms(clock_timestamp()))
+        from holdfast.deadline where has_ttl and session = c.session)))
+    from holdfast.claim c where name = queue and state = wanted order by token));
+end $$;
+
+-- `items` may have one more than the limit of the query.
+create function holdfast.page(items jsonb[], query jsonb) returns jsonb language plpgsql stable as $$
+declare
+  size int := least((query ->> 'limit')::bigint, cardinality(items));
+begin
+  return jsonb_build_object('history', (select history from holdfast.meta), 'items', items[1 : size],
+    'hasMore', cardinality(items) > size);
+end $$;
+
+create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable as $$
+declare
+  prefix text collate "C" := query ->> 'prefix';
+  names text[];
+begin
+  if prefix is null then
+    names := array(select queue from jsonb_array_elements_text(query -> 'exactly') queue
+      where exists (select from holdfast.claim where name = queue and state = 'held' offset 0));
+  else
+    names := array(select distinct name from holdfast.claim
+      where name >= greatest(prefix, query ->> 'after' || chr(1)) and name < holdfast.prefix_end(prefix) and state = 'held'
+      order by name limit (query ->> 'limit')::bigint + 1);
+  end if;
+  return holdfast.page(array(select jsonb_build_object('name', name, 'holders', holdfast.read_claims(name, 'held', true),
+    'waiters', holdfast.read_claims(name, 'waiting', false)) from unnest(names) name), query);
+end $$;
+
+create function holdfast.read_records(query jsonb) returns jsonb language plpgsql stable as $$
+declare
+  prefix text collate "C" := query ->> 'prefix';
+begin
+  if prefix is null then
+    return holdfast.page(array(select to_jsonb(r) from jsonb_array_elements_text(query -> 'exactly') listed (wanted),
+      lateral (select key, value, version from holdfast.record where key = wanted offset 0) r), query);
+  end if;
+  return holdfast.page(array(select to_jsonb(r) from (select key, value, version from holdfast.record
+    where key >= greatest(prefix, query ->> 'after' || chr(1)) and key < holdfast.prefix_end(prefix)
+    order by key limit (query ->> 'limit')::bigint + 1) r), query);
+end $$;
+
+-- What has changed since the snapshot of the previous read. Versions would not do, because they commit out of order.
+create function holdfast.read_changes(prefix text, previous jsonb) returns jsonb language plpgsql stable as $$
+declare
+  known holdfast.meta := (select m from holdfast.meta m);
+  run text := concat(known.history, '/', holdfast.ms(known.checked_start));
+  present pg_snapshot := pg_current_snapshot();
+  seen pg_snapshot := previous ->> 'snapshot';
+  -- The transactions that have ended since: those that were running, and those from `first_new` on.
+  were_running xid8[] := array(select xid from pg_snapshot_xip(seen) xid where pg_visible_in_snapshot(xid, present));
+  first_new xid8 := pg_snapshot_xmax(seen);
+  is_whole boolean := previous ->> 'run' is distinct from run or first_new > pg_snapshot_xmax(present)
+    or known.pruned >= any (were_running || first_new);
+  keys text[] := '{}';
+  records jsonb;
+begin
+  if is_whole then
+    records := holdfast.read_records(jsonb_build_object('prefix', prefix)) -> 'items';
+  else
+    keys := array(select distinct key from (
+      -- Records of a restored dump can have ids that this cluster has not reached.
+      select key from holdfast.record where xid >= first_new and xid < pg_snapshot_xmax(present)
+      union all select key from holdfast.record where xid = any (were_running)
+      union all select key from holdfast.tombstone where xid >= first_new
+      union all select key from holdfast.tombstone where xid = any (were_running)
+      offset 0) changed where starts_with(key, prefix) order by key);
+    records := holdfast.read_records(jsonb_build_object('exactly', keys)) -> 'items';
+  end if;
+  return jsonb_build_object('cursor', jsonb_build_object('run', run, 'snapshot', present::text),
+    'history', known.history, 'isWhole', is_whole, 'records', records,
+    'deleted', array(select unnest(keys) except select jsonb_array_elements(records) ->> 'key'));
+end $$;

@@ -1,0 +1,135 @@
+-- The procedure that clients call; `protocol.ts` has the types of its requests and answers. It commits before it
+-- answers, so a client that is paused or gone holds no lock in the database.
+
+-- Housekeeping that waits for no lock. Each client asks for it every few seconds, along with another request.
+create function holdfast.tidy() returns void language plpgsql as $$
+begin
+  -- If the clock was set back, no session gains more than one TTL.
+  update holdfast.deadline set renewed = clock_timestamp(), expires = least(expires, clock_timestamp() + ttl)
+  where session = any (array(select session from holdfast.deadline
+    where renewed > (select clock_timestamp() + interval '1 s') for update skip locked));
+  delete from holdfast.follower
+  where ctid = any (array(select ctid from holdfast.follower where expires < now() for update skip locked));
+  if (select at from holdfast.tombstone order by xid limit 1) < now() - interval '2 min' then
+    perform from holdfast.meta for update skip locked;
+    if not found then return; end if;
+    with deleted as (delete from holdfast.tombstone where at < now() - interval '1 min' returning xid)
+    update holdfast.meta set pruned = greatest(pruned, (select xid from deleted order by xid desc limit 1));
+  end if;
+end $$;
+
+create function holdfast.dispatch(request jsonb, floor bigint) returns holdfast.outcome language plpgsql as $$
+declare
+  done holdfast.outcome;
+begin
+  case request ->> 'type'
+    when 'apply' then return holdfast.apply(request, floor);
+    when 'notices' then done.answer := holdfast.read_notices(request ->> 'session', request -> 'names');
+    when 'renew' then done.answer := holdfast.renew(request);
+    when 'records' then done.answer := holdfast.read_records(request);
+    when 'changes' then done.answer := holdfast.read_changes(request ->> 'prefix', request -> 'cursor');
+    when 'holders' then done.answer := holdfast.read_claims(request ->> 'name', 'held', false);
+    when 'queues' then done.answer := holdfast.read_queues(request);
+    when 'status' then done.answer := holdfast.status();
+    when 'open' then done.answer := holdfast.open_session(request);
+    when 'end' then
+      done := holdfast.end_sessions(array[request ->> 'session'], 'infinity');
+      done.answer := 'true';
+    when 'follow' then
+      insert into holdfast.follower values (request ->> 'kind', request ->> 'topic', request ->> 'channel', now() + interval '1 min')
+      on conflict (kind, topic, channel) do update set expires = excluded.expires;
+      done.answer := 'true';
+    when 'history' then
+      done.messages := holdfast.begin_history(request ->> 'after', (request -> 'above')::bigint, request ->> 'authority');
+      done.answer := holdfast.status();
+  end case;
+  return done;
+end $$;
+
+-- One transaction: the request, or work that must be committed before it, which has no answer.
+-- The tables are often empty when a plan is made, so the planner is told to use their indexes.
+create function holdfast.step(request jsonb, is_first boolean) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
+set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
+declare
+  setting text := set_config('lock_timeout', request ->> 'lockMs', true);
+  done holdfast.outcome;
+  is_checked boolean;
+  floor bigint;
+  due timestamptz;
+begin
+  if current_setting('transaction_read_only') = 'on' then
+    raise read_only_sql_transaction using message = 'it is a standby, or read-only';
+  end if;
+  if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
+    setting := set_config('synchronous_commit', 'on', true);
+  end if;
+  select checked_start = pg_postmaster_start_time() and checked_table = tableoid and incarnation <> '', m.floor,
+    (select expires from holdfast.deadline order by expires limit 1)
+  into is_checked, floor, due from holdfast.meta m;
+
+  if is_checked is not true then
+    done.messages := holdfast.check_incarnation();
+  elsif is_first and request -> 'tidy' = 'true' then
+    perform holdfast.tidy();
+  elsif due < now() and request -> 'expire' = 'true' then
+    done := holdfast.end_sessions(
+      array(select session from holdfast.deadline where expires < now() order by expires limit 64), now());
+  else
+    done := holdfast.dispatch(request, floor);
+    -- Waiters and followers come back when a session can expire. It may have been opened during this request.
+    if request -> 'isWaiting' = 'true' then
+      select expires into due from holdfast.deadline order by expires limit 1;
+    end if;
+    done.answer := jsonb_build_object('answer', done.answer, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
+  end if;
+  return done;
+end $$;
+
+-- Runs after the commit, for two reasons. NOTIFY holds a lock of the whole server until its transaction is flushed. And
+-- a new follower either is found here, or reads after the commit.
+create function holdfast.publish(done holdfast.outcome) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
+set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
+declare
+  message jsonb;
+begin
+  -- A timeout during a commit only ends the wait for the synchronous standby, and reports no error.
+  if current_setting('statement_timeout')::interval between interval '1 us' and clock_timestamp() - statement_timestamp() then
+    raise query_canceled using message = 'statement_timeout has passed during the commit';
+  end if;
+  foreach message in array coalesce(done.messages, '{}') loop
+    continue when message ->> 'channel' is null;
+    if octet_length(message::text) >= 8000 then message := message - 'notice'; end if;
+    perform pg_notify(message ->> 'channel', message::text);
+  end loop;
+  if done.names <> '{}' then
+    perform pg_notify(channel, to_json(f)::text) from unnest(done.names) name,
+      lateral (select * from holdfast.follower where kind = 'holders' and topic = left(name, 256) offset 0) f;
+  end if;
+  if done.keys <> '{}' then
+    perform pg_notify(channel, to_json(f)::text) from holdfast.follower f
+    where kind = 'records' and exists (select from unnest(done.keys) key where starts_with(key, topic));
+  end if;
+  return done.answer is not null;
+end $$;
+
+-- A procedure that commits cannot have a search path of its own, so all names here are qualified.
+create procedure holdfast.serve(request jsonb, inout reply text) language plpgsql as $$
+declare
+  done holdfast.outcome;
+  is_first boolean := true;
+begin
+  loop
+    if pg_catalog.current_setting('transaction_isolation') operator(pg_catalog.<>) 'read committed' then
+      commit;
+      set transaction isolation level read committed;
+    end if;
+    done := holdfast.step(request, is_first);
+    commit;
+    exit when holdfast.publish(done);
+    commit;
+    is_first := false;
+  end loop;
+  reply := done.answer;
+end $$;

@@ -1,0 +1,88 @@
+/** Passes notifications and answers to the streams that they concern. */
+import type { Clock } from '../../base/clock.ts';
+import { parseObject } from '../../base/text.ts';
+import type { HoldfastError } from '../../model/errors.ts';
+import type { ClaimId, Notice } from '../contract.ts';
+import { Mailbox } from '../mailbox.ts';
+import type { Address, ClaimState } from './protocol.ts';
+
+/** `stale`: the stream must read again. `due`: its timer has fired. */
+export type Event = 'stale' | 'due' | ClaimChanges;
+
+export interface ClaimChanges {
+  readonly notices: readonly ClaimState[];
+  readonly released?: readonly ClaimId[];
+  readonly dueMs?: number | null;
+}
+
+export class Subscription extends Mailbox<Event> {
+  readonly #clock: Clock;
+  #timer: { readonly atMs: number; readonly cancel: () => void } | undefined;
+
+  constructor(clock: Clock) {
+    super();
+    this.#clock = clock;
+  }
+
+  /** Adds `due` after this time, unless the timer fires earlier. */
+  wakeWithin(ms: number): void {
+    const atMs = this.#clock.now() + ms;
+    if (this.#timer && this.#timer.atMs <= atMs) return;
+    this.stopTimer();
+    const fire = (): void => {
+      this.#timer = undefined;
+      this.add('due');
+    };
+    this.#timer = { atMs, cancel: this.#clock.wakeAt(atMs, fire, true) };
+  }
+
+  stopTimer(): void {
+    this.#timer?.cancel();
+    this.#timer = undefined;
+  }
+}
+
+const keyOf = ({ kind, topic }: Address): string => `${kind} ${topic}`;
+
+export class Subscriptions {
+  readonly #byAddress = new Map<string, Set<Subscription>>();
+
+  get isEmpty(): boolean {
+    return this.#byAddress.size === 0;
+  }
+
+  /** Returns a function that ends the subscription. */
+  add(address: Address, subscription: Subscription): () => void {
+    const key = keyOf(address);
+    const all = this.#byAddress.get(key) ?? new Set();
+    this.#byAddress.set(key, all.add(subscription));
+    return () => {
+      subscription.stopTimer();
+      all.delete(subscription);
+      if (all.size === 0) this.#byAddress.delete(key);
+    };
+  }
+
+  tell(address: Address, event: Event): void {
+    for (const subscription of this.#byAddress.get(keyOf(address)) ?? []) subscription.add(event);
+  }
+
+  /** A notification without an address announces a new history. */
+  onNotification(payload: string): void {
+    const message = parseObject(payload) as (Address & { notice?: Notice }) | undefined;
+    if (!message?.kind) this.markAllStale();
+    else this.tell(message, message.notice ? { notices: [message.notice] } : 'stale');
+  }
+
+  markAllStale(): void {
+    for (const subscription of this.#all()) subscription.add('stale');
+  }
+
+  fail(error: HoldfastError): void {
+    for (const subscription of this.#all()) subscription.fail(error);
+  }
+
+  *#all(): Iterable<Subscription> {
+    for (const subscriptions of this.#byAddress.values()) yield* subscriptions;
+  }
+}
