@@ -129,7 +129,9 @@ class Run {
 
   async work(client: Client): Promise<void> {
     const random = this.#random.fork();
-    for (let i = 0; i < CALLS; i++) {
+    // A short session ends before the copies of its first requests arrive.
+    const calls = random.chance(0.3) ? 1 : CALLS;
+    for (let i = 0; i < calls; i++) {
       await sleep(this.#clock, this.#pauseMs(random));
       this.calls++;
       try {

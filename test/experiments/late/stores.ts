@@ -54,7 +54,7 @@ export class Traffic {
       random.next() * DELAY_MS_MAX,
       random.chance(LOSS_RATE) ? dropAnswer(GIVE_UP_MS) : pass,
     );
-    const ms = random.next() * random.pick([2 * GIVE_UP_MS, LATE_MS_MAX]);
+    const ms = random.next() * (random.chance(0.2) ? 2 * GIVE_UP_MS : LATE_MS_MAX);
     return {
       kind: 'late-copy',
       ms,
