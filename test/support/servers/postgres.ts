@@ -3,6 +3,7 @@ import { execFile, spawnSync } from 'node:child_process';
 import { chownSync, existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { locate } from '../../../scripts/packages.mjs';
+import { eventually } from '../waiting.ts';
 import {
   accepts,
   account,
@@ -91,6 +92,15 @@ export async function startStandby(primary: Postgres): Promise<Postgres> {
     throw error;
   }
   return await serve(directory, data, await freePort(), {}, user);
+}
+
+/** Makes a standby lag: it receives nothing more from its primary. */
+export async function stopReplication(standby: Postgres): Promise<void> {
+  const count = async () => (await standby.psql('select count(*) from pg_stat_wal_receiver')).stdout;
+  await eventually(async () => (await count()) === '1', 'the start of the replication');
+  await standby.psql(`alter system set primary_conninfo = ''`);
+  await standby.psql('select pg_reload_conf()');
+  await eventually(async () => (await count()) === '0', 'the end of the replication');
 }
 
 async function serve(

@@ -1,0 +1,67 @@
+/** Helpers for the tests of the PostgreSQL engine. */
+import pg from 'pg';
+import { afterAll, beforeAll, onTestFinished } from 'vitest';
+import { type Client, type ClientOptions, connect } from '../../src/client/client.ts';
+import type { Engine, Operation } from '../../src/engine/contract.ts';
+import type { EngineTarget } from '../../src/engine/open.ts';
+import { installed } from './servers/daemon.ts';
+import { type PgBouncer, type Postgres, postgresCommands, startPgBouncer, startPostgres } from './servers/postgres.ts';
+
+export const hasPostgres = installed(...postgresCommands, 'pgbouncer', 'pg_dump', 'pg_basebackup');
+export const ROUTES = ['direct', 'pooled'] as const;
+
+/** Starts a server and a pooler for the tests of the enclosing suite. */
+export function usePostgres() {
+  const servers = {} as { direct: Postgres; pooled: PgBouncer };
+  beforeAll(async () => {
+    servers.direct = await startPostgres();
+    servers.pooled = await startPgBouncer(servers.direct, { poolSize: 4 });
+  });
+  afterAll(async () => {
+    await servers.pooled?.stop();
+    await servers.direct?.stop();
+  });
+  const sql = async (text: string): Promise<string> => {
+    const { code, stdout, stderr } = await servers.direct.psql(text);
+    if (code !== 0) throw new Error(stderr);
+    return stdout;
+  };
+  const urlFor = (role: string): string => servers.direct.url.replace('postgres@', `${role}@`);
+  return { servers, sql, urlFor };
+}
+
+export async function startClient(target: EngineTarget, options?: ClientOptions): Promise<Client> {
+  const client = await connect(target, { log: () => {}, ...options });
+  onTestFinished(() => client.close());
+  return client;
+}
+
+/** A pool that lists the queries of all connections that are made like its own. */
+export function countingPool(connectionString: string) {
+  const queries: string[] = [];
+  const pool = new pg.Pool({ connectionString }).on('connect', (client) => {
+    const query = client.query.bind(client);
+    const count = (text: string, values: string[]) => {
+      queries.push(values?.[0] ? JSON.parse(values[0]).type : text);
+      return query(text, values);
+    };
+    Object.assign(client, { query: count });
+  });
+  return { pool, queries };
+}
+
+export async function openSession(engine: Engine, ttlMs = 60_000) {
+  const by = { holder: 'test', host: 'here', pid: 1 };
+  const { id } = await engine.open({ ttlMs, life: 'ttl', by, namespace: '' });
+  let answered = 0;
+  const apply = async (...operations: Operation[]) => {
+    const results = await engine.apply({ session: id, number: answered + 1, operations });
+    answered++;
+    return results;
+  };
+  return { id, apply };
+}
+
+export function put(key: string, value: string | null): Operation {
+  return { type: 'write', expect: [], holds: [], changes: [{ key, value }] };
+}
