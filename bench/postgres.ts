@@ -1,97 +1,145 @@
 /**
- * Compares our lock cycles on PostgreSQL, which are durable, fair and fenced, with session advisory
- * locks, which are none of these and write nothing to disk.
- *
- * Advisory locks are measured on kept connections and with a new connection for each cycle. Behind
- * a pooler in transaction mode they need the latter.
+ * Compares locks on PostgreSQL with a plain lease row and with advisory locks. Each client is a process. `8×1` is eight
+ * clients with one lock each at a time. The designs take turns, and each figure is the median of the rounds.
  */
-import pg from 'pg';
-import type { Context, Experiment, Results } from '../scripts/experiment.ts';
-import { connect } from '../src/client/client.ts';
-import { open } from '../src/engine/postgres/open.ts';
-import { startPostgres } from '../test/support/servers/postgres.ts';
-import { type Cycle, lockCycle, measureRate, transactionCycle } from './support/cycles.ts';
+import type { ChildProcess } from 'node:child_process';
+import type { Context, Experiment } from '../scripts/experiment.ts';
+import { ask, quantile, startChild } from '../test/experiments/support/child.ts';
+import { startPgBouncer, startPostgres } from '../test/support/servers/postgres.ts';
+import { type Load, machineMs, type Sample, type Work } from './postgres/client.ts';
+import { type Design, LEASE_TABLE } from './postgres/designs.ts';
+
+interface Row extends Work {
+  readonly clients: number;
+  readonly isPooled?: boolean;
+  /** The targets, as parts of the lease row's figures. */
+  readonly rateMin: number;
+  readonly waitMax?: number;
+}
+
+const ONE_LOCK = { clients: 8, isContended: true, holdMs: 1 };
+const ROWS: Readonly<Record<string, Row>> = {
+  '1×1': { clients: 1, rateMin: 0.5 },
+  '1×64': { clients: 1, atOnce: 64, rateMin: 2 },
+  '8×1': { clients: 8, rateMin: 0.45 },
+  'one lock': { ...ONE_LOCK, rateMin: 0.7, waitMax: 0.3 },
+  'PgBouncer, 8×1': { clients: 8, isPooled: true, rateMin: 0.35 },
+  'PgBouncer, one lock': { ...ONE_LOCK, isPooled: true, rateMin: 0.4 },
+  'PgBouncer, connect, cycle, close': { clients: 1, isPooled: true, isCold: true, rateMin: 0.3 },
+  '32×1': { clients: 32, rateMin: 0.4 },
+};
+const LONG_QUEUE_MAX = 1.3;
+
+type Side = Omit<Load, 'untilMs'> & { readonly clients: number };
+type Figures = Record<'perSecond' | 'waitMs' | 'handOverMs', number>;
 
 export const experiment: Experiment = {
-  about: 'lock cycles on PostgreSQL against session advisory locks, 1 and 64 at once',
-  needs: { postgres: 'postgresql', psql: 'postgresql' },
+  about: 'locks on PostgreSQL and through PgBouncer, against a lease row and advisory locks',
+  needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
-    const ms = context.options.quick ? 1_500 : 5_000;
     const server = await startPostgres({ settings: { shared_buffers: '128MB' } });
     context.cleanup(() => server.stop());
-    const results: Record<string, number> = {};
-    const measure = async (name: string, atOnce: number, cycle: Cycle): Promise<void> => {
-      for (let worker = 0; worker < Math.min(atOnce, 4); worker++) await cycle(worker);
-      const { perSecond, medianMs } = await measureRate(cycle, atOnce, ms);
-      results[`${name}, ${atOnce} at once: cycles/s`] = Math.round(perSecond);
-      results[`${name}, ${atOnce} at once: median ms`] = Number(medianMs.toFixed(2));
-      context.log(
-        `${name}, ${atOnce} at once: ${Math.round(perSecond)}/s, ${medianMs.toFixed(2)} ms`,
-      );
+    const bouncer = await startPgBouncer(server, { poolSize: 16 });
+    context.cleanup(() => bouncer.stop());
+    await server.psql(LEASE_TABLE);
+    const clients = new Clients(context);
+    const results: Record<string, number | string> = {
+      PostgreSQL: (await server.psql('show server_version')).stdout,
     };
+    const note = (name: string, value: number): number => {
+      results[name] = Number(value.toPrecision(3));
+      context.log(`${name}: ${results[name]}`);
+      return value;
+    };
+    const met: boolean[] = [];
 
-    for (const atOnce of [1, 64]) {
-      await measure('holdfast lock', atOnce, await ours(context, server.url));
-      await measure('holdfast engine', atOnce, await transactionsOnly(context, server.url));
-      const kept = await advisoryKept(context, server.url, atOnce);
-      await measure('advisory, connection kept', atOnce, kept);
-      await measure('advisory, new connection', atOnce, advisoryNew(server.url));
-    }
-    const ratio = (one: string, other: string, atOnce: number): number =>
-      Number(
-        (
-          results[`${one}, ${atOnce} at once: cycles/s`]! /
-          results[`${other}, ${atOnce} at once: cycles/s`]!
-        ).toFixed(2),
+    for (const [name, row] of Object.entries(ROWS)) {
+      const { url } = row.isPooled ? bouncer : server;
+      const designs: Design[] = row.isPooled
+        ? ['holdfast', 'leaseRow']
+        : ['holdfast', 'leaseRow', 'advisory'];
+      const [ours, lease, advisory] = await clients.compare(
+        designs.map((design) => ({ ...row, design, url })),
       );
-    const ratios: Results = {
-      '1 at once, × advisory kept': ratio('holdfast lock', 'advisory, connection kept', 1),
-      '1 at once, × advisory new': ratio('holdfast lock', 'advisory, new connection', 1),
-      '64 at once, × advisory kept': ratio('holdfast lock', 'advisory, connection kept', 64),
-      '64 at once, × advisory new': ratio('holdfast lock', 'advisory, new connection', 64),
-    };
-    return { ok: true, results: { ...results, ...ratios }, control: {} };
+      note(`${name}: cycles/s`, ours!.perSecond);
+      note(`${name}: lease row, cycles/s`, lease!.perSecond);
+      if (advisory) note(`${name}: advisory lock, cycles/s`, advisory.perSecond);
+      met.push(
+        note(`${name}: ÷ lease row (≥ ${row.rateMin})`, ours!.perSecond / lease!.perSecond) >=
+          row.rateMin,
+      );
+      if (row.waitMax)
+        met.push(
+          note(`${name}: p99 wait ÷ lease row (≤ ${row.waitMax})`, ours!.waitMs / lease!.waitMs) <=
+            row.waitMax,
+        );
+    }
+
+    const queue: Side = { clients: 8, isContended: true, design: 'holdfast', url: server.url };
+    const [short, long] = await clients.compare([queue, { ...queue, atOnce: 125 }]);
+    const ratio =
+      note('hand-over with 1,000 waiters, ms', long!.handOverMs) /
+      note('hand-over with 8, ms', short!.handOverMs);
+    met.push(note(`hand-over, 1,000 ÷ 8 (≤ ${LONG_QUEUE_MAX})`, ratio) <= LONG_QUEUE_MAX);
+    return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
   },
 };
 
-async function ours(context: Context, url: string): Promise<Cycle> {
-  const engine = await open(url, { direct: true });
-  const client = await connect(engine, { ttl: 30_000 });
-  context.cleanup(() => engine.close());
-  context.cleanup(() => client.close());
-  return lockCycle(client);
-}
+class Clients {
+  readonly #context: Context;
+  readonly #processes: ChildProcess[] = [];
 
-async function transactionsOnly(context: Context, url: string): Promise<Cycle> {
-  const engine = await open(url, { direct: true });
-  context.cleanup(() => engine.close());
-  return await transactionCycle(engine);
-}
+  constructor(context: Context) {
+    this.#context = context;
+  }
 
-async function advisoryKept(context: Context, url: string, atOnce: number): Promise<Cycle> {
-  const clients = await Promise.all(
-    Array.from({ length: atOnce }, async () => {
-      const client = new pg.Client({ connectionString: url });
-      await client.connect();
-      context.cleanup(() => client.end());
-      return client;
-    }),
-  );
-  return async (worker) => {
-    await clients[worker]!.query('select pg_advisory_lock($1)', [worker]);
-    await clients[worker]!.query('select pg_advisory_unlock($1)', [worker]);
-  };
-}
-
-function advisoryNew(url: string): Cycle {
-  return async (worker) => {
-    const client = new pg.Client({ connectionString: url });
-    await client.connect();
-    try {
-      await client.query('select pg_advisory_lock($1)', [worker]);
-      await client.query('select pg_advisory_unlock($1)', [worker]);
-    } finally {
-      await client.end();
+  async compare(sides: readonly Side[]): Promise<Figures[]> {
+    const rounds = sides.map((): Figures[] => []);
+    for (let round = 0; round < (this.#context.options.quick ? 1 : 3); round++) {
+      for (const [at, side] of sides.entries()) rounds[at]!.push(await this.#measure(side));
     }
-  };
+    return rounds.map((all) => {
+      const median = (name: keyof Figures): number =>
+        quantile(
+          all.map((one) => one[name]),
+          0.5,
+        );
+      return {
+        perSecond: median('perSecond'),
+        waitMs: median('waitMs'),
+        handOverMs: median('handOverMs'),
+      };
+    });
+  }
+
+  async #measure({ clients, ...load }: Side): Promise<Figures> {
+    const program = new URL('./postgres/client.ts', import.meta.url);
+    while (this.#processes.length < clients)
+      this.#processes.push((await startChild(this.#context, program, []))[0]);
+    const ms = this.#context.options.quick ? 700 : 2_000;
+    // The time before is for connecting and warming up.
+    const fromMs = machineMs() + ms + clients * 50;
+    const untilMs = fromMs + ms;
+    const answers = this.#processes
+      .slice(0, clients)
+      .map((child) => ask<Sample[]>(child, JSON.stringify({ ...load, untilMs })));
+    const samples = (await Promise.all(answers))
+      .flat()
+      .filter(({ grantedMs }) => grantedMs >= fromMs && grantedMs < untilMs)
+      .sort((a, b) => a.grantedMs - b.grantedMs);
+    // Within one process, a hand-over needs no notification.
+    const handOvers = samples
+      .slice(1)
+      .flatMap(({ pid, grantedMs }, at) =>
+        pid === samples[at]!.pid ? [] : grantedMs - samples[at]!.releasedMs,
+      );
+    return {
+      perSecond: (samples.length * 1_000) / ms,
+      waitMs: quantile(
+        samples.map(({ askedMs, grantedMs }) => grantedMs - askedMs),
+        0.99,
+      ),
+      handOverMs: quantile(handOvers, 0.5),
+    };
+  }
 }

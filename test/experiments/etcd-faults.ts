@@ -93,7 +93,7 @@ async function prepare(context: Context): Promise<Setup> {
   const workers = new WorkerPool();
   context.cleanup(() => workers.end());
   await workers.start('etcd', CLIENTS);
-  await workers.phase(url, true, TTL_MS);
+  await workers.phase(url, TTL_MS);
   const probe = new Probe(await openClient());
   context.cleanup(() => probe.stop());
   const backMs = { writes: [], locks: [] };

@@ -1,201 +1,190 @@
 /**
- * Kills PostgreSQL while it serves as authority, and uses it through a pooler in transaction mode.
+ * Kills PostgreSQL while it serves as engine, directly and through PgBouncer, and fails over to standbys that lag.
  *
- * Eight client processes take one lock. Each holder writes a register that keeps the highest token,
- * and puts a key into the engine. Holders are stopped past their lease; backends and the whole
- * server are killed. Requirements: no stale write is accepted, no update is lost, every
- * acknowledged key exists and was applied once, and each watch reports every change exactly once
- * and in order.
+ * Eight client processes take one lock. Each holder writes a register that keeps the highest token, and puts a record
+ * into the engine. Holders are stopped past their TTL. Requirements: no token repeats, no update of the register is lost,
+ * work goes on after each fault, and a view ends with the records of the database. Each acknowledged record exists and
+ * was written once, except for those that a standby never received.
  *
  * The control is a second register on the same schedule that accepts every write.
  */
 import { readdirSync, readFileSync } from 'node:fs';
-import { setTimeout as pause } from 'node:timers/promises';
-import type { Context, Experiment, Results } from '../../scripts/experiment.ts';
-import { text, utf8 } from '../../src/base/bytes.ts';
-import { open } from '../../src/engine/postgres/open.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { prefixRange } from '../../src/kv/model/range.ts';
-import { type Postgres, startPgBouncer, startPostgres } from '../support/servers/postgres.ts';
-import { Consumer } from './postgres/consumer.ts';
+import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
+import { connect } from '../../src/client/client.ts';
+import {
+  type Postgres,
+  startPgBouncer,
+  startPostgres,
+  startStandby,
+  stopReplication,
+} from '../support/servers/postgres.ts';
+import { startProxy, type TcpProxy } from '../support/servers/proxy.ts';
+import { eventually } from '../support/waiting.ts';
 import { WorkerPool } from './postgres/worker-pool.ts';
 
 const CLIENTS = 8;
 const TTL_MS = 1_500;
 const PAUSE_MS = 3_000;
+const PATIENCE_MS = 40_000;
+
+interface World {
+  readonly context: Context;
+  readonly workers: WorkerPool;
+  /** The address of the present primary. */
+  readonly proxy: TcpProxy;
+  /** Records that a promoted standby did not have. */
+  readonly lostInFailovers: Set<string>;
+  server: Postgres;
+}
 
 export const experiment: Experiment = {
-  about: 'PostgreSQL killed under load, and 8 processes through PgBouncer in transaction mode',
+  about: 'PostgreSQL killed and failed over under 8 processes, directly and through PgBouncer',
   needs: { postgres: 'postgresql-15', psql: 'postgresql-15', pgbouncer: 'pgbouncer' },
   async run(context) {
-    const kills = context.long ? 20 : 3;
-    const pooledMs = context.long ? 60_000 : 6_000;
-    let server = await startPostgres();
-    context.cleanup(() => server.stop());
-    const bouncer = await startPgBouncer(server, { poolSize: 4 });
-    context.cleanup(() => bouncer.stop());
-    const killed = new WorkerPool();
-    const pooled = new WorkerPool();
-    context.cleanup(() => killed.end());
-    context.cleanup(() => pooled.end());
-
-    const first = await round(context, server, 'killed', killed, server.url, true, async () => {
-      for (let i = 1; i <= kills; i++) {
-        if (i % 3 === 1) killed.pauseHolder(PAUSE_MS);
-        await waitForProgress(killed);
-        if (i % 2 === 0) await killBackend(server);
-        else server = await killServer(server);
-        context.log(`kill ${i}: ${killed.tally.acknowledged.length} acknowledged so far`);
-      }
-      await pause(PAUSE_MS);
-    });
-    const second = await round(context, server, 'pooled', pooled, bouncer.url, false, async () => {
-      for (let passed = 0; passed < pooledMs; passed += PAUSE_MS) {
-        pooled.pauseHolder(PAUSE_MS);
-        await pause(PAUSE_MS);
-      }
-    });
-    const openLost = killed.lost.open + pooled.lost.open;
+    const direct = await runRoute(context, 'direct');
+    const pooled = await runRoute(context, 'pooled');
+    const broke = direct.control.broke === true && pooled.control.broke === true;
     return {
-      ok: first.ok && second.ok && openLost > 0,
-      results: { kills, ...first.results, ...second.results },
-      control: { broke: openLost > 0, 'updates lost without the guard': openLost },
+      ok: direct.ok && pooled.ok && broke,
+      results: { ...direct.results, ...pooled.results },
+      control: { ...direct.control, ...pooled.control, broke },
     };
   },
 };
 
-/** Waits until the clients make progress again, so that every kill hits them while they work. */
-async function waitForProgress(workers: WorkerPool): Promise<void> {
-  const wanted = workers.tally.acknowledged.length + 6;
-  await pause(300);
-  for (let i = 0; i < 100 && workers.tally.acknowledged.length < wanted; i++) await pause(50);
-}
+async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<Report> {
+  const server = await startPostgres();
+  await using proxy = await startProxy(server.port);
+  const workers = new WorkerPool();
+  const world: World = { context, workers, proxy, server, lostInFailovers: new Set() };
+  context.cleanup(() => world.server.stop());
+  context.cleanup(() => workers.end());
+  const bouncer = route === 'pooled' ? await startPgBouncer(proxy, { poolSize: 4 }) : undefined;
+  context.cleanup(() => bouncer?.stop());
+  const url = bouncer?.url ?? `postgres://postgres@127.0.0.1:${proxy.port}/postgres`;
+  await using observer = await connect(url, { log: () => {} });
+  const view = observer.view('acked/');
+  await workers.start(route, CLIENTS);
+  await workers.phase(url, TTL_MS);
+  await waitForProgress(world);
 
-interface Outcome {
-  readonly ok: boolean;
-  readonly results: Results;
-}
-
-async function round(
-  context: Context,
-  server: Postgres,
-  label: string,
-  workers: WorkerPool,
-  url: string,
-  direct: boolean,
-  faults: () => Promise<void>,
-): Promise<Outcome> {
-  await workers.start(label, CLIENTS);
-  const observers = await observe(context, [
-    ['notified', server.url, true],
-    ['polling', url, false],
-  ]);
-  await workers.phase(url, direct, TTL_MS);
-  await faults();
+  const rounds = context.long ? 8 : 1;
+  let wrongHistories = 0;
+  for (let round = 0; round < rounds; round++) {
+    // Each fault throws unless it has had its effect.
+    for (const fault of [pauseHolder, killBackend, restartServer, failOver]) {
+      const history = await query(world, 'select history from holdfast.meta');
+      await fault(world);
+      await waitForProgress(world);
+      const isNew = history !== (await query(world, 'select history from holdfast.meta'));
+      if (isNew !== (fault === failOver)) wrongHistories++;
+      context.log(`${route}, ${fault.name}: ${workers.tally.acknowledged.length} records so far`);
+    }
+  }
   await workers.stop();
   workers.end();
-  return await verify(label, server, workers, observers);
-}
 
-interface Observer {
-  readonly name: string;
-  readonly engine: Kv;
-  readonly consumer: Consumer;
-  readonly from: number;
-}
-
-async function observe(
-  context: Context,
-  connections: readonly (readonly [string, string, boolean])[],
-): Promise<readonly Observer[]> {
-  const observers: Observer[] = [];
-  for (const [name, url, direct] of connections) {
-    const engine = await open(url, { direct, connections: 2, retainRevisions: 0 });
-    context.cleanup(() => engine.close());
-    const from = (await engine.status()).header.revision + 1;
-    observers.push({ name, engine, from, consumer: new Consumer(engine, from) });
-  }
-  return observers;
-}
-
-/**
- * Compares the acknowledged keys and the events of the watches with the contents of the database.
- */
-async function verify(
-  label: string,
-  server: Pick<Postgres, 'psql'>,
-  workers: WorkerPool,
-  observers: readonly Observer[],
-): Promise<Outcome> {
   const { tally, lost } = workers;
-  const { engine } = observers[0]!;
-  const { kvs, header } = await engine.range(prefixRange(utf8('acked/')));
-  const versions = new Map(kvs.map((kv) => [text(kv.key), kv.version]));
-  const missing = tally.acknowledged.filter((key) => !versions.has(key)).length;
-  const duplicates = [...versions.values()].filter((version) => version !== 1).length;
-  let faultyWatches = 0;
-  for (const { consumer, from } of observers) {
-    for (let i = 0; i < 200 && consumer.revision < header.revision; i++) await pause(50);
-    const expected = await readHistory(server, from);
-    const upTo = (line: string): boolean => Number(line.split(' ')[0]) <= header.revision;
-    const reported = consumer.events.filter(upTo);
-    if (reported.join('\n') !== expected.filter(upTo).join('\n')) faultyWatches++;
-    await consumer.stop();
-  }
-  const ok =
-    tally.staleAccepted === 0 &&
-    lost.guarded === 0 &&
-    missing === 0 &&
-    duplicates === 0 &&
-    faultyWatches === 0 &&
-    tally.errors.length === 0 &&
-    tally.pauses > 0 &&
-    tally.acknowledged.length > 0;
-  const named = (name: string): string => `${label}: ${name}`;
+  const keys = await readKeys(world);
+  await eventually(
+    () => view.size === keys.size && [...keys].every((key) => view.get(key)),
+    'the view to agree with the database',
+  );
+  const violations = {
+    'tokens repeated': tally.repeatedTokens,
+    'stale writes accepted': tally.staleAccepted,
+    'updates lost': lost.guarded,
+    'records lost otherwise': tally.acknowledged.filter(
+      (key) => !keys.has(key) && !world.lostInFailovers.has(key),
+    ).length,
+    'records written twice': view.entries().filter(({ value }) => value !== '1').length,
+    'new histories missed or needless': wrongHistories,
+    'unexpected errors': tally.errors.slice(0, 3).join(' | ') || 0,
+  };
+  const results = {
+    'faults of each kind': rounds,
+    'stale writes refused': tally.refused,
+    'outcomes left unknown': tally.unknown,
+    'records acknowledged': tally.acknowledged.length,
+    'records lost in failovers': world.lostInFailovers.size,
+    ...violations,
+  };
   return {
-    ok,
-    results: {
-      [named('writes accepted')]: tally.accepted,
-      [named('stale writes refused')]: tally.refused,
-      [named('stale writes accepted')]: tally.staleAccepted,
-      [named('updates lost')]: lost.guarded,
-      [named('holders stopped past their lease')]: tally.pauses,
-      [named('keys acknowledged')]: tally.acknowledged.length,
-      [named('acknowledged keys lost')]: missing,
-      [named('keys applied twice')]: duplicates,
-      [named('outcomes left unknown')]: tally.unknown,
-      [named('events per watch')]: observers[0]!.consumer.events.length,
-      [named('watches with missing, duplicate or reordered events')]: faultyWatches,
-      [named('unexpected errors')]: tally.errors.slice(0, 3).join(' | ') || 0,
-    },
+    ok: Object.values(violations).every((count) => count === 0),
+    results: Object.fromEntries(
+      Object.entries(results).map(([name, value]) => [`${route}: ${name}`, value]),
+    ),
+    control: { broke: lost.open > 0, [`${route}: updates lost without the guard`]: lost.open },
   };
 }
 
-/** Reads every change from a revision on from the tables of the engine. */
-async function readHistory(
-  server: Pick<Postgres, 'psql'>,
-  from: number,
-): Promise<readonly string[]> {
-  const { stdout } = await server.psql(
-    "select revision || case when deleted then ' delete ' else ' put ' end || " +
-      `convert_from(key, 'UTF8') from holdfast.log where revision >= ${from} ` +
-      'order by revision, sub',
-  );
-  return stdout.split('\n').filter((line) => line.length > 0);
+/** Waits for more records than can have been on their way. */
+function waitForProgress({ workers: { tally } }: World): Promise<void> {
+  const wanted = tally.acknowledged.length + 2 * CLIENTS;
+  return eventually(() => tally.acknowledged.length >= wanted, 'the work to go on', PATIENCE_MS);
 }
 
-/** Kills one backend with SIGKILL. The server then ends all others and recovers. */
-async function killBackend(server: Postgres): Promise<void> {
-  const { stdout } = await server.psql(
-    "select pid from pg_stat_activity where backend_type = 'client backend' " +
-      'and pid <> pg_backend_pid() limit 1',
-  );
-  const pid = Number(stdout);
-  if (pid > 0) process.kill(pid, 'SIGKILL');
+async function query({ server }: World, sql: string): Promise<string> {
+  const { code, stdout, stderr } = await server.psql(sql);
+  if (code !== 0) throw new Error(stderr);
+  return stdout;
 }
 
-/** Kills the server with all its processes and restarts it on the same files. */
-async function killServer(server: Postgres): Promise<Postgres> {
+async function readKeys(world: World): Promise<Set<string>> {
+  return new Set((await query(world, 'select key from holdfast.record')).split('\n'));
+}
+
+async function pauseHolder({ workers }: World): Promise<void> {
+  const { refused } = workers.tally;
+  workers.pauseHolder(PAUSE_MS);
+  await eventually(() => workers.tally.refused > refused, 'a stale write', PATIENCE_MS);
+}
+
+/** The server then ends all other backends, and recovers. */
+async function killBackend(world: World): Promise<void> {
+  const checkpointer = "select pid from pg_stat_activity where backend_type = 'checkpointer'";
+  const before = await query(world, checkpointer);
+  const pid = Number(
+    await query(
+      world,
+      "select pid from pg_stat_activity where query like 'call%' order by query_start desc limit 1",
+    ),
+  );
+  if (!(pid > 0)) throw new Error('no backend serves a client');
+  process.kill(pid, 'SIGKILL');
+  await eventually(
+    async () => !['', before].includes((await world.server.psql(checkpointer)).stdout),
+    'the recovery',
+    PATIENCE_MS,
+  );
+}
+
+async function restartServer(world: World): Promise<void> {
+  await killServer(world.server);
+  world.server = await world.server.restart();
+}
+
+async function failOver(world: World): Promise<void> {
+  const { context, server: primary, proxy, workers } = world;
+  const replicated = workers.tally.acknowledged.length;
+  const standby = await startStandby(primary);
+  context.cleanup(() => standby.stop());
+  await stopReplication(standby);
+  await waitForProgress(world);
+  await killServer(primary);
+  await primary.stop();
+  world.server = standby;
+  await query(world, 'select pg_promote()');
+  const keys = await readKeys(world);
+  const lost = workers.tally.acknowledged.slice(replicated).filter((key) => !keys.has(key));
+  if (lost.length === 0) throw new Error('the standby did not lag');
+  for (const key of lost) world.lostInFailovers.add(key);
+  proxy.target = standby.port;
+  proxy.cut();
+}
+
+/** Kills the server with all its processes. */
+async function killServer(server: Postgres): Promise<void> {
   const children = childrenOf(server.pid);
   await server.kill();
   for (const pid of children) {
@@ -205,7 +194,6 @@ async function killServer(server: Postgres): Promise<Postgres> {
       // The process has ended with its parent.
     }
   }
-  return await server.restart();
 }
 
 function childrenOf(parent: number): number[] {

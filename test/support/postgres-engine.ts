@@ -5,7 +5,13 @@ import { type Client, type ClientOptions, connect } from '../../src/client/clien
 import type { Engine, Operation } from '../../src/engine/contract.ts';
 import type { EngineTarget } from '../../src/engine/open.ts';
 import { installed } from './servers/daemon.ts';
-import { type PgBouncer, type Postgres, postgresCommands, startPgBouncer, startPostgres } from './servers/postgres.ts';
+import {
+  type PgBouncer,
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from './servers/postgres.ts';
 
 export const hasPostgres = installed(...postgresCommands, 'pgbouncer', 'pg_dump', 'pg_basebackup');
 export const ROUTES = ['direct', 'pooled'] as const;

@@ -10,23 +10,35 @@ const fillSql = (schema: string): string => `
   create trigger fail before insert or update of value on ${schema}.claim execute function ${schema}.fail();
   create trigger fail before insert on ${schema}.record execute function ${schema}.fail()`;
 
-const close = async (engines: readonly Engine[] = []): Promise<void> => void (await Promise.all(engines.map((engine) => engine.close())));
+const close = async (engines: readonly Engine[] = []): Promise<void> =>
+  void (await Promise.all(engines.map((engine) => engine.close())));
 
 describe.skipIf(!hasPostgres)('on a real server', () => {
   const { servers, sql } = usePostgres();
   let fixtures = 0;
   for (const route of ROUTES) {
-    const openTwo = (schema: string) => Promise.all([open(servers[route].url, { schema }), open(servers[route].url, { schema })]);
+    const openTwo = (schema: string) =>
+      Promise.all([open(servers[route].url, { schema }), open(servers[route].url, { schema })]);
     let shared: ReturnType<typeof openTwo> | undefined;
     afterAll(async () => close(await shared));
-    runConformance({ describe, it }, {
-      name: `PostgreSQL, ${route},`,
-      async open({ isAlone }) {
-        const name = `case_${++fixtures}`;
-        shared ??= openTwo(route);
-        const [engine, other] = await (isAlone ? openTwo(name) : shared);
-        return { engine, other, namespace: `${name}/`, ttlMs: 1_000, fill: () => sql(fillSql(name)), dispose: () => close(isAlone ? [engine, other] : []) };
+    runConformance(
+      { describe, it },
+      {
+        name: `PostgreSQL, ${route},`,
+        async open({ isAlone }) {
+          const name = `case_${++fixtures}`;
+          shared ??= openTwo(route);
+          const [engine, other] = await (isAlone ? openTwo(name) : shared);
+          return {
+            engine,
+            other,
+            namespace: `${name}/`,
+            ttlMs: 1_000,
+            fill: () => sql(fillSql(name)),
+            dispose: () => close(isAlone ? [engine, other] : []),
+          };
+        },
       },
-    });
+    );
   }
 });

@@ -1,6 +1,12 @@
 /** What the engine costs the database: messages, connections and rows. */
 import { describe, expect, test } from 'vitest';
-import { countingPool, hasPostgres, ROUTES, startClient, usePostgres } from '../../../test/support/postgres-engine.ts';
+import {
+  countingPool,
+  hasPostgres,
+  ROUTES,
+  startClient,
+  usePostgres,
+} from '../../../test/support/postgres-engine.ts';
 import { eventually, within } from '../../../test/support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -12,7 +18,9 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     test('a free cycle is two messages', async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const lock = (await startClient(pool, { ttl: '10m' })).lock('free');
-      await lock.run(() => eventually(() => queries.includes('notices'), 'the start of the session'));
+      await lock.run(() =>
+        eventually(() => queries.includes('notices'), 'the start of the session'),
+      );
       queries.length = 0;
       for (let cycle = 0; cycle < 20; cycle++) await lock.run(() => sleep(systemClock, 15));
       expect(queries).toEqual(Array(40).fill('apply'));
@@ -31,7 +39,10 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     test('a waiter and a view poll only behind a pooler', async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const options = { ttl: '10m', namespace: `${route}/` } as const;
-      const [holder, waiter] = [await startClient(servers[route].url, options), await startClient(pool, options)];
+      const [holder, waiter] = [
+        await startClient(servers[route].url, options),
+        await startClient(pool, options),
+      ];
       const grant = await holder.lock('taken').acquire();
       const waiting = waiter.lock('taken').acquire();
       const view = waiter.view('config/');
@@ -39,7 +50,9 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       await eventually(() => queries.includes('notices'), 'the wait');
       queries.length = 0;
       await sleep(systemClock, 500);
-      expect([...new Set(queries)].sort()).toEqual(route === 'pooled' ? ['changes', 'notices'] : []);
+      expect([...new Set(queries)].sort()).toEqual(
+        route === 'pooled' ? ['changes', 'notices'] : [],
+      );
       await grant.release();
       await within(waiting, 'the hand-over', 2_000);
       await holder.cell('config/a').compareAndSet(0, 'x');
@@ -49,8 +62,10 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
 
   test('a client has two connections at most, and leaves none', async () => {
     const client = await startClient(`${servers.direct.url}?application_name=counted`);
-    const count = () => sql(`select count(*) from pg_stat_activity where application_name = 'counted'`);
-    const work = (at: number) => client.lock(`lock/${at % 5}`).run(() => client.view(`${at}/`).ready());
+    const count = () =>
+      sql(`select count(*) from pg_stat_activity where application_name = 'counted'`);
+    const work = (at: number) =>
+      client.lock(`lock/${at % 5}`).run(() => client.view(`${at}/`).ready());
     await Promise.all(Array.from({ length: 30 }, (_, at) => work(at)));
     expect(await count()).toBe('2');
     await client.close();
@@ -62,23 +77,32 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     await client.lock('a').run(() => client.view('a').ready());
     const { pool } = countingPool(servers.pooled.url);
     const connection = await pool.connect();
-    const { rows } = await connection.query(`select pg_listening_channels() union select name from pg_prepared_statements
+    const { rows } =
+      await connection.query(`select pg_listening_channels() union select name from pg_prepared_statements
       union select name from pg_settings where source = 'session' and name <> 'application_name'`);
     connection.release();
     await pool.end();
     expect(rows).toEqual([]);
   });
 
-  test.runIf(process.env.HOLDFAST_TEST_LONG)('a million names leave at most twice the rows of 100,000', { timeout: 900_000 }, async () => {
-    const client = await startClient(servers.direct.url);
-    const countSql = await sql(`select 'select ' || string_agg(format('(select count(*) from holdfast.%I)', tablename), ' + ')
+  test.runIf(process.env.HOLDFAST_TEST_LONG)(
+    'a million names leave at most twice the rows of 100,000',
+    { timeout: 900_000 },
+    async () => {
+      const client = await startClient(servers.direct.url);
+      const countSql =
+        await sql(`select 'select ' || string_agg(format('(select count(*) from holdfast.%I)', tablename), ' + ')
       from pg_tables where schemaname = 'holdfast'`);
-    let names = 0;
-    const countRowsAfter = async (total: number): Promise<number> => {
-      while (names < total) await Promise.all(Array.from({ length: 250 }, () => client.lock(`name/${names++}`).run(() => {})));
-      return Number(await sql(countSql));
-    };
-    const early = await countRowsAfter(100_000);
-    expect(await countRowsAfter(1_000_000)).toBeLessThanOrEqual(2 * early);
-  });
+      let names = 0;
+      const countRowsAfter = async (total: number): Promise<number> => {
+        while (names < total)
+          await Promise.all(
+            Array.from({ length: 250 }, () => client.lock(`name/${names++}`).run(() => {})),
+          );
+        return Number(await sql(countSql));
+      };
+      const early = await countRowsAfter(100_000);
+      expect(await countRowsAfter(1_000_000)).toBeLessThanOrEqual(2 * early);
+    },
+  );
 });

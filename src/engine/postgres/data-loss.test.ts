@@ -2,8 +2,18 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
-import { hasPostgres, openSession, put, startClient, usePostgres } from '../../../test/support/postgres-engine.ts';
-import { startPostgres, startStandby, stopReplication } from '../../../test/support/servers/postgres.ts';
+import {
+  hasPostgres,
+  openSession,
+  put,
+  startClient,
+  usePostgres,
+} from '../../../test/support/postgres-engine.ts';
+import {
+  startPostgres,
+  startStandby,
+  stopReplication,
+} from '../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { eventually } from '../../../test/support/waiting.ts';
 import { connect } from '../../client/client.ts';
@@ -12,19 +22,28 @@ import { open } from './open.ts';
 describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
   const { servers, sql, urlFor } = usePostgres();
   const run = (command: string, args: string[], input = ''): string =>
-    execFileSync(locate(command)!, ['-d', servers.direct.url, ...args], { input, encoding: 'utf8', stdio: 'pipe', timeout: 30_000 });
+    execFileSync(locate(command)!, ['-d', servers.direct.url, ...args], {
+      input,
+      encoding: 'utf8',
+      stdio: 'pipe',
+      timeout: 30_000,
+    });
   const dump = (): string => run('pg_dump', ['-n', 'holdfast']);
-  const runScript = (text: string): string => run('psql', ['-X', '-q', '-v', 'ON_ERROR_STOP=1'], text);
+  const runScript = (text: string): string =>
+    run('psql', ['-X', '-q', '-v', 'ON_ERROR_STOP=1'], text);
   const restore = (text: string): string => runScript(`drop schema holdfast cascade;\n${text}`);
 
   /** A grant of a process that has no earlier state. */
   async function grantOnce(url = servers.direct.url) {
     await using client = await connect(url);
-    return await client.lock('printer').run(({ token, session }) => ({ token, history: session.history }));
+    return await client
+      .lock('printer')
+      .run(({ token, session }) => ({ token, history: session.history }));
   }
 
   function expectNewHistories(grants: readonly { token: number; history: string }[]): void {
-    for (const [at, { token }] of grants.entries()) expect(token).toBeGreaterThan(grants[at - 1]?.token ?? 0);
+    for (const [at, { token }] of grants.entries())
+      expect(token).toBeGreaterThan(grants[at - 1]?.token ?? 0);
     expect(new Set(grants.map(({ history }) => history)).size).toBe(grants.length);
   }
 
@@ -72,7 +91,10 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     const held = await holder.lock('a').acquire();
     const view = other.view('config/');
     const waiting = other.lock('a').acquire();
-    await eventually(async () => (await sql('select name from holdfast.waiters')) === 'a', 'the claim');
+    await eventually(
+      async () => (await sql('select name from holdfast.waiters')) === 'a',
+      'the claim',
+    );
     restore(dump());
     await waiting;
     expect(held.held).toBe(false);
@@ -82,17 +104,21 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
 
   test('it is only unavailable while a dump is restored piece by piece', async () => {
     await grantOnce();
-    await sql('create role app login; grant usage on schema holdfast to app; grant all on all tables in schema holdfast to app');
+    await sql(
+      'create role app login; grant usage on schema holdfast to app; grant all on all tables in schema holdfast to app',
+    );
     await using owner = await open(servers.direct.url);
     await using app = await open(urlFor('app'));
     const [head, ...pieces] = dump().split(/^(?=-- Name: |-- Data for Name: )/m);
     const typeOf = (piece: string) => /Type: ([A-Z ]+);/.exec(piece)![1];
     const parts: string[] = [];
-    for (const piece of pieces) parts.push((parts[0] && typeOf(parts.at(-1)!) === typeOf(piece) ? parts.pop() : '') + piece);
+    for (const piece of pieces)
+      parts.push((parts[0] && typeOf(parts.at(-1)!) === typeOf(piece) ? parts.pop() : '') + piece);
     await sql('drop schema holdfast cascade');
     let hasKeys = false;
     for (const part of parts) {
-      for (const engine of hasKeys ? [app] : [app, owner]) await expect(openSession(engine)).rejects.toMatchObject({ code: 'unavailable' });
+      for (const engine of hasKeys ? [app] : [app, owner])
+        await expect(openSession(engine)).rejects.toMatchObject({ code: 'unavailable' });
       runScript(head + part);
       hasKeys ||= typeOf(part) === 'CONSTRAINT';
     }

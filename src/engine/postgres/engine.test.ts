@@ -1,7 +1,13 @@
 /** Faults that only PostgreSQL has, and its views. */
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { hasPostgres, openSession, put, startClient, usePostgres } from '../../../test/support/postgres-engine.ts';
+import {
+  hasPostgres,
+  openSession,
+  put,
+  startClient,
+  usePostgres,
+} from '../../../test/support/postgres-engine.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { eventually, within } from '../../../test/support/waiting.ts';
@@ -23,7 +29,9 @@ test.each([
 });
 
 function follow(engine: Engine, prefix: string) {
-  const updates = engine.followRecords(prefix, new AbortController().signal)[Symbol.asyncIterator]();
+  const updates = engine
+    .followRecords(prefix, new AbortController().signal)
+    [Symbol.asyncIterator]();
   return async () => (await updates.next()).value;
 }
 
@@ -53,7 +61,11 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
   test('a refused operation does not affect the others of its batch', async () => {
     await using engine = await open(servers.direct.url);
     await sql(`alter table holdfast.record add check (key <> 'bad')`);
-    const results = await (await openSession(engine)).apply(put('a', ''), put('bad', ''), put('b', ''));
+    const results = await (await openSession(engine)).apply(
+      put('a', ''),
+      put('bad', ''),
+      put('b', ''),
+    );
     expect(results.map(({ type }) => type)).toEqual(['written', 'refused', 'written']);
   });
 
@@ -61,7 +73,9 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     await using engine = await open(servers.pooled.url);
     const next = follow(engine, 'order/');
     await next();
-    const commit = await beginTransaction(`insert into holdfast.record values ('order/slow', '', 1)`);
+    const commit = await beginTransaction(
+      `insert into holdfast.record values ('order/slow', '', 1)`,
+    );
     await (await openSession(engine)).apply(put('order/quick', ''));
     expect(await next()).toMatchObject({ isWhole: false, records: [{ key: 'order/quick' }] });
     await commit();
@@ -92,16 +106,23 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     const { token } = await holder.lock('a').acquire({ ttl: '10m' });
     await sql(`update clock.deadline set ttl = '100 ms', renewed = now() + '1 day', expires = now() + '1 day';
       create or replace function clock.clock_token() returns bigint language sql as 'select 1::bigint'`);
-    const next = await (await startClient(servers.direct.url, options)).lock('a').acquire({ wait: '10s' });
+    const next = await (await startClient(servers.direct.url, options))
+      .lock('a')
+      .acquire({ wait: '10s' });
     expect(next.token).toBeGreaterThan(token);
   });
 
   test('a connection that accepts no writes is replaced, as after a switchover', async () => {
     await (await open(servers.direct.url)).close();
-    await sql('create role demoted superuser login; alter role demoted set default_transaction_read_only = on');
+    await sql(
+      'create role demoted superuser login; alter role demoted set default_transaction_read_only = on',
+    );
     await using engine = await open(urlFor('demoted'));
     await sql('alter role demoted reset all');
-    await expect(engine.status()).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    await expect(engine.status()).rejects.toMatchObject({
+      code: 'unavailable',
+      outcome: 'rejected',
+    });
     await engine.status();
   });
 
@@ -109,7 +130,9 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     await using proxy = await startProxy(servers.direct.port);
     const engine = await open(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`);
     proxy.silence();
-    await expect(engine.status(AbortSignal.timeout(50))).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    await expect(engine.status(AbortSignal.timeout(50))).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+    });
     await within(engine.status(), 'a new connection', 4_000);
     proxy.silence();
     const calls = [engine.status(), engine.status()].map((call) => call.catch(({ code }) => code));
@@ -118,10 +141,16 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
   });
 
   test('backends that are killed cost no acknowledged write and apply none twice', async () => {
-    const counter = (await startClient(`${servers.direct.url}?application_name=victim`)).counter('kills');
+    const counter = (await startClient(`${servers.direct.url}?application_name=victim`)).counter(
+      'kills',
+    );
     let [kills, additions] = [0, 0];
     const killing = eventually(async () => {
-      kills += Number(await sql(`select count(pg_terminate_backend(pid)) from pg_stat_activity where application_name = 'victim'`));
+      kills += Number(
+        await sql(
+          `select count(pg_terminate_backend(pid)) from pg_stat_activity where application_name = 'victim'`,
+        ),
+      );
       const before = additions;
       await eventually(() => kills >= 8 || additions > before, 'an addition');
       return kills >= 8;
@@ -131,26 +160,44 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
   });
 
   test('no copy of a batch is acknowledged without the synchronous standby, whatever the settings are', async () => {
-    const server = await startPostgres({ settings: { synchronous_commit: 'off', statement_timeout: '2s' } });
+    const server = await startPostgres({
+      settings: { synchronous_commit: 'off', statement_timeout: '2s' },
+    });
     onTestFinished(() => server.stop());
     await using engine = await open(server.url);
     const session = await openSession(engine);
     await server.psql("alter system set synchronous_standby_names = 'lost'");
     await server.psql('select pg_reload_conf()');
-    await eventually(async () => (await server.psql('show synchronous_standby_names')).stdout === 'lost', 'the setting');
+    await eventually(
+      async () => (await server.psql('show synchronous_standby_names')).stdout === 'lost',
+      'the setting',
+    );
     for (let copy = 0; copy < 2; copy++) {
-      await expect(session.apply(put('k', ''))).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+      await expect(session.apply(put('k', ''))).rejects.toMatchObject({
+        code: 'unavailable',
+        outcome: 'unknown',
+      });
     }
   });
 
   test('views show holders, waiters and schedules', async () => {
-    const client = await startClient(servers.direct.url, { holder: 'me', engine: { schema: 'shown' } });
+    const client = await startClient(servers.direct.url, {
+      holder: 'me',
+      engine: { schema: 'shown' },
+    });
     const { token } = await client.lock('a').acquire();
-    client.lock('a').acquire().catch(() => {});
+    client
+      .lock('a')
+      .acquire()
+      .catch(() => {});
     client.schedule('bills/new', '0 2 1 1 *', () => {});
     const shown = (query: string) => expect.poll(() => sql(query), { timeout: 10_000 });
-    await shown(`select token, mode, holder from shown.holders where name = 'a'`).toBe(`${token}|exclusive|me`);
+    await shown(`select token, mode, holder from shown.holders where name = 'a'`).toBe(
+      `${token}|exclusive|me`,
+    );
     await shown('select name, position from shown.waiters').toBe('a|1');
-    await shown('select name, cron, next > now(), is_running from shown.schedules').toBe('bills/new|0 2 1 1 *|t|f');
+    await shown('select name, cron, next > now(), is_running from shown.schedules').toBe(
+      'bills/new|0 2 1 1 *|t|f',
+    );
   });
 });

@@ -11,7 +11,10 @@ test('the SQL has no question mark, which migration tools take for a parameter',
 
 test('a bad URL is refused without its password', async () => {
   const error = await open('postgres://app:se/cret@host/db').catch((thrown) => thrown);
-  expect(error).toMatchObject({ code: 'invalid-argument', message: expect.not.stringContaining('cret') });
+  expect(error).toMatchObject({
+    code: 'invalid-argument',
+    message: expect.not.stringContaining('cret'),
+  });
 });
 
 describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
@@ -23,29 +26,38 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
 
   test('processes that start together make one schema, and none of another format is touched', async () => {
     await Promise.all([1, 2, 3, 4].map(() => use(servers.direct.url, 'user')));
-    for (const [format, advice] of [[4, 'drop the schema'], [99, 'upgrade']] as const) {
+    for (const [format, advice] of [
+      [4, 'drop the schema'],
+      [99, 'upgrade'],
+    ] as const) {
       const before = await sql(`update "user".meta set format = ${format} returning xmin`);
       await expect(use(servers.direct.url, 'user')).rejects.toThrow(advice);
       expect(await sql('select xmin from "user".meta')).toBe(before);
     }
   });
 
-  test.each(['meta', 'session'])('a schema with a foreign table "%s" is left alone', async (name) => {
-    await sql(`create schema ${name}; create table ${name}.${name} as select 1 as x`);
-    await expect(use(servers.direct.url, name)).rejects.toThrow('choose another one');
-    expect(await sql(`select tablename from pg_tables where schemaname = '${name}'`)).toBe(name);
-  });
+  test.each(['meta', 'session'])(
+    'a schema with a foreign table "%s" is left alone',
+    async (name) => {
+      await sql(`create schema ${name}; create table ${name}.${name} as select 1 as x`);
+      await expect(use(servers.direct.url, name)).rejects.toThrow('choose another one');
+      expect(await sql(`select tablename from pg_tables where schemaname = '${name}'`)).toBe(name);
+    },
+  );
 
-  test.each(['missing', 'prepared', 'installed'])('the GRANT that the error names is enough for a schema that is %s', async (name) => {
-    await sql(`create role "${name}" login`);
-    if (name === 'prepared') await sql('create schema prepared');
-    if (name === 'installed') await use(servers.direct.url, name);
-    const error = await use(urlFor(name), name).catch((thrown) => thrown);
-    expect(error.code).toBe('permission-denied');
-    expect(error.message.includes('ON DATABASE')).toBe(name === 'missing');
-    await sql(/GRANT.*/.exec(error.message)![0]);
-    await use(urlFor(name), name);
-  });
+  test.each(['missing', 'prepared', 'installed'])(
+    'the GRANT that the error names is enough for a schema that is %s',
+    async (name) => {
+      await sql(`create role "${name}" login`);
+      if (name === 'prepared') await sql('create schema prepared');
+      if (name === 'installed') await use(servers.direct.url, name);
+      const error = await use(urlFor(name), name).catch((thrown) => thrown);
+      expect(error.code).toBe('permission-denied');
+      expect(error.message.includes('ON DATABASE')).toBe(name === 'missing');
+      await sql(/GRANT.*/.exec(error.message)![0]);
+      await use(urlFor(name), name);
+    },
+  );
 
   test('a pool that the application has used up still takes and renews locks', async () => {
     const pool = new pg.Pool({ connectionString: servers.direct.url, max: 1 });
@@ -59,7 +71,9 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
   });
 
   test('the default isolation level does not matter', async () => {
-    await sql(`create role careful superuser login; alter role careful set default_transaction_isolation = serializable`);
+    await sql(
+      `create role careful superuser login; alter role careful set default_transaction_isolation = serializable`,
+    );
     await Promise.all([1, 2, 3].map(() => use(urlFor('careful'), 'careful')));
   });
 

@@ -27,12 +27,20 @@ describe.skipIf(!hasPostgres)('recipes on PostgreSQL', () => {
     async function openFixture(isAlone: boolean): Promise<Fixture> {
       const name = `case_${++fixtures}`;
       const own = isAlone ? await open(servers[route].url, { schema: name }) : undefined;
-      return { engine: own ?? shared, clock: systemClock, namespace: `${name}/`, ttlMs: TTL_MS, advance: advanceRealTime, dispose: async () => own?.close() };
+      return {
+        engine: own ?? shared,
+        clock: systemClock,
+        namespace: `${name}/`,
+        ttlMs: TTL_MS,
+        advance: advanceRealTime,
+        dispose: async () => own?.close(),
+      };
     }
 
     // The cases wait for sessions in real time, so they run concurrently.
     for (const one of recipeCases()) {
-      it.concurrent(`${one.group}: ${one.name}`, () => runRecipeCase(one, () => openFixture(ALONE.test(one.group))));
+      it.concurrent(`${one.group}: ${one.name}`, () =>
+        runRecipeCase(one, () => openFixture(ALONE.test(one.group))));
     }
   });
 });

@@ -3,7 +3,6 @@ export type ToWorker =
   | {
       readonly type: 'phase';
       readonly url: string;
-      readonly direct: boolean;
       readonly ttlMs: number;
     }
   | { readonly type: 'stop' }

@@ -16,6 +16,8 @@ export interface Tally {
   refused: number;
   /** Writes that were accepted although a newer token had been seen. Must stay 0. */
   staleAccepted: number;
+  /** Grants whose token an earlier grant had. Must stay 0. */
+  repeatedTokens: number;
   openWrites: number;
   pauses: number;
   readonly acknowledged: string[];
@@ -28,6 +30,7 @@ export class WorkerPool {
     accepted: 0,
     refused: 0,
     staleAccepted: 0,
+    repeatedTokens: 0,
     openWrites: 0,
     pauses: 0,
     unknown: 0,
@@ -35,6 +38,7 @@ export class WorkerPool {
     errors: [],
   };
   readonly #workers: ChildProcess[] = [];
+  readonly #tokens = new Set<number>();
   #guarded = 0;
   #open = 0;
   #mark = 0;
@@ -63,9 +67,9 @@ export class WorkerPool {
   }
 
   /** Starts all workers on the URL. Resolves when all are running. */
-  async phase(url: string, direct: boolean, ttlMs: number): Promise<void> {
+  async phase(url: string, ttlMs: number): Promise<void> {
     const running = this.#workers.map((worker) => nextMessage(worker, 'running'));
-    for (const worker of this.#workers) send(worker, { type: 'phase', url, direct, ttlMs });
+    for (const worker of this.#workers) send(worker, { type: 'phase', url, ttlMs });
     await Promise.all(running);
   }
 
@@ -107,6 +111,8 @@ export class WorkerPool {
   }
 
   #read(worker: ChildProcess, token: number): void {
+    if (this.#tokens.has(token)) this.tally.repeatedTokens++;
+    this.#tokens.add(token);
     if (token > this.#mark) this.#mark = token;
     if (token > this.#highestToken) this.#highestToken = token;
     if (this.#pauseNextMs > 0) {

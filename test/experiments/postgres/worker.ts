@@ -3,11 +3,8 @@
  * writes the registers, and puts a key into the engine. It checks nothing before it writes, like a
  * process that was paused and believes that it still holds the lock.
  */
-import { utf8 } from '../../../src/base/bytes.ts';
-import { connect } from '../../../src/client/client.ts';
-import { openEngine } from '../../../src/engine/open.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import type { Compare } from '../../../src/kv/model/transaction.ts';
+import { type Client, connect } from '../../../src/client/client.ts';
+import type { Grant } from '../../../src/client/grant.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
@@ -28,48 +25,45 @@ function request<T extends ToWorker['type']>(
   });
 }
 
-async function work(url: string, direct: boolean, ttlMs: number): Promise<void> {
-  const isPostgres = url.startsWith('postgres');
-  const engine = await openEngine(url, isPostgres ? { direct, connections: 3 } : {});
-  const client = await connect(engine, { ttl: ttlMs, holder: name });
+async function work(url: string, ttlMs: number): Promise<void> {
+  const client = await connect(url, { ttl: ttlMs, holder: name, log: () => {} });
   send({ type: 'running' });
   try {
-    while (!stopping) await lockAndWrite(client, engine);
+    while (!stopping) await lockAndWrite(client);
   } finally {
     await client.close().catch(() => {});
-    await engine.close();
   }
 }
 
-async function lockAndWrite(
-  client: Awaited<ReturnType<typeof connect>>,
-  engine: Kv,
-): Promise<void> {
+async function lockAndWrite(client: Client): Promise<void> {
   try {
     const grant = await client.lock('register').acquire({ wait: 5_000 });
     const token = String(grant.token);
     const { guarded, open: unguarded } = await request({ type: 'read', token }, 'values');
     await request({ type: 'write', token, guarded: guarded + 1, open: unguarded + 1 }, 'written');
-    await record(engine, grant.ownership());
-    await grant.release();
+    await record(client, grant).finally(() => grant.release());
   } catch (error) {
     // A lost lock, a timeout and an unavailable database are expected here.
-    if (!HoldfastError.is(error)) send({ type: 'error', message: String(error) });
+    if (!HoldfastError.is(error) || error.code === 'internal')
+      send({ type: 'error', message: String(error) });
   }
 }
 
-async function record(engine: Kv, ownership: Compare): Promise<void> {
+/** The value of the key says how often the transaction was applied. */
+async function record(client: Client, grant: Grant): Promise<void> {
   const key = `acked/${name}/${++round}`;
   try {
-    const { succeeded } = await engine.txn({
-      compare: [ownership],
-      success: [{ type: 'put', key: utf8(key), value: utf8(name) }],
-    });
-    if (succeeded) send({ type: 'outcome', key, acknowledged: true });
+    await client.transact(
+      async (transaction) => {
+        transaction.require(grant);
+        transaction.put(key, String(Number((await transaction.get(key))?.value ?? 0) + 1));
+      },
+      { wait: 5_000 },
+    );
+    send({ type: 'outcome', key, acknowledged: true });
   } catch (error) {
-    if (HoldfastError.is(error) && error.outcome === 'unknown') {
-      send({ type: 'outcome', key, acknowledged: false });
-    } else throw error;
+    if (!HoldfastError.is(error) || error.outcome !== 'unknown') throw error;
+    send({ type: 'outcome', key, acknowledged: false });
   }
 }
 
@@ -77,7 +71,7 @@ process.on('message', (message: ToWorker) => {
   switch (message.type) {
     case 'phase':
       stopping = false;
-      work(message.url, message.direct, message.ttlMs)
+      work(message.url, message.ttlMs)
         .catch((error: unknown) => send({ type: 'error', message: String(error) }))
         .finally(() => send({ type: 'stopped' }));
       return;

@@ -96,7 +96,8 @@ export async function startStandby(primary: Postgres): Promise<Postgres> {
 
 /** Makes a standby lag: it receives nothing more from its primary. */
 export async function stopReplication(standby: Postgres): Promise<void> {
-  const count = async () => (await standby.psql('select count(*) from pg_stat_wal_receiver')).stdout;
+  const count = async () =>
+    (await standby.psql('select count(*) from pg_stat_wal_receiver')).stdout;
   await eventually(async () => (await count()) === '1', 'the start of the replication');
   await standby.psql(`alter system set primary_conninfo = ''`);
   await standby.psql('select pg_reload_conf()');
