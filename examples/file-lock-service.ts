@@ -11,16 +11,13 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { utf8 } from '../src/base/bytes.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { type Client, connect } from '../src/index.ts';
-import { prefixRange } from '../src/kv/model/range.ts';
-import { LeaseService, LockService } from '../src/wire/messages/methods.ts';
-import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
 import { type EtcdCluster, startEtcdCluster } from '../test/support/servers/etcd.ts';
-import { type Serving, serving } from '../test/support/servers/holdfast.ts';
+import type { Serving } from '../test/support/servers/holdfast.ts';
 import { eventually } from '../test/support/waiting.ts';
 import { startCuttableProxy } from './support/partition.ts';
+import { startServer } from './support/server.ts';
 import { outcomeOf, TTL_MS } from './support/worker.ts';
 
 interface Service {
@@ -39,10 +36,9 @@ export const story: Story = {
     const cluster = await startEtcdCluster();
     context.cleanup(() => cluster.stop());
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join()}`;
-    const servers = [await start(context, url), await start(context, url)] as const;
+    const servers = [await startServer(context, url), await startServer(context, url)] as const;
     const reader = await connectTo(context, 'reader', servers[0]);
-    const countClaims = async (lock: string): Promise<number> =>
-      (await reader.engine.range(prefixRange(utf8(`${lock}/`)))).count;
+    const countClaims = (lock: string): Promise<number> => claimsOn(reader, lock);
     const service: Service = { cluster, servers, countClaims };
     const results = await runOnce(context, service, true);
     const control = await runOnce(context, service, false);
@@ -70,7 +66,7 @@ async function killDuringGrant(
 ): Promise<number> {
   const lock = hasIds ? 'accounts' : 'accounts-without-ids';
   const network = await startCuttableProxy(context, Number(new URL(cluster.urls[0]!).port));
-  const first = await start(context, `etcd://127.0.0.1:${network.port}`);
+  const first = await startServer(context, `etcd://127.0.0.1:${network.port}`);
   const ask = hasIds
     ? await askWithId(context, lock, first, next)
     : await askWithoutId(context, lock, first, next);
@@ -90,26 +86,24 @@ type Ask = () => Promise<string>;
 
 async function askWithId(context: Context, lock: string, ...servers: Serving[]): Promise<Ask> {
   const anna = await connectTo(context, 'anna', ...servers);
-  await anna.session();
+  // Opens her session, so that the claim is her next request.
+  await anna.lock(`${lock}-before`).acquire();
   return async () => {
-    const { token, key } = await anna.lock(lock).acquire();
-    const { kvs } = await anna.engine.range({ key });
-    const isFirst = kvs[0]?.createRevision === token;
-    return `the lock is hers, with the token ${token} of ${isFirst ? 'the first' : 'another'} claim`;
+    const { token } = await anna.lock(lock).acquire();
+    return `the lock is hers, with the token ${token}`;
   };
 }
 
 /** As a client that starts again from the beginning. */
 async function askWithoutId(context: Context, lock: string, ...servers: Serving[]): Promise<Ask> {
-  const [first, next] = servers.map(({ port }) => grpcClient(context, port));
-  const name = utf8(lock);
+  const [first, next] = servers.map(({ port }) => port);
+  const name = btoa(lock);
   const lease = await grantLease(first!);
   return async () => {
-    await first!.unary(LockService.Lock, { name, lease }).catch(() => {});
-    next!.unary(LockService.Lock, { name, lease: await grantLease(next!) }).catch(() => {});
-    const { engine } = await connectTo(context, 'observer', servers[1]!);
-    const claims = async () => (await engine.range(prefixRange(utf8(`${lock}/`)))).count;
-    await eventually(async () => (await claims()) === 2, 'the second claim');
+    await post(first!, 'lock/lock', { name, lease }).catch(() => {});
+    post(next!, 'lock/lock', { name, lease: await grantLease(next!) }).catch(() => {});
+    const observer = await connectTo(context, 'observer', servers[1]!);
+    await eventually(async () => (await claimsOn(observer, lock)) === 2, 'the second claim');
     return 'she waits behind her own first claim';
   };
 }
@@ -125,10 +119,10 @@ async function stopDuringGrant(
   const files = await guardFiles(folder, { lock });
   context.cleanup(() => files.close());
   const network = await startCuttableProxy(context, bens.port);
-  const ben = grpcClient(context, network.port);
+  const ben = network.port;
   const lease = await grantLease(ben);
   network.cutAnswers();
-  const answer = ben.unary(LockService.Lock, { name: utf8(lock), lease });
+  const answer = post(ben, 'lock/lock', { name: btoa(lock), lease });
   await eventually(async () => (await countClaims(lock)) === 1, 'the claim');
   // The server has received the answer of etcd before this one.
   await countClaims(lock);
@@ -148,7 +142,7 @@ async function stopDuringGrant(
   bens.child.kill('SIGCONT');
   network.heal();
   const { header } = await answer;
-  const token = header!.revision;
+  const token = Number(header.revision);
   const late = await outcomeOf(() =>
     guarded
       ? files.enter({ lock, token }, (dir) => dir.write('report', 'ben'))
@@ -162,13 +156,9 @@ async function stopDuringGrant(
   return readFileSync(join(folder, 'report'), 'utf8');
 }
 
-async function start(context: Context, engine: string): Promise<Serving> {
-  const server = await serving(['--engine', engine]);
-  context.cleanup(async () => {
-    server.child.kill('SIGKILL');
-    await server.ended;
-  });
-  return server;
+async function claimsOn(hf: Client, lock: string): Promise<number> {
+  const { holders, waiters } = await hf.lock(lock).inspect();
+  return holders.length + waiters.length;
 }
 
 async function connectTo(context: Context, holder: string, ...servers: Serving[]): Promise<Client> {
@@ -178,12 +168,21 @@ async function connectTo(context: Context, holder: string, ...servers: Serving[]
   return client;
 }
 
-function grpcClient(context: Context, port: number): GrpcClient {
-  const client = new GrpcClient({ port });
-  context.cleanup(() => client.destroy());
-  return client;
+interface Answer {
+  readonly ID: string;
+  readonly header: { readonly revision: string };
 }
 
-async function grantLease(client: GrpcClient): Promise<bigint> {
-  return (await client.unary(LeaseService.LeaseGrant, { TTL: TTL_MS / 1_000 })).ID;
+/** A plain client of etcd's JSON gateway. */
+async function post(port: number, path: string, request: object): Promise<Answer> {
+  const response = await fetch(`http://127.0.0.1:${port}/v3/${path}`, {
+    method: 'POST',
+    body: JSON.stringify(request),
+  });
+  if (!response.ok) throw new Error(await response.text());
+  return (await response.json()) as Answer;
+}
+
+async function grantLease(port: number): Promise<string> {
+  return (await post(port, 'lease/grant', { TTL: TTL_MS / 1_000 })).ID;
 }

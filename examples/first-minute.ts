@@ -14,8 +14,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Context, Report, Results, Story } from '../scripts/experiment.ts';
 import { type Files, guardFiles } from '../src/guard/file/index.ts';
-import { connect, type Grant, HoldfastError, type Kv, openEngine } from '../src/index.ts';
-import { pipedEngine, serveEngine } from './support/piped-engine.ts';
+import { connect, type Grant, HoldfastError } from '../src/index.ts';
 import { plainFiles } from './support/plain-files.ts';
 
 const TTL_MS = 1_000;
@@ -64,9 +63,10 @@ async function runOnce(context: Context, guarded: boolean): Promise<Outcome> {
   writeFileSync(join(folder, 'account', 'balance'), String(START));
   const say = (line: string): void => context.log(`  ${line}`);
   context.log(guarded ? 'With a guard at the file:' : '\nWithout a guard:');
-  await using engine = await openEngine(`file:${join(folder, 'locks')}`);
-  const anna = new Worker('anna', engine, folder, guarded, context);
-  const ben = new Worker('ben', engine, folder, guarded, context);
+  // Opens the directory first, so that the paused worker is not its owner.
+  await using _owner = await connect(join(folder, 'locks'));
+  const anna = new Worker('anna', folder, guarded, context);
+  const ben = new Worker('ben', folder, guarded, context);
   await Promise.all([anna.receive('ready'), ben.receive('ready')]);
 
   anna.send('deposit');
@@ -109,15 +109,11 @@ class Worker {
   readonly #messages: Message[] = [];
   #listener = (): void => {};
 
-  constructor(name: Name, engine: Kv, folder: string, guarded: boolean, context: Context) {
+  constructor(name: Name, folder: string, guarded: boolean, context: Context) {
     const env = { ...process.env, FOLDER: folder, NAME: name, GUARDED: guarded ? 'yes' : '' };
-    this.#child = fork(fileURLToPath(import.meta.url), ['worker'], {
-      env,
-      serialization: 'advanced',
-    });
-    this.#child.on('message', (message: Partial<Message>) => {
-      if (!message.step) return;
-      this.#messages.push(message as Message);
+    this.#child = fork(fileURLToPath(import.meta.url), ['worker'], { env });
+    this.#child.on('message', (message: Message) => {
+      this.#messages.push(message);
       this.#listener();
     });
     this.#child.once('exit', () => {
@@ -125,7 +121,6 @@ class Worker {
       this.#listener();
     });
     context.cleanup(() => this.#child.kill('SIGKILL'));
-    serveEngine(engine, this.#child);
   }
 
   /** Waits for the next message, which must report one of these steps. */
@@ -157,7 +152,7 @@ class Worker {
 
 /** The program of a worker. An application would contain this part. */
 async function work(folder: string, name: Name, guarded: boolean): Promise<void> {
-  const hf = await connect(await pipedEngine(), { ttl: TTL_MS, holder: name });
+  const hf = await connect(join(folder, 'locks'), { ttl: TTL_MS, holder: name });
   const account = guarded
     ? await guardFiles(join(folder, 'account'), { hf, lock: 'account' })
     : undefined;

@@ -11,10 +11,10 @@ import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Context, Results, Story } from '../scripts/experiment.ts';
 import { GrowOnlySet, ObservedRemoveSet } from '../src/client/offline/index.ts';
-import { type Client, connect, openEngine } from '../src/index.ts';
-import { serve } from '../src/server/serve.ts';
+import { type Client, connect } from '../src/index.ts';
 import { eventually } from '../test/support/waiting.ts';
 import { startCuttableProxy } from './support/partition.ts';
+import { startServer } from './support/server.ts';
 import { TTL_MS } from './support/worker.ts';
 
 const SEATS = 10;
@@ -52,10 +52,7 @@ async function workOffline(context: Context): Promise<Results> {
   keys[0].add(anna);
   keys[1].merge(keys[0]);
 
-  const engine = await openEngine('memory:');
-  context.cleanup(() => engine.close());
-  const server = await serve({ engine, listen: { port: 0 } });
-  context.cleanup(() => server.close());
+  const server = await startServer(context);
   const network = await startCuttableProxy(context, server.port);
   const open = (holder: string, port: number): Promise<Client> =>
     connect(`etcd://127.0.0.1:${port}`, { holder, ttl: TTL_MS, log: () => {} });

@@ -8,10 +8,10 @@
  * command that it received.
  */
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { connect, type Grant, openEngine } from '../src/index.ts';
-import { serve } from '../src/server/serve.ts';
+import { connect, type Grant } from '../src/index.ts';
 import { DeviceClient, guardDevice, startDevice } from './support/device.ts';
 import { startCuttableProxy } from './support/partition.ts';
+import { startServer } from './support/server.ts';
 import { outcomeOf, TTL_MS } from './support/worker.ts';
 
 const ROBOT_WATTS = 3_000;
@@ -21,10 +21,7 @@ export const story: Story = {
   about:
     'a printer and a charging pad in a network partition: late commands refused, or carried out',
   async run(context) {
-    const engine = await openEngine('memory:');
-    context.cleanup(() => engine.close());
-    const server = await serve({ engine, listen: { port: 0 } });
-    context.cleanup(() => server.close());
+    const server = await startServer(context);
     const results = await runOnce(context, server.port, true);
     const control = await runOnce(context, server.port, false);
     const held =

@@ -6,9 +6,9 @@
  * answer. In the control, each server looks into its own copy of the user table, which receives the rows of the others later.
  */
 import type { Context, Results, Story } from '../scripts/experiment.ts';
-import { type Client, connect, HoldfastError, openEngine } from '../src/index.ts';
-import { serve } from '../src/server/serve.ts';
+import { type Client, connect, HoldfastError } from '../src/index.ts';
 import { startCuttableProxy } from './support/partition.ts';
+import { startServer } from './support/server.ts';
 
 const CITIES = ['berlin', 'paris', 'rome'] as const;
 type City = (typeof CITIES)[number];
@@ -37,10 +37,7 @@ export const story: Story = {
 
 async function signUpOnce(context: Context): Promise<Results> {
   context.log('With hf.once:');
-  const engine = await openEngine('memory:');
-  context.cleanup(() => engine.close());
-  const server = await serve({ engine, listen: { port: 0 } });
-  context.cleanup(() => server.close());
+  const server = await startServer(context);
   const partition = await startCuttableProxy(context, server.port);
   const join = (city: City): Promise<Client> => {
     const port = city === 'berlin' ? partition.port : server.port;

@@ -7,6 +7,7 @@
 import { realpathSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, HoldfastError } from 'holdfast';
 
 const STATE = process.env.XDG_STATE_HOME || join(homedir(), '.local', 'state');
@@ -16,7 +17,7 @@ const LOCKS = process.env.HOLDFAST_URL ?? join(STATE, 'holdfast');
 const TTL = '10m';
 /** Agents time a hook out after 60 s and then edit anyway, so the hook must refuse earlier. */
 const HOOK_TIMEOUT_MS = 40_000;
-/** The timeout of a call to the authority. Shorter than `HOOK_TIMEOUT_MS`, so that the user sees the call's error. */
+/** The timeout of a call to the engine. Shorter than `HOOK_TIMEOUT_MS`, so that the user sees the call's error. */
 const CALL_TIMEOUT = '30s';
 /** The only exit code with which agents refuse a tool call. They show the model what is on standard error. */
 const REFUSED = 2;
@@ -133,11 +134,11 @@ async function lockFile(hf, path) {
   for (;;) {
     const claim = await ownClaimOrThrow(hf, path);
     if (claim?.holder === hf.identity.holder) {
-      if (await renew(hf, claim.lease)) return;
+      if (await renew(hf, claim.session)) return;
       continue;
     }
     // The parent agent holds the file. Its lock is released, so that this subagent can take it.
-    if (claim) await release(hf, claim.lease);
+    if (claim) await release(hf, claim.session);
     const grant = await tryAcquire(lockOf(hf, path));
     if (!grant) continue;
     await grant.detach({ ttl: TTL, wait: CALL_TIMEOUT });
@@ -155,36 +156,42 @@ async function tryAcquire(lock) {
   }
 }
 
-/** Returns false if the lease has ended. */
-async function renew({ engine }, lease) {
+/** Returns false if the session has ended. */
+async function renew({ engine }, session) {
   try {
-    await engine.keepAlive(lease);
+    await untilAnswered(() => engine.renew(session));
     return true;
   } catch (error) {
-    if (HoldfastError.is(error, 'lease-not-found')) return false;
+    if (HoldfastError.is(error, 'session-lost')) return false;
     throw error;
   }
 }
 
-/** Releases a detached lock by revoking its lease, which no other lock shares. */
-async function release({ engine }, lease) {
-  try {
-    await engine.revokeLease(lease);
-  } catch (error) {
-    if (!HoldfastError.is(error, 'lease-not-found')) throw error;
-  }
+/** Releases a detached lock by ending its session, which no other lock shares. */
+function release({ engine }, session) {
+  return untilAnswered(() => engine.end(session));
 }
 
-/** Releases the locks of this agent and of its subagents. As in etcd, the key of a holder is `LOCK/ID`. */
-async function releaseAll(hf) {
-  const range = { key: Buffer.from(PREFIX), end: Buffer.from(PREFIX.replace('/', '0')) };
-  for (const { key } of (await hf.engine.range(range)).kvs) {
-    const name = Buffer.from(key)
-      .toString()
-      .replace(/\/[^/]*$/, '');
-    if (name.includes('.holdfast')) continue;
-    const { holder: claim } = await hf.lock(name).inspect({ wait: CALL_TIMEOUT });
-    if (isSelfOrSubagent(claim?.holder, hf.identity.holder)) await release(hf, claim.lease);
+/** Releases the locks of this agent and of its subagents. */
+async function releaseAll(hf, after) {
+  const { items, hasMore } = await untilAnswered(() =>
+    hf.engine.queues({ prefix: PREFIX, after, limit: 1_000 }),
+  );
+  for (const claim of items.flatMap(({ holders }) => holders)) {
+    if (isSelfOrSubagent(claim.holder, hf.identity.holder)) await release(hf, claim.session);
+  }
+  if (hasMore) await releaseAll(hf, items.at(-1).name);
+}
+
+/** Unlike the client, an engine does not repeat a request, as when a directory gets a new owner. */
+async function untilAnswered(request) {
+  for (;;) {
+    try {
+      return await request();
+    } catch (error) {
+      if (!HoldfastError.is(error, 'unavailable')) throw error;
+    }
+    await sleep(50);
   }
 }
 

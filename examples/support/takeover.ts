@@ -1,5 +1,5 @@
 /**
- * Processes that share an authority, for examples in which one of them is paused. Each process is a client of its own within this
+ * Processes that share an engine, for examples in which one of them is paused. Each process is a client of its own within this
  * one, so that an example takes moments, and no time passes while a lease expires.
  */
 import type { Context } from '../../scripts/experiment.ts';
@@ -23,5 +23,5 @@ export async function startProcesses<N extends string>(
     context.cleanup(() => client.close());
     clients[name] = client;
   }
-  return { clients, expire: ({ session }) => engine.revokeLease(session.id) };
+  return { clients, expire: ({ session }) => engine.end(session.id) };
 }

@@ -1,4 +1,5 @@
 import type { Command as Commander } from 'commander';
+import { displayName } from '../client/describe-queue.ts';
 import { openToRead } from './client-options.ts';
 import { Command } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';
@@ -71,13 +72,13 @@ async function candidates(at: Commander, before: string[], last: string): Promis
   return help.visibleCommands(at).map((one) => one.name());
 }
 
-/** Returns no names if the authority does not answer soon. */
+/** Returns no names if the engine does not answer soon. */
 async function liveLocks(url: string | undefined, prefix: string): Promise<string[]> {
   const signal = AbortSignal.timeout(MS_MAX);
   const values = { url, wait: `${MS_MAX}ms` };
   await using hf = await openToRead(values, { engine: { signal }, log: () => {} });
-  const lines = await readLocks(hf, prefix);
-  return lines.map((line) => line.name);
+  const queues = await readLocks(hf, prefix);
+  return queues.map(({ name }) => displayName(name));
 }
 
 function urlIn(words: readonly string[]): string | undefined {

@@ -2,7 +2,8 @@
 import { decodeComponent } from '../base/url.ts';
 import type { Claim, Queue } from '../engine/contract.ts';
 
-export type QueueKind = 'lock' | 'read-write lock' | 'semaphore' | 'election' | 'group';
+export const KINDS = ['lock', 'election', 'read-write lock', 'semaphore', 'group'] as const;
+export type QueueKind = (typeof KINDS)[number];
 
 const GROUP = /\.holdfast\/group\/([^/]+)$/;
 
@@ -21,6 +22,7 @@ export function displayName(queueName: string): string {
 }
 
 /** etcd's own clients give no name. */
-export function claimantName({ holder, value, session }: Claim): string {
-  return holder || value || `session ${session}`;
+export function claimantName({ holder, host, pid, value, session }: Claim): string {
+  if (holder === undefined) return value || `session ${session}`;
+  return !host || holder.includes(String(pid)) ? holder : `${holder} (${host} ${pid})`;
 }

@@ -5,6 +5,7 @@
  * cooldown lasts, and the holder stops before the next one starts. Waiters are not copied.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { SIGNER_KEY } from '../model/signer-key.ts';
 import {
   type Batch,
   type Change,
@@ -102,7 +103,7 @@ async function* lastingRecords(engine: Engine): AsyncGenerator<StoredRecord> {
           `the value of ${JSON.stringify(record.key)} is not text: it can be copied only to a server`,
         );
       }
-      if (!EPHEMERAL.test(record.key)) yield record;
+      if (!EPHEMERAL.test(record.key) && record.key !== SIGNER_KEY) yield record;
     }
   }
 }

@@ -10,12 +10,12 @@ import { eventually } from '../../test/support/waiting.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import { Client, connect } from '../client/client.ts';
 import { Tick } from '../client/schedule/tick.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import { command, post } from './jobs.ts';
 
 let hf: Client;
 beforeAll(async () => {
-  const engine = await openMemoryKv({ clock: systemClock, random: systemRandom });
+  const engine = openMemoryEngine({ clock: systemClock, random: systemRandom });
   hf = new Client(engine, {}, { ownsEngine: true });
 });
 afterAll(() => hf.close());

@@ -4,8 +4,6 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { faultyKv } from '../../test/suites/kv/faults.ts';
-import { failWith, onMethod } from '../../test/suites/kv/verdicts.ts';
 import { advanceManualClock } from '../../test/suites/recipes/manual-time.ts';
 import { eventually, turn } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
@@ -13,21 +11,23 @@ import { deferred } from '../base/deferred.ts';
 import { type Client, connect } from '../client/client.ts';
 import type { AcquireResult, HoldEnd } from '../client/instrumentation.ts';
 import type { Tick } from '../client/schedule/tick.ts';
+import type { Engine } from '../engine/contract.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import { guardFiles } from '../guard/file/index.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import { HoldfastError } from '../model/errors.ts';
+import { faultyEngine } from '../testing/faults.ts';
+import { failWith, onMethod } from '../testing/verdicts.ts';
 import { type HoldfastMetrics, holdfastMetrics } from './metrics.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
-let engine: Kv;
+let engine: Engine;
 let metrics: HoldfastMetrics;
 let registry: Registry;
 let hf: Client;
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
+  engine = openMemoryEngine();
   registry = new Registry();
   metrics = holdfastMetrics(registry);
   hf = await connect(engine, { observer: metrics.observer });
@@ -65,7 +65,7 @@ test('a client counts acquires, waiters and holds, without the names of locks', 
 
 test('a lost grant is counted', async () => {
   const { session } = await hf.lock('a').acquire();
-  await engine.revokeLease(session.id);
+  await engine.end(session.id);
   await hf.engine.range({ key: new Uint8Array([1]) });
   await session.call(() => engine.keepAlive(session.id)).catch(() => {});
   await eventually(async () => (await value('holdfast_lost_total')) === 1, 'the loss to be seen');
@@ -98,7 +98,7 @@ test('a client reports its schedules and their ticks', async () => {
 });
 
 test('ticks that were taken over from lost processes are counted', async () => {
-  const faulty = faultyKv(engine);
+  const faulty = faultyEngine(engine);
   const other = await connect(faulty);
   const started = deferred<Tick>();
   const billing = other.schedule('billing', '0 2 1 1 *', async (tick) => {
@@ -116,7 +116,7 @@ test('ticks that were taken over from lost processes are counted', async () => {
   expect(await value(takeovers)).toBe(0);
   // With a new session, the lost process could take its own tick again.
   faulty.inject(onMethod('grantLease', failWith('unavailable')));
-  await engine.revokeLease(grant.session.id);
+  await engine.end(grant.session.id);
   await running;
   expect(await value(takeovers)).toBe(1);
   await other.close();
@@ -130,7 +130,7 @@ test('a scheduler that cannot reach the authority is reported, also if no tick i
   const refusing = vi
     .spyOn(engine, 'grantLease')
     .mockRejectedValue(new HoldfastError('unavailable', 'of the test'));
-  await engine.revokeLease(session.id);
+  await engine.end(session.id);
   await session.call(() => engine.keepAlive(session.id)).catch(() => {});
   await eventually(async () => !(await isUp()), 'the loss');
   refusing.mockRestore();
@@ -183,8 +183,8 @@ test('stats count the live sessions and the keys held on them', async () => {
 test('a renewal counts as late if less than a third of the TTL was left', async () => {
   const clock = new ManualClock();
   const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
-  await using inner = await openMemoryKv({ clock });
-  const faulty = faultyKv(inner, { clock });
+  await using inner = openMemoryEngine({ clock });
+  const faulty = faultyEngine(inner, { clock });
   await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
   const grant = await client.lock('x').acquire();
   await advance(10_000);

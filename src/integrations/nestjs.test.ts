@@ -7,7 +7,7 @@ import { transformSync } from 'esbuild';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { eventually } from '../../test/support/waiting.ts';
 import { Client, connect } from '../client/client.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import * as nestjs from './nestjs.ts';
 
 const [, EXAMPLE = ''] =
@@ -19,7 +19,7 @@ let apps: common.INestApplicationContext[];
 let sent: unknown[];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
+  engine = openMemoryEngine();
   [apps, sent] = [[], []];
 });
 

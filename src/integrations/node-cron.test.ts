@@ -6,7 +6,7 @@ import { eventually } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { type Client, connect } from '../client/client.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import type { LeaseGrant, LeaseGrantRequest } from '../kv/model/lease.ts';
 import { nodeCron } from './node-cron.ts';
 
@@ -19,7 +19,7 @@ afterEach(async () => {
 
 /** Two processes with one authority. */
 async function twoClients(): Promise<[Client, Client]> {
-  const engine = await openMemoryKv();
+  const engine = openMemoryEngine();
   clients.push(await connect(engine), await connect(engine));
   return [clients[0]!, clients[1]!];
 }
@@ -53,7 +53,7 @@ test('a tick runs although the authority does not answer the first try', async (
       return await super.grantLease(request);
     }
   }
-  const client = await connect(new Blocked(await openMemoryKv()), { clock, log: () => {} });
+  const client = await connect(new Blocked(openMemoryEngine()), { clock, log: () => {} });
   clients.push(client);
   const asking = nodeCron(client).shouldRun('bills:2027-01-01T00:00:00.000Z', 0);
   await pause(10);

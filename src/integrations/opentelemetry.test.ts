@@ -9,10 +9,10 @@ import { registerSpans } from '../../test/support/spans.ts';
 import { eventually } from '../../test/support/waiting.ts';
 import { utf8 } from '../base/bytes.ts';
 import { type Client, type ClientOptions, connect } from '../client/client.ts';
+import type { Engine } from '../engine/contract.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import { guardFiles } from '../guard/file/index.ts';
 import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
-import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type RunningServer, serve } from '../server/serve.ts';
 import { KVService, WatchService } from '../wire/messages/methods.ts';
@@ -24,11 +24,11 @@ const held = (token: number) => ({ lock: 'r', token });
 const spans = registerSpans();
 const tracer = openTelemetry();
 
-let engine: Kv;
+let engine: Engine;
 const closing: (() => Promise<unknown>)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
+  engine = openMemoryEngine();
   spans.clear();
 });
 
@@ -43,7 +43,7 @@ async function serving(traced: boolean): Promise<RunningServer> {
   return server;
 }
 
-async function clientOn(target: string | Kv, options: ClientOptions = {}): Promise<Client> {
+async function clientOn(target: string | Engine, options: ClientOptions = {}): Promise<Client> {
   const client = await connect(target, { tracer, ...options });
   closing.push(() => client.close());
   return client;
@@ -118,7 +118,7 @@ describe('a lock', () => {
     const grant = await hf.lock('a').acquire();
     await pause(500);
     grant.ensureHeld();
-    await engine.revokeLease(grant.session.id);
+    await engine.end(grant.session.id);
     await eventually(() => spans.named('holdfast.hold').length === 1, 'the hold to end');
     const hold = only('holdfast.hold');
     const renewals = hold.events.filter((event) => event.name === 'holdfast.renew');

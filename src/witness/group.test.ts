@@ -10,11 +10,12 @@ import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
+import { connect } from '../client/client.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import { guardFiles } from '../guard/file/index.ts';
 import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../guard/seals/seal.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import { SIGNER_KEY } from '../kv/model/own-keys.ts';
 import type { SealedToken } from '../model/seal.ts';
+import { SIGNER_KEY } from '../model/signer-key.ts';
 import { certifyFiles } from './directory-state.ts';
 import { witnessGroup } from './group.ts';
 import { CertifiedLog } from './log.ts';
@@ -26,7 +27,7 @@ import { Witness } from './witness.ts';
 const authority = sealKeySet([generateSealKey('k')]);
 const directory = await mkdtemp(join(tmpdir(), 'holdfast-witnesses-'));
 const servers: Server[] = [];
-const store = await openMemoryKv();
+const store = openMemoryEngine();
 const log = await CertifiedLog.open(store, { name: 'example.com/log' });
 let policy = '';
 
@@ -40,7 +41,7 @@ beforeAll(async () => {
   const lines = [`log ${log.key}`];
   for (const name of ['a', 'b', 'c', 'd']) {
     const options = { name: `w.example/${name}`, sealKeys: authority, clock: systemClock };
-    const witness = await Witness.open(await openMemoryKv(), options);
+    const witness = await Witness.open(openMemoryEngine(), options);
     const server = witnessServer(witness, { logs: [parseVerifierKey(log.key)] });
     lines.push(`witness ${name} ${witness.key.text} ${await listen(server)}`);
   }
@@ -151,9 +152,11 @@ test('a conflict in the middle of an addition says that a part is in the log', a
 });
 
 test('a log cannot show two histories: the witnesses sign one', async () => {
-  const key = (await store.range({ key: SIGNER_KEY })).kvs[0]!.value;
-  const other = await openMemoryKv();
-  await other.txn({ success: [{ type: 'put', key: SIGNER_KEY, value: key }] });
+  const key = (await store.records({ exactly: [SIGNER_KEY] })).items[0]!.value;
+  const other = openMemoryEngine();
+  const { history } = await other.status();
+  await using thief = await connect(other);
+  await thief.cell(SIGNER_KEY).update(() => JSON.stringify({ ...JSON.parse(key), history }));
   await using twin = await CertifiedLog.open(other);
   await twin.add(['one', 'two', 'three', 'four', 'five']);
   await expect(twin.certify(policy)).rejects.toThrow('does not show that the log continues');

@@ -27,5 +27,5 @@ export async function openLog(
   options: LogOptions = {},
 ): Promise<CertifiedLog> {
   checkOptions(options, LOG_OPTIONS);
-  return await CertifiedLog.open(await openEngine(place, { retainRevisions: 1_000 }), options);
+  return await CertifiedLog.open(await openEngine(place), options);
 }

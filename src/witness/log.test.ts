@@ -4,13 +4,13 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
-import { SIGNER_KEY } from '../kv/model/own-keys.ts';
+import { connect } from '../client/client.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
+import { SIGNER_KEY } from '../model/signer-key.ts';
 import { certifyFiles } from './directory-state.ts';
 import { CertifiedLog } from './log.ts';
 import { parseVerifierKey } from './note.ts';
 import { answer } from './requests.ts';
-import { put, remove } from './signer-store.ts';
 import { verifyProof } from './verify.ts';
 import { Witness } from './witness.ts';
 
@@ -20,7 +20,7 @@ const error = (code: string, why: string): Error =>
 
 async function start() {
   const clock = new ManualClock({ wallMs: 1_000_000 });
-  const [engine, witnessEngine] = [await openMemoryKv(), await openMemoryKv()];
+  const [engine, witnessEngine] = [openMemoryEngine(), openMemoryEngine()];
   onTestFinished(() => witnessEngine.close());
   const witness = await Witness.open(witnessEngine, { name: 'w.example/1', clock });
   const askWitness: typeof fetch = async (url, init) => {
@@ -190,7 +190,8 @@ test.each(['5 s', 'an abort'])('the wait for a silent witness ends after %s', as
 test('a log that lacks a node of its tree is corrupt, and does not grow', async () => {
   const { log, engine } = await start();
   await log.add(['a']);
-  await engine.txn({ success: [remove(utf8('log/node/0/0'))] });
+  await using hf = await connect(engine);
+  await hf.transact((at) => at.delete('log/node/0/0'));
   await expect(log.add(['b'])).rejects.toMatchObject({ code: 'corrupt' });
   expect(await log.size()).toBe(1);
 });
@@ -203,13 +204,13 @@ test.each([
 ])(
   'a new log with the name %j is refused, and its store is closed unchanged',
   async (name, why) => {
-    await using engine = await openMemoryKv();
+    await using engine = openMemoryEngine();
     const close = vi.spyOn(engine, 'close').mockResolvedValueOnce();
     await expect(CertifiedLog.open(engine, { name })).rejects.toEqual(
       error('invalid-argument', why),
     );
     expect(close).toHaveBeenCalledTimes(1);
-    expect((await engine.range({ key: SIGNER_KEY })).kvs).toEqual([]);
+    expect((await engine.records({ exactly: [SIGNER_KEY] })).items).toEqual([]);
   },
 );
 
@@ -221,8 +222,9 @@ test('a log cannot be opened under another name', async () => {
 });
 
 test('a store with data but without a key gets no new key', async () => {
-  const engine = await openMemoryKv();
-  await engine.txn({ success: [put(utf8('log/head'), 'restored')] });
+  const engine = openMemoryEngine();
+  await using hf = await connect(engine);
+  await hf.cell('log/head').update(() => 'restored');
   await expect(CertifiedLog.open(engine, { name })).rejects.toMatchObject({
     code: 'unsupported',
   });

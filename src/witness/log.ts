@@ -2,21 +2,21 @@
  * A log that can only grow. Each addition gives a checkpoint that the log and its witnesses sign, so its owner cannot show
  * one history to some readers and another one to others. A proof file shows that an entry is in it.
  */
-import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import type { Kv } from '../kv/contract.ts';
-import type { KeyValue, Operation } from '../kv/model/transaction.ts';
+import { type Bytes, utf8 } from '../base/bytes.ts';
+import type { Change, Engine, StoredRecord } from '../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { type AskOptions, askWitnesses, type Post } from './ask.ts';
 import {
   type Checkpoint,
   parseCheckpoint,
+  parseHashes,
   parseSize,
   writeCheckpointText,
   writeProofFile,
 } from './checkpoint.ts';
 import { LOG_KEY, parseNote, type SignerKey, signNote, toBase64, verifyNote } from './note.ts';
 import { type KnownWitness, type Policy, parsePolicy } from './policy.ts';
-import { type Change, put, SignerStore, unchanged } from './signer-store.ts';
+import { type Plan, put, SignerStore, unchanged } from './signer-store.ts';
 import {
   completedNodes,
   consistencyProof,
@@ -29,9 +29,9 @@ import {
 /** Entries per transaction. Each entry adds two tree nodes on average. */
 const BATCH = 32;
 /** The newest checkpoint, signed by the log. */
-const HEAD = utf8('log/head');
+const HEAD = 'log/head';
 /** The newest checkpoint that the witnesses have signed, too. */
-const CERTIFIED = utf8('log/certified');
+const CERTIFIED = 'log/certified';
 
 export interface LogOptions extends Omit<AskOptions, 'signal'> {
   /** Such as `example.com/orders`. Only needed for a new log. */
@@ -39,13 +39,13 @@ export interface LogOptions extends Omit<AskOptions, 'signal'> {
 }
 
 export class CertifiedLog {
-  readonly #engine: Kv;
+  readonly #engine: Engine;
   readonly #store: SignerStore;
   readonly #options: LogOptions;
   /** The log size that each witness has last signed, by the key of the witness. */
   readonly #known = new Map<string, number>();
 
-  private constructor(engine: Kv, store: SignerStore, options: LogOptions) {
+  private constructor(engine: Engine, store: SignerStore, options: LogOptions) {
     this.#engine = engine;
     this.#store = store;
     this.#options = options;
@@ -55,7 +55,7 @@ export class CertifiedLog {
    * The store belongs to this log alone, and is closed with it. Errors: `unsupported` if the store was copied or
    * restored.
    */
-  static async open(engine: Kv, options: LogOptions = {}): Promise<CertifiedLog> {
+  static async open(engine: Engine, options: LogOptions = {}): Promise<CertifiedLog> {
     try {
       const store = await SignerStore.open(engine, LOG_KEY, options.name);
       return new CertifiedLog(engine, store, options);
@@ -66,6 +66,7 @@ export class CertifiedLog {
   }
 
   async close(): Promise<void> {
+    await this.#store.close();
     await this.#engine.close();
   }
 
@@ -115,7 +116,7 @@ export class CertifiedLog {
   async #planEntries(
     leaves: readonly Bytes[],
     from: number | undefined,
-  ): Promise<Change & { readonly place: number }> {
+  ): Promise<Plan & { readonly place: number }> {
     const stored = await this.#store.get(HEAD);
     const first = readHead(stored)?.size ?? 0;
     if (from !== undefined && from !== first) {
@@ -131,9 +132,11 @@ export class CertifiedLog {
     }
     const size = first + leaves.length;
     const head = writeCheckpointText(this.#signer.name, { size, root: await rootHash(size, read) });
-    const changes: Operation[] = [...added].map(([place, hash]) => put(nodeKey(place), hash));
+    const changes: Change[] = [...added].map(([place, hash]) =>
+      put(nodeKey(place), toBase64(hash)),
+    );
     changes.push(put(HEAD, `${head}\n${signNote(head, this.#signer)}\n`));
-    return { place: first, compare: [unchanged(HEAD, stored)], changes };
+    return { place: first, expect: [unchanged(HEAD, stored)], changes };
   }
 
   /**
@@ -147,17 +150,17 @@ export class CertifiedLog {
     const known = typeof policy === 'string' ? parsePolicy(policy) : policy;
     const head = await this.#store.get(HEAD);
     if (!head) throw invalidArgument('this log has no entries yet');
-    const checkpoint = parseCheckpoint(text(head.value));
+    const checkpoint = parseCheckpoint(head.value);
     const lines = await askWitnesses(
       known,
       (witness, post) => this.#askForSignature(witness, post, checkpoint),
       { ...this.#options, signal },
     );
-    const certified = `${text(head.value)}${lines.map((line) => `${line}\n`).join('')}`;
+    const certified = `${head.value}${lines.map((line) => `${line}\n`).join('')}`;
     await this.#store.change(async () => {
       const stored = await this.#store.get(CERTIFIED);
       if ((readHead(stored)?.size ?? 0) > checkpoint.size) return undefined;
-      return { compare: [unchanged(CERTIFIED, stored)], changes: [put(CERTIFIED, certified)] };
+      return { expect: [unchanged(CERTIFIED, stored)], changes: [put(CERTIFIED, certified)] };
     });
     return certified;
   }
@@ -200,20 +203,20 @@ export class CertifiedLog {
     const read: ReadNode = (level, at) => this.#read(level, at);
     const hashes = await inclusionProof(index, size, read);
     const proof = { index, hashes, extra: extra === undefined ? undefined : utf8(extra) };
-    return writeProofFile(proof, text(stored.value));
+    return writeProofFile(proof, stored.value);
   }
 
   async #read(level: number, index: number): Promise<Bytes> {
     const node = await this.#store.get(nodeKey(`${level}/${index}`));
-    if (node) return node.value;
+    if (node) return parseHashes([node.value])[0]!;
     throw new HoldfastError('corrupt', `a node of the log is missing: ${level}/${index}`);
   }
 }
 
-function readHead(stored: KeyValue | undefined): Checkpoint | undefined {
-  return stored && parseCheckpoint(text(stored.value));
+function readHead(stored: StoredRecord | undefined): Checkpoint | undefined {
+  return stored && parseCheckpoint(stored.value);
 }
 
-function nodeKey(place: string): Bytes {
-  return utf8(`log/node/${place}`);
+function nodeKey(place: string): string {
+  return `log/node/${place}`;
 }

@@ -1,100 +1,120 @@
 /**
  * The durable state and the key of a signer (a witness or a log). A signer that forgets what it has signed may
- * contradict itself. So the key is kept in the same store, and backups leave it out. A copied or restored store has a
- * later era and refuses to sign.
+ * contradict itself. So the key is kept in the same store, and backups leave it out. A copied or restored store has
+ * another history, and refuses to sign.
  */
-import { type Bytes, text, utf8 } from '../base/bytes.ts';
 import { type Ed25519Pair, generateEd25519 } from '../base/node/ed25519.ts';
-import type { Kv } from '../kv/contract.ts';
-import { SIGNER_KEY } from '../kv/model/own-keys.ts';
-import { prefixRange } from '../kv/model/range.ts';
+import { type Client, connect } from '../client/client.ts';
+import { withLimits } from '../client/limits.ts';
+import { write } from '../client/write.ts';
 import type {
-  Compare,
-  KeyValue,
-  Operation,
-  OperationResult,
-  RangeOperationResult,
-} from '../kv/model/transaction.ts';
+  Change,
+  Engine,
+  Page,
+  Query,
+  StoredRecord,
+  WriteOperation,
+} from '../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { SIGNER_KEY } from '../model/signer-key.ts';
 import { type KeyType, type SignerKey, signerKey } from './note.ts';
 
-const FIRST_ERA = 0;
 const ATTEMPTS_MAX = 32;
+const LIMIT = { wait: '30s' } as const;
 
-export interface Change {
-  /** What the change relies on. */
-  readonly compare: readonly Compare[];
-  readonly changes: readonly Operation[];
+export type Plan = Pick<WriteOperation, 'expect' | 'changes'>;
+
+interface StoredKey {
+  readonly name: string;
+  readonly pair: Ed25519Pair;
+  /** The only history in which the key signs. */
+  readonly history: string;
 }
 
 export class SignerStore {
   readonly key: SignerKey;
-  readonly #engine: Kv;
+  readonly #hf: Client;
+  readonly #history: string;
 
-  private constructor(engine: Kv, key: SignerKey) {
-    this.#engine = engine;
+  private constructor(hf: Client, key: SignerKey, history: string) {
+    this.#hf = hf;
     this.key = key;
+    this.#history = history;
   }
 
   /**
    * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `unsupported` if the store
    * was copied or restored; `invalid-argument` if it has another name.
    */
-  static async open(engine: Kv, type: KeyType, name?: string): Promise<SignerStore> {
-    const all: Operation = { type: 'range', ...prefixRange(utf8('')), countOnly: true };
-    const own: Operation = { type: 'range', key: SIGNER_KEY };
-    const { results, header } = await engine.txn({ success: [own, all] });
-    ensureFirstEra(header.era);
-    const stored = rangeResult(results[0]!).kvs[0];
-    if (stored) {
-      const known = JSON.parse(text(stored.value)) as { name: string; pair: Ed25519Pair };
-      if (name === undefined || name === known.name) {
-        return new SignerStore(engine, signerKey(known.name, type, known.pair));
+  static async open(engine: Engine, type: KeyType, name?: string): Promise<SignerStore> {
+    const hf = await connect(engine, { log: () => {} });
+    try {
+      await createKeyIfEmpty(hf, type, name);
+      const { items, history } = await read(hf, { exactly: [SIGNER_KEY] });
+      const known = items[0] && (JSON.parse(items[0].value) as StoredKey);
+      if (known?.history !== history) throw retired();
+      if (name !== undefined && name !== known.name) {
+        throw invalidArgument(
+          `the name in this store is ${known.name}: use an empty directory for another`,
+        );
       }
-      throw invalidArgument(
-        `the name in this store is ${known.name}: use an empty directory for another`,
-      );
+      return new SignerStore(hf, signerKey(known.name, type, known.pair), history);
+    } catch (error) {
+      await hf.close();
+      throw error;
     }
-    if (rangeResult(results[1]!).count > 0) throw retired();
-    if (name === undefined)
-      throw invalidArgument('a new key needs a name, such as witness.example/one');
-    const pair = generateEd25519();
-    // Refuses an unsuitable name before it is stored.
-    signerKey(name, type, pair);
-    const created = put(SIGNER_KEY, JSON.stringify({ name, pair }));
-    await engine.txn({ compare: [unchanged(SIGNER_KEY, undefined)], success: [created] });
-    return await SignerStore.open(engine, type, name);
   }
 
-  async read(...operations: readonly Operation[]): Promise<readonly RangeOperationResult[]> {
-    const { results, header } = await this.#engine.txn({ success: operations });
-    ensureFirstEra(header.era);
-    return results.map(rangeResult);
+  async read(query: Query): Promise<Page<StoredRecord>> {
+    const page = await read(this.#hf, query);
+    if (page.history !== this.#history) throw retired();
+    return page;
   }
 
-  async get(key: Bytes): Promise<KeyValue | undefined> {
-    const [result] = await this.read({ type: 'range', key });
-    return result!.kvs[0];
+  async get(key: string): Promise<StoredRecord | undefined> {
+    return (await this.read({ exactly: [key] })).items[0];
   }
 
-  /**
-   * Applies the change that `plan` returns, if any. Calls `plan` again if a concurrent request has changed the data.
-   */
-  async change(plan: () => Promise<Change | undefined>): Promise<void> {
+  /** Applies and returns the result of `plan`. Calls it again if a concurrent request has changed the data. */
+  async change<P extends Plan>(plan: () => Promise<P | undefined>): Promise<P | undefined> {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const planned = await plan();
-      if (!planned) return;
-      const { compare, changes: success } = planned;
-      const { succeeded, header } = await this.#engine.txn({ compare, success });
-      ensureFirstEra(header.era);
-      if (succeeded) return;
+      if (!planned || (await apply(this.#hf, planned, this.#history))) return planned;
     }
     throw new HoldfastError('conflict', 'too many requests for this at once: try again');
   }
+
+  /** Leaves the engine open. */
+  close(): Promise<void> {
+    return this.#hf.close();
+  }
 }
 
-function ensureFirstEra(era: number): void {
-  if (era !== FIRST_ERA) throw retired();
+async function createKeyIfEmpty(
+  hf: Client,
+  type: KeyType,
+  name: string | undefined,
+): Promise<void> {
+  const { items, history } = await read(hf, { prefix: '', limit: 1 });
+  if (items.length > 0) return;
+  if (name === undefined)
+    throw invalidArgument('a new key needs a name, such as witness.example/one');
+  const stored: StoredKey = { name, pair: generateEd25519(), history };
+  // Refuses an unsuitable name before it is stored.
+  signerKey(name, type, stored.pair);
+  const changes = [put(SIGNER_KEY, JSON.stringify(stored))];
+  await apply(hf, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
+}
+
+function read({ context }: Client, query: Query): Promise<Page<StoredRecord>> {
+  return withLimits(context, LIMIT, (signal) => context.reader.records(query, signal));
+}
+
+async function apply({ context }: Client, plan: Plan, history: string): Promise<boolean> {
+  const { type } = await withLimits(context, LIMIT, (signal) =>
+    write(context, { ...plan, history }, signal),
+  );
+  return type === 'written';
 }
 
 function retired(): HoldfastError {
@@ -103,20 +123,15 @@ function retired(): HoldfastError {
   return new HoldfastError('unsupported', text);
 }
 
-export function put(key: Bytes, value: string | Bytes): Operation {
-  return { type: 'put', key, value: typeof value === 'string' ? utf8(value) : value };
+export function put(key: string, value: string): Change {
+  return { key, value };
 }
 
-export function remove(key: Bytes): Operation {
-  return { type: 'delete', key };
+export function remove(key: string): Change {
+  return { key, value: null };
 }
 
-/** `kv` is what was read, or `undefined` if there was nothing. */
-export function unchanged(key: Bytes, kv: KeyValue | undefined): Compare {
-  return { key, target: 'mod', result: '=', value: kv?.modRevision ?? 0 };
-}
-
-function rangeResult(result: OperationResult): RangeOperationResult {
-  if (result.type === 'range') return result;
-  throw new Error('expected the result of a range');
+/** `record` is what was read, or `undefined` if there was nothing. */
+export function unchanged(key: string, record: StoredRecord | undefined): Plan['expect'][number] {
+  return { key, version: record?.version ?? 0 };
 }

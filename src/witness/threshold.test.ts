@@ -2,9 +2,9 @@
 import { Worker } from 'node:worker_threads';
 import { beforeAll, expect, test, vi } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
 import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../guard/seals/seal.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import type { SealedToken } from '../model/seal.ts';
 import { signedText } from './certificate.ts';
 import { calculate } from './curve-thread.ts';
@@ -23,7 +23,7 @@ let list = '';
 let policy = '';
 
 beforeAll(async () => {
-  const engines = await Promise.all(NAMES.map(() => openMemoryKv()));
+  const engines = await Promise.all(NAMES.map(() => openMemoryEngine()));
   const open = (share?: readonly string[]) =>
     Promise.all(
       NAMES.map((name, i) =>

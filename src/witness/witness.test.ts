@@ -9,9 +9,9 @@ import { listening } from '../../test/support/listening.ts';
 import { ManualClock } from '../base/clock.ts';
 import { generateEd25519 } from '../base/node/ed25519.ts';
 import { restore } from '../cli/store/formats.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
+import { openEngine } from '../engine/open.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../guard/seals/seal.ts';
-import { openFileKv } from '../kv/file/kv.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
 import type { SealClaims } from '../model/seal.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
 import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from './note.ts';
@@ -33,7 +33,7 @@ function seal(token: number, more: Partial<SealClaims> = {}): string {
 }
 
 test('a witness signs only a higher token, and the same one for the same holder', async () => {
-  const witness = await Witness.open(await openMemoryKv(), options);
+  const witness = await Witness.open(openMemoryEngine(), options);
   await witness.signToken(seal(5));
   await witness.signToken(seal(5, { expiresAtMs: 1_090_000 }));
   await expect(witness.signToken(seal(5, { holder: 'b' }))).rejects.toThrow('was signed for a');
@@ -53,7 +53,7 @@ test('a witness signs only a higher token, and the same one for the same holder'
 });
 
 test('of two holders that ask at once for one token, one gets a signature', async () => {
-  const witness = await Witness.open(await openMemoryKv(), options);
+  const witness = await Witness.open(openMemoryEngine(), options);
   const asked = Array.from({ length: 20 }, (_, i) =>
     witness.signToken(seal(7, { holder: `${i}` })),
   );
@@ -62,7 +62,7 @@ test('of two holders that ask at once for one token, one gets a signature', asyn
 });
 
 test('a witness that has forgotten a lock signs nothing up to its token', async () => {
-  const engine = await openMemoryKv();
+  const engine = openMemoryEngine();
   const witness = await Witness.open(engine, { ...options, locksMax: 3 });
   for (const token of [10, 11, 12, 13, 14]) {
     await witness.signToken(seal(token, { resource: `orders/${token}` }));
@@ -72,13 +72,13 @@ test('a witness that has forgotten a lock signs nothing up to its token', async 
   );
   await witness.signToken(seal(12, { resource: 'orders/12' }));
   await witness.signToken(seal(15, { resource: 'orders/10' }));
-  const { count } = await engine.range({ key: Uint8Array.of(0), end: Uint8Array.of(0) });
-  expect(count).toBe(1 + 1 + 2 * 3);
+  const { items } = await engine.records({ prefix: '', limit: 100 });
+  expect(items).toHaveLength(1 + 1 + 2 * 3);
 });
 
 test('a copied or restored witness no longer signs', async () => {
   const path = join(directory, 'first');
-  const first = await openFileKv(path);
+  const first = await openEngine(path);
   const witness = await Witness.open(first, options);
   await witness.signToken(seal(5));
   const backup: Uint8Array[] = [];
@@ -87,16 +87,16 @@ test('a copied or restored witness no longer signs', async () => {
   cpSync(path, join(directory, 'copy'), { recursive: true, verbatimSymlinks: true });
   await restore(backup, join(directory, 'restored'));
   for (const name of ['copy', 'restored']) {
-    await using engine = await openFileKv(join(directory, name));
+    await using engine = await openEngine(join(directory, name));
     await expect(Witness.open(engine, options)).rejects.toThrow('copied or restored');
   }
-  await using again = await openFileKv(path);
+  await using again = await openEngine(path);
   const { key } = await Witness.open(again, { ...options, name: undefined });
   expect(key.text).toBe(witness.key.text);
 });
 
 test('a witness signs a checkpoint only if the log continues the last one', async () => {
-  const witness = await Witness.open(await openMemoryKv(), options);
+  const witness = await Witness.open(openMemoryEngine(), options);
   const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const { read } = await treeOf(Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`)));
   const note = async (size: number, signer = log, root?: Uint8Array): Promise<string> => {
@@ -133,14 +133,14 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   });
   const empty = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const text = writeCheckpointText(empty.name, EMPTY_TREE);
-  const other = await Witness.open(await openMemoryKv(), options);
+  const other = await Witness.open(openMemoryEngine(), options);
   const body = `old 0\n\n${text}\n${signNote(text, empty)}\n`;
   const request = { method: 'POST', path: '/add-checkpoint', body };
   expect((await answer(other, [empty], request)).status).toBe(200);
 });
 
 test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   const witness = await Witness.open(engine, options);
   const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
@@ -157,7 +157,7 @@ test('a witness shows the last checkpoint that it has signed, under the hash of 
 });
 
 test('the status of a refusal tells a forged token from a stale one and from a missing key', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   const witness = await Witness.open(engine, options);
   const withoutKeys = await Witness.open(engine, { clock });
   const status = async (path: string, body: string, asked = witness): Promise<number> =>
@@ -170,7 +170,7 @@ test('the status of a refusal tells a forged token from a stale one and from a m
 });
 
 test('a witness gives no signature if it could not store its decision', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   const witness = await Witness.open(engine, options);
   const txn = engine.txn.bind(engine);
   const spy = vi.spyOn(engine, 'txn');
@@ -187,7 +187,7 @@ test('a witness gives no signature if it could not store its decision', async ()
 });
 
 test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   const closing: (() => unknown)[] = [];
   onTestFinished(async () => void (await closing[0]?.()));
   const server = witnessServer(await Witness.open(engine, options), { logs: [] });

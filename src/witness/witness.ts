@@ -5,28 +5,27 @@
  * decision durably before it returns the signature.
  */
 import { createHash } from 'node:crypto';
-import { type Bytes, text, utf8 } from '../base/bytes.ts';
+import type { Bytes } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
+import type { Change, Engine, StoredRecord } from '../engine/contract.ts';
+import { readPages } from '../engine/pages.ts';
 import type { SealRule } from '../guard/grants/guard-options.ts';
 import { verifySeal } from '../guard/seals/seal.ts';
-import type { Kv } from '../kv/contract.ts';
-import { prefixRange } from '../kv/model/range.ts';
-import type { KeyValue, Operation } from '../kv/model/transaction.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { ACCEPTED_LIFE_MS_MAX, type SealClaims } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 import { writeCertificate } from './certificate.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import { type SignerKey, signNote, WITNESS_KEY } from './note.ts';
-import { type Change, put, remove, SignerStore, unchanged } from './signer-store.ts';
+import { type Plan, put, remove, SignerStore, unchanged } from './signer-store.ts';
 import { readShare, signShare } from './threshold.ts';
 
 /** How many locks are tracked individually. All other locks share `FLOOR`: only tokens above it are signed for them. */
 const LOCKS_MAX = 100_000;
-const FLOOR = utf8('witness/floor');
-const LOCKS = prefixRange(utf8('witness/lock/'));
+const FLOOR = 'witness/floor';
+const LOCKS = 'witness/lock/';
 /** The remembered locks in the order of their tokens. */
-const ORDER = prefixRange(utf8('witness/order/'));
+const ORDER = 'witness/order/';
 
 export interface WitnessOptions {
   /** The name in its signatures, such as `witness.example/one`. It cannot change later. */
@@ -51,6 +50,8 @@ export class Witness {
   readonly #store: SignerStore;
   readonly #options: WitnessOptions;
   readonly #secret: Bytes | undefined;
+  /** How many locks it tracks. Only decides when one is forgotten. */
+  #locks = 0;
 
   private constructor(store: SignerStore, options: WitnessOptions, secret: Bytes | undefined) {
     this.#store = store;
@@ -59,11 +60,19 @@ export class Witness {
   }
 
   /** Errors: those of `SignerStore.open` and `readShare`. */
-  static async open(engine: Kv, options: WitnessOptions): Promise<Witness> {
+  static async open(engine: Engine, options: WitnessOptions): Promise<Witness> {
     const store = await SignerStore.open(engine, WITNESS_KEY, options.name);
     const { share } = options;
     const secret = share === undefined ? undefined : await readShare(share, store.key);
-    return new Witness(store, options, secret);
+    const witness = new Witness(store, options, secret);
+    for await (const page of readPages((query) => store.read(query), LOCKS))
+      witness.#locks += page.length;
+    return witness;
+  }
+
+  /** Leaves the engine open. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#store.close();
   }
 
   get key(): SignerKey {
@@ -80,7 +89,8 @@ export class Witness {
     await sealKeys.ready?.(sealed);
     const claims = verifySeal(sealKeys, sealed, { lifeMsMax: ACCEPTED_LIFE_MS_MAX }, clock.wall());
     const id = sha256Hex(JSON.stringify([claims.tenant, claims.resource]));
-    await this.#store.change(() => this.#planToken(id, claims));
+    const applied = await this.#store.change(() => this.#planToken(id, claims));
+    if (applied?.addsLock) this.#locks++;
     return writeCertificate(claims, this.key);
   }
 
@@ -90,34 +100,33 @@ export class Witness {
     throw new HoldfastError('unsupported', 'this witness has no share of a threshold key');
   }
 
-  async #planToken(id: string, claims: SealClaims): Promise<Change | undefined> {
+  async #planToken(
+    id: string,
+    claims: SealClaims,
+  ): Promise<(Plan & { readonly addsLock: boolean }) | undefined> {
     const key = lockKey(id);
-    const [lock, floor, locks, oldest] = await this.#store.read(
-      { type: 'range', key },
-      { type: 'range', key: FLOOR },
-      { type: 'range', ...LOCKS, countOnly: true },
-      { type: 'range', ...ORDER, limit: 1 },
-    );
-    const stored = lock!.kvs[0];
-    const last = stored && (JSON.parse(text(stored.value)) as SignedToken);
-    if (compareWithLast(claims, last, floor!.kvs[0]) === 'signed before') return undefined;
+    const { items } = await this.#store.read({ exactly: [key, FLOOR] });
+    const [stored, floor] = [key, FLOOR].map((one) => items.find((record) => record.key === one));
+    const last = stored && (JSON.parse(stored.value) as SignedToken);
+    if (compareWithLast(claims, last, floor) === 'signed before') return undefined;
     const { holder, authority } = claims;
     const next: SignedToken = { token: claims.token, holder, authority };
-    const compare = [unchanged(key, stored), unchanged(FLOOR, floor!.kvs[0])];
+    const expect = [unchanged(key, stored), unchanged(FLOOR, floor)];
     const changes = [put(key, JSON.stringify(next)), put(orderKey(next.token, id), id)];
     if (last) changes.push(remove(orderKey(last.token, id)));
-    const lowest = oldest!.kvs[0];
-    if (!last && lowest && locks!.count >= (this.#options.locksMax ?? LOCKS_MAX)) {
-      compare.push(unchanged(lowest.key, lowest));
-      changes.push(...forgetLock(lowest));
+    const isFull = !last && this.#locks >= (this.#options.locksMax ?? LOCKS_MAX);
+    const [lowest] = isFull ? (await this.#store.read({ prefix: ORDER, limit: 1 })).items : [];
+    if (lowest) {
+      expect.push(unchanged(lowest.key, lowest));
+      changes.push(...forgetLock(lowest, floor));
     }
-    return { compare, changes };
+    return { expect, changes, addsLock: !last && !lowest };
   }
 
   /** The last checkpoint of a log that this witness has signed, with its signature. */
   async checkpoint(originHash: string): Promise<string | undefined> {
     const last = await this.#store.get(logKey(originHash));
-    return last && text(last.value);
+    return last?.value;
   }
 
   /**
@@ -134,9 +143,9 @@ export class Witness {
     const line = signNote(note.text, this.key, seconds);
     await this.#store.change(async () => {
       const last = await this.#store.get(key);
-      ensureFollows(last && text(last.value));
+      ensureFollows(last?.value);
       const signed = `${note.text}\n${logSignature}\n${line}\n`;
-      return { compare: [unchanged(key, last)], changes: [put(key, signed)] };
+      return { expect: [unchanged(key, last)], changes: [put(key, signed)] };
     });
     return line;
   }
@@ -146,9 +155,9 @@ export class Witness {
 function compareWithLast(
   { token, holder, authority }: SealClaims,
   last: SignedToken | undefined,
-  floor: KeyValue | undefined,
+  floor: StoredRecord | undefined,
 ): 'higher' | 'signed before' {
-  const mark = last?.token ?? (floor ? Number(text(floor.value)) : 0);
+  const mark = last?.token ?? (floor ? Number(floor.value) : 0);
   if (last && authority !== last.authority) {
     const why = `the lock was signed for the authority ${last.authority}, and tokens of ${authority} cannot be compared: see holdfast adopt`;
     throw new HoldfastError('stale', why, { token, mark });
@@ -163,23 +172,23 @@ function compareWithLast(
   throw new HoldfastError('stale', `stale: ${why}`, { token, mark });
 }
 
-/** Forgets a lock and sets `FLOOR` to its token. From now on, every untracked lock needs a higher token. */
-function forgetLock({ key, value }: KeyValue): Operation[] {
-  const token = Number(text(key).split('/')[2]!);
-  return [put(FLOOR, `${token}`), remove(key), remove(lockKey(text(value)))];
+/** Forgets a lock and raises `FLOOR` to its token. From now on, every untracked lock needs a higher token. */
+function forgetLock({ key, value }: StoredRecord, floor: StoredRecord | undefined): Change[] {
+  const token = Math.max(Number(key.split('/')[2]!), Number(floor?.value ?? 0));
+  return [put(FLOOR, `${token}`), remove(key), remove(lockKey(value))];
 }
 
-function lockKey(id: string): Bytes {
-  return utf8(`witness/lock/${id}`);
+function lockKey(id: string): string {
+  return `witness/lock/${id}`;
 }
 
 /** Pads the token, so that the keys sort in token order. */
-function orderKey(token: Token, id: string): Bytes {
-  return utf8(`witness/order/${String(token).padStart(16, '0')}/${id}`);
+function orderKey(token: Token, id: string): string {
+  return `witness/order/${String(token).padStart(16, '0')}/${id}`;
 }
 
-function logKey(originHash: string): Bytes {
-  return utf8(`witness/log/${originHash}`);
+function logKey(originHash: string): string {
+  return `witness/log/${originHash}`;
 }
 
 function sha256Hex(value: string): string {

@@ -29,7 +29,7 @@ test.each([
 ])('locks the files of %s', async (_, tool_input, paths) => {
   expect(hook({ session_id: 'ada', tool_input }).code).toBe(0);
   await using hf = await connect(join(directory, 'locks'));
-  const names = (await readLocks(hf.engine, '')).map(({ name }) => name);
+  const names = (await readLocks(hf, '')).map(({ name }) => name);
   expect(names).toEqual(paths.map((path) => `files${directory}/${path}`));
 });
 

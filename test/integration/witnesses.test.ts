@@ -8,9 +8,9 @@ import { promisify } from 'node:util';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { systemClock } from '../../src/base/node/system.ts';
+import { openEngine } from '../../src/engine/open.ts';
 import { fetchSealKeys } from '../../src/guard/seals/fetched-seal-keys.ts';
 import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../../src/guard/seals/seal.ts';
-import { openFileKv } from '../../src/kv/file/kv.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import type { SealedToken } from '../../src/model/seal.ts';
 import { writeSealKeys } from '../../src/model/seal-keys.ts';
@@ -65,7 +65,7 @@ test('the examples of docs/witnesses.md certify a token and a file', async () =>
   lines.push(await startWitness(at('a'), '--name', 'a', '--seal-keys', server.url, ...args));
   for (const name of ['b', 'c', 'd']) {
     const options = { name, sealKeys, clock: systemClock };
-    const witness = await Witness.open(await openMemoryKv(), options);
+    const witness = await Witness.open(await openEngine('memory:'), options);
     const closing: (() => unknown)[] = [];
     const own = await listening(
       witnessServer(witness, { logs: logs.map(parseVerifierKey) }),
@@ -107,7 +107,7 @@ test('a witness certifies with the share that `holdfast witness deal` has made f
   const [place, keys, policy, shares] = ['witness', 'keys.json', 'one.policy', 'shares'].map(
     (name) => join(directory, name),
   ) as [string, string, string, string];
-  const engine = await openFileKv(place);
+  const engine = await openEngine(place);
   const { key } = await Witness.open(engine, { name: 'w.example/one', clock: systemClock });
   await engine.close();
   writeFileSync(policy, `witness one ${key.text}\ngroup all 1 one\nquorum all`);

@@ -7,7 +7,7 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { openFileKv } from '../../kv/file/kv.ts';
+import { openEngine } from '../../engine/open.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { requiredSigners } from '../../witness/certificate.ts';
@@ -54,10 +54,9 @@ a witness that forgets may sign twice.`)
     const logs = log.map(parseVerifierKey);
     const tls = tlsFrom(values);
     const sealKeys = place === undefined ? undefined : await sealKeysFrom(place);
-    // Only the newest state matters.
-    await using engine = await openFileKv(pathOf(directory), { retainRevisions: 1_000 });
+    await using engine = await openEngine(pathOf(directory));
     const share = values.share === undefined ? undefined : `${readFile(values.share)}`;
-    const witness = await Witness.open(engine, { name, sealKeys, share, clock: systemClock });
+    await using witness = await Witness.open(engine, { name, sealKeys, share, clock: systemClock });
     const server = witnessServer(witness, { logs, tls });
     const address = await listenAt(server, values.listen);
     const url = values.url ?? `${tls ? 'https' : 'http'}://${address}`;

@@ -38,7 +38,7 @@ export async function runTickCommand(
     const [program = ''] = command;
     const failure = `${program} ${describeFailure(program, result)}`;
     if (result.isLost || result.isTooLate) {
-      grant.session.log('warn', `${id} runs again: ${failure}`, {});
+      grant.context.log('warn', `${id} runs again: ${failure}`, {});
       // A late renewal may have kept the lock. Without this release, the command would count as failed.
       await grant.release();
     }

@@ -1,11 +1,10 @@
 /** The process that has the files of a directory open. It runs the machine, for itself and for its guests. */
 import { linkAbort } from '../../base/abort.ts';
-import { EMPTY } from '../../base/bytes.ts';
 import { sleep } from '../../base/clock.ts';
 import { backgroundClock } from '../../base/node/system.ts';
 import { engineClosed, HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-history.ts';
-import { backupTooSlow, encodeBackup, readEntries } from '../../storage/backup.ts';
+import { backupTooSlow, encodeBackup } from '../../storage/backup.ts';
 import { readEraFile } from '../../storage/file/era-file.ts';
 import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
 import { openStore } from '../../storage/file/open-store.ts';
@@ -22,6 +21,7 @@ import {
   PROTOCOL_VERSION,
   type Streams,
 } from './protocol.ts';
+import { readBackupRows } from './rows.ts';
 import { serveGuest } from './serve-guest.ts';
 import { DurableStore, USUAL_REQUEST_BYTES } from './store.ts';
 
@@ -147,7 +147,7 @@ class OwnerEngine extends LocalEngine {
       if (isReleased) snapshot.release();
     }, SWEEP_EVERY_MS).unref();
     try {
-      for (const chunk of encodeBackup(readEntries(snapshot, EMPTY))) {
+      for (const chunk of encodeBackup(readBackupRows(snapshot))) {
         yield Buffer.from(chunk).toString('base64');
         if (isReleased) throw backupTooSlow();
       }

@@ -9,8 +9,10 @@
  *   R <key>                     a record
  *   S <session>                 a session, with the results of its last batch
  */
-import { type Bytes, concatBytes, text, utf8 } from '../../base/bytes.ts';
+import { type Bytes, concatBytes, EMPTY, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
+import { SIGNER_KEY } from '../../model/signer-key.ts';
+import { type BackupEntry, readEntries } from '../../storage/backup.ts';
 import type { Table, TableReader } from '../../storage/table.ts';
 import type { PrefixQuery, Result, SessionId } from '../contract.ts';
 import { NO_SPACE } from '../local/machine.ts';
@@ -25,6 +27,12 @@ const AFTER_TEXT = Uint8Array.of(0xff);
 
 export function readCounters(table: TableReader): Counters | undefined {
   return read(table, 'C');
+}
+
+/** All rows except the private key of a signer. */
+export function* readBackupRows(table: TableReader): Generator<BackupEntry> {
+  const secret = utf8(`R${SIGNER_KEY}`);
+  for (const entry of readEntries(table, EMPTY)) if (!equalBytes(entry.key, secret)) yield entry;
 }
 
 export class Rows implements Tables {

@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { seededRandom } from '../../base/random.ts';
 import { Client } from '../../client/client.ts';
-import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { HttpGuard } from '../http/guard.ts';
 import type { Access } from './mark.ts';
 import { MemoryMarks } from './mark-store.ts';
@@ -42,7 +42,7 @@ test('an earlier holder never writes after a later one has read, been admitted o
 });
 
 test('the HTTP guard waits for the earlier holder, also on other resources of the lock', async () => {
-  await using engine = await openMemoryKv();
+  await using engine = openMemoryEngine();
   await using client = new Client(engine, {});
   const guard = new HttpGuard(new MemoryMarks(), { lock: 'orders' });
   const requestOf = (grant: unknown) => ({ headers: { 'holdfast-token': String(grant) } });

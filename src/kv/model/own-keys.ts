@@ -16,14 +16,11 @@ export const TOKEN_KEYS_KEY: Bytes = utf8('\0token');
 /** `\0seal`: the keys that sign sealed tokens. */
 export const SEAL_KEYS_KEY: Bytes = utf8('\0seal');
 
-/** `\0signer`: the key of a witness or a certified log (`witness/signer-store.ts`). */
-export const SIGNER_KEY: Bytes = utf8('\0signer');
-
 /**
  * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and sealed
- * tokens later. A restored store makes new keys; a restored witness or log no longer signs.
+ * tokens later. A restored store makes new keys.
  */
-export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY, SIGNER_KEY];
+export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY];
 
 /**
  * Whether a server keeps its own records under this key: users and roles, private keys, the owners of leases.

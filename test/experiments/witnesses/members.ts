@@ -8,8 +8,8 @@ import { text } from 'node:stream/consumers';
 import type { Context } from '../../../scripts/experiment.ts';
 import { systemClock } from '../../../src/base/node/system.ts';
 import type { Random } from '../../../src/base/random.ts';
+import { openEngine } from '../../../src/engine/open.ts';
 import { type SealKeySet, verifySeal } from '../../../src/guard/seals/seal.ts';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
 import type { SealClaims } from '../../../src/model/seal.ts';
 import { writeCertificate } from '../../../src/witness/certificate.ts';
 import type { SignerKey, VerifierKey } from '../../../src/witness/note.ts';
@@ -32,7 +32,7 @@ export interface Conspiracy {
 
 /** Makes the directory of a witness, and returns its key. */
 export async function createHonest({ scratch }: Context, name: string): Promise<VerifierKey> {
-  await using engine = await openFileKv(join(scratch, name));
+  await using engine = await openEngine(join(scratch, name));
   return (await Witness.open(engine, { name, clock: systemClock })).key;
 }
 
