@@ -1,6 +1,5 @@
 /**
- * A client of the server's JSON gateway. The console has no interface of its own, so it shows only what
- * the signed-in user may read.
+ * A client of the JSON gateway of `holdfast serve`, for what only a server has: keys, leases and the past.
  */
 import { HoldfastError } from '../src/model/errors.ts';
 import {
@@ -32,6 +31,10 @@ export class Gateway {
     this.#base = base;
     this.#token = token;
     this.#onRefused = onRefused;
+  }
+
+  get headers(): Record<string, string> {
+    return this.#token === undefined ? {} : { authorization: this.#token };
   }
 
   /** Sets the login token of later calls. */
@@ -69,7 +72,7 @@ export class Gateway {
     const response = await orUnavailable(
       fetch(`${this.#base}${method.json[0]}`, {
         method: 'POST',
-        headers: this.#token === undefined ? {} : { authorization: this.#token },
+        headers: this.headers,
         body: toJson(method.request, request),
         ...(signal ? { signal } : {}),
       }),
@@ -82,7 +85,7 @@ export class Gateway {
 }
 
 /** Turns a network failure into `unavailable`. */
-async function orUnavailable<T>(answer: Promise<T>): Promise<T> {
+export async function orUnavailable<T>(answer: Promise<T>): Promise<T> {
   try {
     return await answer;
   } catch (error) {

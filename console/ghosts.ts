@@ -1,7 +1,5 @@
-/** Ghosts: stale holders that a guard refused. Guards report them through `recipes/authority/refusals.ts`. */
-import { type Bytes, text } from '../src/base/bytes.ts';
-import type { RefusalRecord } from '../src/client/refusals.ts';
-import type { KeyValue } from '../src/kv/model/transaction.ts';
+import type { RefusalRecord } from '../src/client/refusal-record.ts';
+import type { StoredRecord } from '../src/engine/contract.ts';
 import { parseToken, type Token } from '../src/model/token.ts';
 
 export interface Ghost extends RefusalRecord {
@@ -11,11 +9,7 @@ export interface Ghost extends RefusalRecord {
 
 const REFUSAL_KEY = /^.*?\.holdfast\/refused\/([^/]+)\/[^/]+$/s;
 
-export function parseGhost({
-  key: bytes,
-  value,
-}: Pick<KeyValue, 'key' | 'value'>): Ghost | undefined {
-  const key = text(bytes);
+export function parseGhost({ key, value }: Pick<StoredRecord, 'key' | 'value'>): Ghost | undefined {
   // Any client with write permission may have written this key, so its content is not trusted.
   try {
     const record = parseRecord(value);
@@ -25,8 +19,8 @@ export function parseGhost({
   }
 }
 
-function parseRecord(value: Bytes): RefusalRecord | undefined {
-  const { guard, resource, holder, mark, times, firstMs, lastMs } = JSON.parse(text(value));
+function parseRecord(value: string): RefusalRecord | undefined {
+  const { guard, resource, holder, mark, times, firstMs, lastMs } = JSON.parse(value);
   const named = typeof guard === 'string' && typeof resource === 'string';
   if (!named || ![times, firstMs, lastMs].every(Number.isFinite)) return undefined;
   return {

@@ -1,20 +1,21 @@
 /** The entry point of the console: the header, the selected page, and the polling behind them. */
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
+import { about, isServer } from './api.ts';
 import { startClock, visible } from './clock.ts';
 import { pollLeases } from './leases.ts';
-import { advanceRates, connection, followClaims, resetClaims } from './live-claims.ts';
+import { connection, pollQueues, resetQueues } from './live-queues.ts';
 import { linkTo, route, setPrefix } from './navigation.ts';
 import { pollRefusals, resetRefusals } from './refusals.ts';
 import type { Page } from './route.ts';
-import { gateway, login, loginRequired, signOut } from './session.ts';
+import { login, loginRequired, signOut } from './session.ts';
 import { ChangesPage } from './views/changes.tsx';
 import { Ghosts } from './views/ghosts.tsx';
 import { Keys } from './views/keys.tsx';
 import { Leases } from './views/leases.tsx';
-import { LinePage } from './views/line.tsx';
 import { Locks } from './views/locks.tsx';
 import { Overview } from './views/overview.tsx';
+import { QueuePage } from './views/queue.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
@@ -33,7 +34,7 @@ const TITLES: Partial<Record<Page, string>> = {
 const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   overview: Overview,
   locks: Locks,
-  line: LinePage,
+  queue: QueuePage,
   schedules: Schedules,
   ghosts: Ghosts,
   leases: Leases,
@@ -42,11 +43,17 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   server: Server,
 };
 
+const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] satisfies Page[];
+
+function isAvailable(page: string): boolean {
+  return isServer.value || !SERVER_PAGES.includes(page);
+}
+
 function Frame(): JSX.Element {
   const { page, subject, below } = route.value;
   const { count, user } = login.value;
-  const View = VIEWS[page];
-  const current = page === 'line' ? 'locks' : page;
+  const View = isAvailable(page) ? VIEWS[page] : Overview;
+  const current = page === 'queue' ? 'locks' : page;
   return (
     <>
       <header>
@@ -54,23 +61,25 @@ function Frame(): JSX.Element {
           <img src="icon.svg" alt="" /> Holdfast
         </a>
         <nav>
-          {Object.entries(TITLES).map(([name, title]) => (
-            <a
-              key={name}
-              href={linkTo(name as Page)}
-              aria-current={name === current ? 'page' : undefined}
-            >
-              {title}
-            </a>
-          ))}
+          {Object.entries(TITLES)
+            .filter(([name]) => isAvailable(name))
+            .map(([name, title]) => (
+              <a
+                key={name}
+                href={linkTo(name as Page)}
+                aria-current={name === current ? 'page' : undefined}
+              >
+                {title}
+              </a>
+            ))}
           <a href="lab/">Laboratory</a>
         </nav>
-        <label class="below" title="Show only keys with this prefix">
+        <label class="below" title="Show only names with this prefix">
           prefix
           <input
             key={below}
             defaultValue={below}
-            placeholder="every key"
+            placeholder="every name"
             onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
           />
         </label>
@@ -83,7 +92,7 @@ function Frame(): JSX.Element {
       </header>
       <main key={`${page} ${subject} ${below} ${count}`}>
         <PermissionNotice />
-        {loginRequired.value ? <SignIn /> : <View />}
+        {loginRequired.value ? <SignIn /> : about.value && <View />}
       </main>
     </>
   );
@@ -101,7 +110,7 @@ function PermissionNotice(): JSX.Element | null {
   );
 }
 
-/** What the claims depend on. They are not read again when only the page changes. */
+/** What the queues depend on. They are not read again when only the page changes. */
 const below = computed(() => route.value.below);
 const selection = computed(() => ({ below: below.value, logins: login.value.count }));
 
@@ -131,24 +140,23 @@ function onKey(event: KeyboardEvent): void {
 
 effect(() => {
   selection.value;
-  resetClaims();
+  resetQueues();
   resetRefusals();
 });
 
-/** One watch for all claims. It starts again for another prefix or user, and stops in a hidden tab. */
+/** Polling starts again for another prefix or user, and stops in a hidden tab. */
 effect(() => {
   const { below } = selection.value;
   if (!visible.value) return;
   const controller = new AbortController();
-  void followClaims(gateway, below, controller.signal);
+  void pollQueues(below, controller.signal);
   return () => controller.abort();
 });
 
 startClock(() => {
-  advanceRates();
   if (loginRequired.value || !visible.value) return;
   void pollLeases();
-  void pollRefusals(gateway, below.value);
+  void pollRefusals(below.value);
 });
 addEventListener('keydown', onKey);
 render(<Frame />, document.body);

@@ -2,21 +2,47 @@
 import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import type { Claim } from '../src/engine/etcd/find-lines.ts';
+import type { Claim } from '../src/engine/contract.ts';
+import { parseSessionId } from '../src/engine/etcd/keys.ts';
 import type { LeaseId } from '../src/kv/model/transaction.ts';
+import { about, isServer, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
-import { useLease } from './leases.ts';
+import { type LeaseTime, useLease } from './leases.ts';
+import { usePolling } from './polling.ts';
 import { quoteForShell } from './value.ts';
 
-/** The remaining time of a lease: amber below a third, because a renewal is late then; red when it has ended. */
 export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
-  const left = useLease(lease);
+  return <TimeLeft left={useLease(lease)} />;
+}
+
+interface ClaimProps {
+  readonly name: string;
+  readonly claim: Claim;
+}
+
+/** The time until the session of a claim expires. Only a server tells it for waiters. */
+export function ClaimTtl({ name, claim }: ClaimProps): JSX.Element {
+  if (isServer.value) return <TtlBar lease={parseSessionId(claim.session).lease} />;
+  return <HolderTtl key={claim.session} name={name} claim={claim} />;
+}
+
+/** Engines do not tell the whole TTL, so the longest time that was seen stands for it. */
+function HolderTtl({ name, claim }: ClaimProps): JSX.Element {
+  const longestMs = useRef(1);
+  const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
+  const remainingMs = answer?.holders.find(({ session }) => session === claim.session)?.ttlLeftMs;
+  if (remainingMs === undefined) return <TimeLeft left={undefined} />;
+  longestMs.current = Math.max(longestMs.current, remainingMs);
+  return <TimeLeft left={{ remainingMs, grantedMs: longestMs.current }} />;
+}
+
+/** Amber below a third, because a renewal is late then; red when the time is over. */
+function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined }): JSX.Element {
   if (!left) return <span class="faint">…</span>;
   const share = Math.max(0, Math.min(1, left.remainingMs / left.grantedMs));
   const state = share === 0 ? 'over' : share < 1 / 3 ? 'late' : 'well';
-  const text = `${formatDuration(left.remainingMs)} of ${formatDuration(left.grantedMs)}`;
   return (
-    <span class={`ttl ${state}`} title={`the lease has ${text} left`}>
+    <span class={`ttl ${state}`} title="until the lease ends, unless it is renewed">
       <span class="ttl-left" style={{ width: `${share * 100}%` }} />
       <span class="ttl-text">{formatDuration(left.remainingMs)}</span>
     </span>
@@ -29,7 +55,9 @@ export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
 }
 
 /** Without the time at which a claim began to hold, its arrival gives the longest possible time. */
-export function HeldFor({ record: { heldSinceMs, sinceMs } }: Pick<Claim, 'record'>): JSX.Element {
+export function HeldFor({
+  claim: { heldSinceMs, sinceMs },
+}: Pick<ClaimProps, 'claim'>): JSX.Element {
   const atMost = heldSinceMs === undefined && sinceMs !== undefined;
   return (
     <span>
@@ -64,6 +92,15 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
       </button>
     </div>
   );
+}
+
+export function engineUrl(): string {
+  return about.value?.url ?? location.origin.replace(/^http/, 'etcd');
+}
+
+/** `command` may have several words. */
+export function holdfast(command: string, ...words: readonly string[]): string {
+  return ['holdfast', command, '--url', ...[engineUrl(), ...words].map(quoteForShell)].join(' ');
 }
 
 export function etcdctl(...words: readonly string[]): string {

@@ -1,5 +1,5 @@
 /**
- * Routes in the fragment of the address: `#/line/orders%2F42%2F?below=orders%2F`. They hold all that
+ * Routes in the fragment of the address: `#/queue/orders%2F42?below=orders%2F`. They hold all that
  * selects a view, so that a link to it can be shared.
  */
 import { decodeComponent } from '../src/base/url.ts';
@@ -7,7 +7,7 @@ import { decodeComponent } from '../src/base/url.ts';
 const PAGES = [
   'overview',
   'locks',
-  'line',
+  'queue',
   'schedules',
   'ghosts',
   'leases',
@@ -19,9 +19,9 @@ export type Page = (typeof PAGES)[number];
 
 export interface Route {
   readonly page: Page;
-  /** The prefix of a line, a key or a lease id; empty for lists. */
+  /** The name of a queue, a key or a lease id; empty for lists. */
   readonly subject: string;
-  /** The console shows only keys with this prefix. */
+  /** The console shows only names and keys with this prefix. */
   readonly below: string;
 }
 

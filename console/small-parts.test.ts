@@ -8,7 +8,7 @@ import { formatValue, quoteForShell } from './value.ts';
 
 test('a route survives formatting and parsing, whatever its names contain', () => {
   for (const subject of ['', 'orders/42/', 'a?b&c#d', '100 %', 'ключ/é']) {
-    const route = { page: 'line', subject, below: subject } as const;
+    const route = { page: 'queue', subject, below: subject } as const;
     expect(parseRoute(formatRoute(route))).toEqual(route);
   }
 });
@@ -16,7 +16,7 @@ test('a route survives formatting and parsing, whatever its names contain', () =
 test('an unknown or malformed address is still a route', () => {
   expect(parseRoute('')).toEqual({ page: 'overview', subject: '', below: '' });
   expect(parseRoute('#/nowhere/x')).toMatchObject({ page: 'overview' });
-  expect(parseRoute('#/line/100%')).toMatchObject({ page: 'line', subject: '100%' });
+  expect(parseRoute('#/queue/100%')).toMatchObject({ page: 'queue', subject: '100%' });
 });
 
 test('lines of a stream are complete, wherever the chunks end', async () => {
@@ -71,13 +71,13 @@ test('metrics become rows, without the buckets of histograms', () => {
 });
 
 test('a record that no guard can have written is ignored', () => {
-  const key = utf8('.holdfast/refused/33/7a-0');
+  const key = '.holdfast/refused/33/7a-0';
   const record = { guard: 'file', resource: 'orders', times: 1, firstMs: 5, lastMs: 5 };
-  expect(parseGhost({ key, value: utf8(JSON.stringify(record)) })).toMatchObject({ token: 33 });
+  expect(parseGhost({ key, value: JSON.stringify(record) })).toMatchObject({ token: 33 });
   for (const value of ['', 'x', '{}', '[]', 'null', JSON.stringify({ ...record, times: 'x' })]) {
-    expect(parseGhost({ key, value: utf8(value) })).toBeUndefined();
+    expect(parseGhost({ key, value: value })).toBeUndefined();
   }
-  expect(parseGhost({ key: utf8('.holdfast/refused/x/7a-0'), value: utf8('{}') })).toBeUndefined();
+  expect(parseGhost({ key: '.holdfast/refused/x/7a-0', value: '{}' })).toBeUndefined();
 });
 
 test('a quoted word contains no control character, which a terminal would execute', () => {

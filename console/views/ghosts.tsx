@@ -2,7 +2,7 @@
 import type { JSX } from 'preact';
 import { formatTime } from '../clock.ts';
 import type { Ghost } from '../ghosts.ts';
-import { Ago, type Column, Command, etcdctl, Table } from '../parts.tsx';
+import { Ago, type Column, Command, holdfast, Table } from '../parts.tsx';
 import { refusals } from '../refusals.ts';
 
 const COLUMNS: readonly Column<Ghost>[] = [
@@ -38,7 +38,7 @@ export function Ghosts(): JSX.Element {
         id={({ key }) => key}
         empty={error ? '' : <NoGhosts />}
       />
-      <Command text={etcdctl('get', '--prefix', '.holdfast/refused/')} />
+      <Command text={holdfast('get', '--prefix', '.holdfast/refused/')} />
     </>
   );
 }

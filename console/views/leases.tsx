@@ -1,10 +1,12 @@
 /** The leases page: all leases, and one lease with its keys. */
 import type { JSX } from 'preact';
-import { claimantName, type Line } from '../../src/engine/etcd/find-lines.ts';
+import { claimantName, displayName } from '../../src/client/describe-queue.ts';
+import type { Queue } from '../../src/engine/contract.ts';
+import { parseSessionId } from '../../src/engine/etcd/keys.ts';
 import { leaseHex } from '../../src/kv/model/lease.ts';
 import type { LeaseId } from '../../src/kv/model/transaction.ts';
 import { LeaseService } from '../../src/wire/messages/methods.ts';
-import { snapshot } from '../live-claims.ts';
+import { snapshot } from '../live-queues.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, Command, etcdctl, Table, TtlBar } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
@@ -33,7 +35,7 @@ function AllLeases(): JSX.Element {
   const { answer, error } = usePolling((signal) =>
     gateway.call(LeaseService.LeaseLeases, {}, signal),
   );
-  const known = ownersOf(snapshot.value.lines);
+  const known = ownersOf(snapshot.value.queues);
   const rows = (answer?.leases ?? []).map(({ ID: id }): Row => {
     const claims = known.get(id) ?? [];
     return { id, client: claims[0]?.client ?? '', claims: claims.map(({ name }) => name) };
@@ -52,13 +54,14 @@ function AllLeases(): JSX.Element {
   );
 }
 
-function ownersOf(lines: readonly Line[]): Map<LeaseId, { client: string; name: string }[]> {
+function ownersOf(queues: readonly Queue[]): Map<LeaseId, { client: string; name: string }[]> {
   const owners = new Map<LeaseId, { client: string; name: string }[]>();
-  for (const { name, holders, waiters } of lines) {
+  for (const { name, holders, waiters } of queues) {
     for (const claim of [...holders, ...waiters]) {
-      const all = owners.get(claim.lease) ?? [];
-      all.push({ client: claimantName(claim), name });
-      owners.set(claim.lease, all);
+      const { lease } = parseSessionId(claim.session);
+      const all = owners.get(lease) ?? [];
+      all.push({ client: claimantName(claim), name: displayName(name) });
+      owners.set(lease, all);
     }
   }
   return owners;

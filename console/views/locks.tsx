@@ -1,20 +1,20 @@
 /** The locks page: every lock, election, semaphore and group, with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
-import { recordedToken } from '../../src/engine/etcd/claim.ts';
-import { type Claim, claimantName, KINDS, type Line } from '../../src/engine/etcd/find-lines.ts';
-import { connection, KEYS_MAX, snapshot } from '../live-claims.ts';
+import { claimantName, displayName, KINDS, kindOf } from '../../src/client/describe-queue.ts';
+import type { Claim, Queue } from '../../src/engine/contract.ts';
+import { QUEUES_MAX } from '../../src/http/console-protocol.ts';
+import { connection, snapshot } from '../live-queues.ts';
 import { linkTo } from '../navigation.ts';
-import { type Column, HeldFor, Search, Table, TtlBar } from '../parts.tsx';
+import { ClaimTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
 
 export function Locks(): JSX.Element {
   const sought = useSignal('');
   const kind = useSignal('');
   const words = sought.value.toLowerCase();
-  const lines = snapshot.value.lines
-    .filter((line) => kind.value === '' || line.kind === kind.value)
-    .filter((line) => matches(line, words))
-    .toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const queues = snapshot.value.queues
+    .filter((queue) => kind.value === '' || kindOf(queue) === kind.value)
+    .filter((queue) => matches(queue, words));
   return (
     <>
       <section class="tools">
@@ -36,11 +36,11 @@ export function Locks(): JSX.Element {
             <option key={name}>{name}</option>
           ))}
         </select>
-        <span class="faint">{lines.length.toLocaleString()} shown</span>
+        <span class="faint">{queues.length.toLocaleString()} shown</span>
       </section>
       <TruncationNotice />
-      <LineTable
-        lines={lines}
+      <QueueTable
+        queues={queues}
         empty={connection.value.type === 'live' ? 'No lock matches.' : 'Reading …'}
       />
     </>
@@ -49,39 +49,38 @@ export function Locks(): JSX.Element {
 
 /** Says that the claims are incomplete. Every page that lists them shows it. */
 export function TruncationNotice(): JSX.Element | null {
-  const { scannedTo } = snapshot.value;
-  if (scannedTo === undefined) return null;
+  if (!snapshot.value.hasMore) return null;
   return (
     <p class="notice">
-      Only the first {KEYS_MAX.toLocaleString()} keys are searched for locks. Those from{' '}
-      <code>{scannedTo}</code> on are missing. Enter a prefix at the top to see them.
+      Only the first {QUEUES_MAX.toLocaleString()} locks are shown. Enter a prefix at the top to see
+      others.
     </p>
   );
 }
 
-function matches({ name, holders }: Line, words: string): boolean {
+function matches({ name, holders }: Queue, words: string): boolean {
   if (words === '' || name.toLowerCase().includes(words)) return true;
   return holders.some((claim) => claimantName(claim).toLowerCase().includes(words));
 }
 
-const COLUMNS: readonly Column<Line>[] = [
-  { title: 'name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
-  { title: 'kind', cell: ({ kind }) => kind, width: '8.5rem', isWide: true },
+const COLUMNS: readonly Column<Queue>[] = [
+  { title: 'name', cell: ({ name }) => <b>{displayName(name)}</b>, width: 'minmax(5rem, 2fr)' },
+  { title: 'kind', cell: kindOf, width: '8.5rem', isWide: true },
   { title: 'held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
   {
     title: 'token',
     cell: ({ holders: [first] }) => first && <TokenText claim={first} />,
-    width: '7rem',
+    width: '9rem',
     isWide: true,
   },
   {
     title: 'lease',
-    cell: ({ holders: [first] }) => first && <TtlBar lease={first.lease} />,
+    cell: ({ name, holders: [first] }) => first && <ClaimTtl name={name} claim={first} />,
     width: '7rem',
   },
   {
     title: 'held for',
-    cell: ({ holders: [first] }) => first && <HeldFor record={first.record} />,
+    cell: ({ holders: [first] }) => first && <HeldFor claim={first} />,
     width: '6rem',
     isWide: true,
   },
@@ -92,7 +91,7 @@ const COLUMNS: readonly Column<Line>[] = [
   },
 ];
 
-function holdersCell({ holders }: Line): ComponentChildren {
+function holdersCell({ holders }: Queue): ComponentChildren {
   const [first, ...others] = holders;
   if (!first) return <span class="faint">none</span>;
   return others.length === 0
@@ -101,20 +100,21 @@ function holdersCell({ holders }: Line): ComponentChildren {
 }
 
 export function TokenText({ claim }: { readonly claim: Claim }): JSX.Element {
-  const token = recordedToken(claim.record, claim.createRevision, snapshot.value.header);
-  return <code title="guards refuse every lower token once this one has been used">{token}</code>;
+  return (
+    <code title="guards refuse every lower token once this one has been used">{claim.token}</code>
+  );
 }
 
-export function LineTable(props: {
-  readonly lines: readonly Line[];
+export function QueueTable(props: {
+  readonly queues: readonly Queue[];
   readonly empty: string;
 }): JSX.Element {
   return (
     <Table
       columns={COLUMNS}
-      rows={props.lines}
-      id={({ prefix }) => prefix}
-      open={({ prefix }) => linkTo('line', prefix)}
+      rows={props.queues}
+      id={({ name }) => name}
+      open={({ name }) => linkTo('queue', name)}
       empty={props.empty}
     />
   );

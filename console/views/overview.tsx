@@ -1,42 +1,46 @@
-/** The overview page: totals, the rate of changes, and the lines with the most waiters. */
+/** The overview page: totals, the rate of changes, and the queues with the most waiters. */
 import type { JSX } from 'preact';
-import type { Line } from '../../src/engine/etcd/find-lines.ts';
-import { changeRates, connection, RATE_SECONDS, snapshot } from '../live-claims.ts';
-import { linkTo } from '../navigation.ts';
-import { Command, etcdctl } from '../parts.tsx';
+import { useRef } from 'preact/hooks';
+import { utf8 } from '../../src/base/bytes.ts';
+import type { Queue } from '../../src/engine/contract.ts';
+import { prefixRange } from '../../src/kv/model/range.ts';
+import { headerToModel, rangeToWire } from '../../src/wire/messages/convert.ts';
+import { KVService } from '../../src/wire/messages/methods.ts';
+import { isServer } from '../api.ts';
+import { connection, snapshot } from '../live-queues.ts';
+import { linkTo, route } from '../navigation.ts';
+import { Command, engineUrl, holdfast } from '../parts.tsx';
+import { usePolling } from '../polling.ts';
 import { refusals } from '../refusals.ts';
-import { LineTable, TruncationNotice } from './locks.tsx';
+import { gateway } from '../session.ts';
+import { QueueTable, TruncationNotice } from './locks.tsx';
 
 export function Overview(): JSX.Element {
-  const { lines, header } = snapshot.value;
-  // The revision is 0 until the first answer has arrived.
-  const known = (value: number): number | undefined => (header.revision > 0 ? value : undefined);
+  const { queues, isKnown } = snapshot.value;
+  const known = (value: number): number | undefined => (isKnown ? value : undefined);
   const { ghosts, error } = refusals.value;
   const refused = ghosts.reduce((sum, { times }) => sum + times, 0);
-  const waiting = count(lines, ({ waiters }) => waiters.length);
+  const waiting = count(queues, ({ waiters }) => waiters.length);
   return (
     <>
       <section class="stats">
         <Stat
           name="held"
-          value={known(count(lines, ({ holders }) => holders.length))}
+          value={known(count(queues, ({ holders }) => holders.length))}
           page="locks"
         />
         <Stat name="waiting" value={known(waiting)} page="locks" />
         <Stat name="refused, last day" value={error ? undefined : refused} page="ghosts" />
-        <Stat name="keys" value={known(snapshot.value.keys)} page="keys" />
-        <Stat name="revision" value={known(header.revision)} page="changes" />
-        {header.era > 0 && <Stat name="era" value={header.era} page="server" />}
-        <Rate />
+        {isServer.value && <ServerStats />}
       </section>
       <TruncationNotice />
-      {lines.length === 0 && connection.value.type === 'live' ? <FirstSteps /> : <Busiest />}
+      {queues.length === 0 && connection.value.type === 'live' ? <FirstSteps /> : <Busiest />}
     </>
   );
 }
 
-function count(lines: readonly Line[], of: (line: Line) => number): number {
-  return lines.reduce((sum, line) => sum + of(line), 0);
+function count(queues: readonly Queue[], of: (queue: Queue) => number): number {
+  return queues.reduce((sum, queue) => sum + of(queue), 0);
 }
 
 function Stat(props: {
@@ -52,26 +56,56 @@ function Stat(props: {
   );
 }
 
-function Rate(): JSX.Element {
-  const most = Math.max(1, ...changeRates.value);
-  const points = changeRates.value.map((n, i) => `${i},${30 - (28 * n) / most}`).join(' ');
+/** How many readings the curve of the rate has. */
+const READINGS = 40;
+
+function ServerStats(): JSX.Element {
+  const last = useRef({
+    revision: Number.POSITIVE_INFINITY,
+    atMs: 0,
+    rates: Array<number>(READINGS).fill(0),
+  });
+  const { answer } = usePolling(async (signal) => {
+    const range = rangeToWire({ ...prefixRange(utf8(route.value.below)), countOnly: true });
+    const { count: keys, header } = await gateway.call(KVService.Range, range, signal);
+    const { revision, era } = headerToModel(header);
+    const [before, atMs] = [last.current, Date.now()];
+    const rate = Math.round(
+      (1_000 * Math.max(0, revision - before.revision)) / (atMs - before.atMs),
+    );
+    last.current = { revision, atMs, rates: [...before.rates.slice(1), rate] };
+    return { keys, revision, era };
+  });
+  return (
+    <>
+      <Stat name="keys" value={answer?.keys} page="keys" />
+      <Stat name="revision" value={answer?.revision} page="changes" />
+      {answer && answer.era > 0 && <Stat name="era" value={answer.era} page="server" />}
+      <Rate rates={last.current.rates} />
+    </>
+  );
+}
+
+function Rate({ rates }: { readonly rates: readonly number[] }): JSX.Element {
+  const most = Math.max(1, ...rates);
+  const points = rates.map((n, i) => `${i},${30 - (28 * n) / most}`).join(' ');
   return (
     <span class="stat rate">
-      <svg viewBox={`0 0 ${RATE_SECONDS - 1} 31`} preserveAspectRatio="none" aria-hidden="true">
+      <svg viewBox={`0 0 ${READINGS - 1} 31`} preserveAspectRatio="none" aria-hidden="true">
         <polyline points={points} />
       </svg>
-      <b>{changeRates.value.at(-1)!.toLocaleString()}</b> changes/s
+      <b>{rates.at(-1)!.toLocaleString()}</b> revisions/s
     </span>
   );
 }
 
-/** The lines with the most waiters. */
+/** The queues with the most waiters. */
 function Busiest(): JSX.Element {
-  const lines = snapshot.value.lines.toSorted((a, b) => b.waiters.length - a.waiters.length);
+  const queues = snapshot.value.queues.toSorted((a, b) => b.waiters.length - a.waiters.length);
   return (
     <>
       <h1>Busiest</h1>
-      <LineTable lines={lines.slice(0, 50)} empty="Reading …" />
+      <QueueTable queues={queues.slice(0, 50)} empty="Reading …" />
     </>
   );
 }
@@ -80,13 +114,13 @@ function FirstSteps(): JSX.Element {
   return (
     <section class="first-steps">
       <h1>No lock is held yet</h1>
-      <p>Hold a lock for a minute. It appears here at once:</p>
-      <Command text={etcdctl('lock', 'orders/42', 'sleep', '60')} />
+      <p>Hold a lock for a minute. It appears here:</p>
+      <Command text={holdfast('run', 'orders/42', '--', 'sleep', '60')} />
       <p>Become the leader of an election:</p>
-      <Command text={etcdctl('elect', 'jobs/nightly', 'me')} />
+      <Command text={holdfast('lead', 'jobs/nightly', '--', 'sleep', '60')} />
       <p>Use a lock in your program, and give its token to the resource:</p>
       <Command
-        text={`const hf = await connect('etcd://${location.host}'); await hf.lock('orders/42').run(({ token }) => work(token));`}
+        text={`const hf = await connect(${JSON.stringify(engineUrl())}); await hf.lock('orders/42').run(({ token }) => work(token));`}
       />
     </section>
   );

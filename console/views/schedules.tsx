@@ -2,31 +2,19 @@
 import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { describeAttempts } from '../../src/client/schedule/records.ts';
 import {
-  openTickNow,
-  pause,
-  periodOf,
-  resume,
-  type ScheduleState,
-  type TickReport,
-} from '../../src/client/schedule/state.ts';
+  describeAttempts,
+  type ScheduleStatus,
+  statusOf,
+} from '../../src/client/schedule/records.ts';
+import type { TickReport } from '../../src/client/schedule/state.ts';
+import { type Action, SCHEDULES_MAX } from '../../src/http/console-protocol.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
+import { act, isServer, read } from '../api.ts';
 import { formatDuration, now } from '../clock.ts';
 import { linkTo, route } from '../navigation.ts';
-import { type Column, Command, Table } from '../parts.tsx';
+import { asKey, type Column, Command, holdfast, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
-import {
-  backfillSchedule,
-  changeSchedule,
-  mayChange,
-  readHistory,
-  readSchedules,
-  SCHEDULES_MAX,
-  type ScheduleRow,
-} from '../schedules.ts';
-import { gateway } from '../session.ts';
-import { quoteForShell } from '../value.ts';
 
 const HISTORY_MAX = 100;
 /** Rises with each change by this page, to show its result at once. */
@@ -35,14 +23,15 @@ const changes = signal(0);
 export function Schedules(): JSX.Element {
   const { subject, below } = route.value;
   const { answer, error } = usePolling(
-    (signal) => readSchedules(gateway, below, signal),
+    (signal) => read('schedules', { prefix: below }, signal),
     [below, changes.value],
   );
-  const row = answer?.rows.find(({ name }) => name === subject);
+  const rows = answer?.schedules.map((schedule) => statusOf(schedule, Date.now())) ?? [];
+  const row = rows.find(({ name }) => name === subject);
   return (
     <>
       {error && <p role="alert">The schedules cannot be read: {error.message}</p>}
-      {answer && answer.rows.length > 0 && <Processes holders={answer.processes} />}
+      {answer && rows.length > 0 && <Processes holders={answer.processes} />}
       {answer?.hasMore && (
         <p class="notice">
           Only the first {SCHEDULES_MAX} schedules are shown. Enter a prefix at the top.
@@ -51,7 +40,7 @@ export function Schedules(): JSX.Element {
       {subject === '' ? (
         <Table
           columns={COLUMNS}
-          rows={answer?.rows ?? []}
+          rows={rows}
           id={({ name }) => name}
           open={({ name }) => linkTo('schedules', name)}
           empty={answer ? <NoSchedules /> : 'Reading …'}
@@ -59,17 +48,30 @@ export function Schedules(): JSX.Element {
       ) : (
         <SchedulePage name={subject} row={row} />
       )}
-      <Command text={cron(...(subject === '' ? ['ls'] : ['history', subject]))} />
+      <Command text={subject === '' ? cron('ls') : cron('history', ...asKey(subject))} />
     </>
   );
 }
 
-function cron(...words: readonly string[]): string {
+function cron(verb: string, ...words: readonly string[]): string {
   const { below } = route.value;
   const namespace = below === '' ? [] : ['--namespace', below];
-  const url = location.origin.replace(/^http:/, 'etcd:').replace(/^https:/, 'etcds:');
-  const all = ['cron', ...words, '--url', url, ...namespace];
-  return `holdfast ${all.map(quoteForShell).join(' ')}`;
+  return holdfast(`cron ${verb}`, ...namespace, ...words);
+}
+
+/** Any client with write permission may have written the reports, so their content is not trusted. */
+async function readTicks(name: string, limit: number, stop: AbortSignal): Promise<TickReport[]> {
+  const query = { prefix: route.value.below, name, limit: String(limit) };
+  const reports = (await read('ticks', query, stop)) as readonly TickReport[];
+  return reports.filter(
+    (report) => Number.isFinite(report?.atMs) && typeof report.state === 'string',
+  );
+}
+
+/** Read only for the rows on the screen. */
+function LastResult({ name }: { readonly name: string }): JSX.Element | null {
+  const last = usePolling((stop) => readTicks(name, 1, stop), [name]).answer?.[0];
+  return last ? <State of={last.state} /> : null;
 }
 
 /** Without a process nothing runs, which looks the same as "nothing is due" in the list. */
@@ -89,11 +91,11 @@ function NoSchedules(): JSX.Element {
   );
 }
 
-const COLUMNS: readonly Column<ScheduleRow>[] = [
+const COLUMNS: readonly Column<ScheduleStatus>[] = [
   { title: 'name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
   { title: 'state', cell: ({ state }) => <State of={state} />, width: '5rem' },
   { title: 'next tick', cell: (row) => <NextTick of={row} />, width: '5.5rem' },
-  { title: 'last result', cell: ({ last }) => last && <State of={last.state} />, width: '5.5rem' },
+  { title: 'last result', cell: ({ name }) => <LastResult name={name} />, width: '5.5rem' },
   {
     title: 'last success',
     cell: ({ lastDone }) => lastDone && <Moment ms={lastDone.getTime()} />,
@@ -116,7 +118,7 @@ function State({ of }: { readonly of: string }): JSX.Element {
 }
 
 /** The next tick may have started since the state was read. */
-function NextTick({ of: { next, state } }: { readonly of: ScheduleRow }): JSX.Element {
+function NextTick({ of: { next, state } }: { readonly of: ScheduleStatus }): JSX.Element {
   const isDue = next !== undefined && next.getTime() <= now.value && state !== 'late';
   return isDue ? <span>now</span> : <Moment ms={next?.getTime()} />;
 }
@@ -177,12 +179,12 @@ function notesCell(row: HistoryRow): ComponentChildren {
 
 function SchedulePage(props: {
   readonly name: string;
-  readonly row: ScheduleRow | undefined;
+  readonly row: ScheduleStatus | undefined;
 }): JSX.Element {
   const { name, row } = props;
   const { below: namespace } = route.value;
   const { answer, error } = usePolling(
-    (signal) => readHistory(gateway, { namespace, name, limit: HISTORY_MAX }, signal),
+    (signal) => readTicks(name, HISTORY_MAX, signal),
     [namespace, name, changes.value],
   );
   const [last] = answer ?? [];
@@ -220,14 +222,15 @@ function Control(props: { readonly name: string; readonly isPaused: boolean }): 
     const show = (answer: boolean): void => {
       isPermitted.value = answer;
     };
-    mayChange(gateway, namespace, name).then(show, () => show(false));
+    read('may-change', { prefix: namespace, name }).then(show, () => show(false));
   }, [namespace, name]);
   if (!isPermitted.value) {
-    return (
-      <p class="faint">{isPermitted.value === false && 'You may not change this schedule.'}</p>
-    );
+    const refusal = isServer.value
+      ? 'You may not change this schedule.'
+      : 'To change schedules, start the console with --allow-actions.';
+    return <p class="faint">{isPermitted.value === false && refusal}</p>;
   }
-  const act = async (work: () => Promise<string>): Promise<void> => {
+  const report = async (work: () => Promise<string>): Promise<void> => {
     result.value = '…';
     try {
       result.value = await work();
@@ -236,33 +239,32 @@ function Control(props: { readonly name: string; readonly isPaused: boolean }): 
       result.value = HoldfastError.from(error).message;
     }
   };
-  const change = (done: string, step: (state: ScheduleState) => ScheduleState): Promise<void> =>
-    act(async () => {
-      await changeSchedule(gateway, { namespace, name }, step);
+  const change = (done: string, action: Action): Promise<void> =>
+    report(async () => {
+      await act(action, { prefix: namespace, name });
       return done;
     });
   const backfill = (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const fields = new FormData(event.target as HTMLFormElement);
-    const dateOf = (field: string): Date => new Date(String(fields.get(field)));
-    return act(async () => {
-      const period = periodOf({ from: dateOf('from'), until: dateOf('until') });
-      const count = await backfillSchedule(gateway, { namespace, name }, period);
+    const dateOf = (field: string): string => new Date(String(fields.get(field))).toISOString();
+    return report(async () => {
+      const period = { from: dateOf('from'), until: dateOf('until') };
+      const count = await act('backfill', { prefix: namespace, name, ...period });
       return count === 0 ? 'No tick of this time is missing.' : `Ticks that are due now: ${count}.`;
     });
   };
-  const run = (state: ScheduleState): ScheduleState => openTickNow(state, Date.now()).state;
   return (
     <section class="tools">
-      <button type="button" onClick={() => void change('A tick is due now.', run)}>
+      <button type="button" onClick={() => void change('A tick is due now.', 'run')}>
         Run now
       </button>
       {isPaused ? (
-        <button type="button" onClick={() => void change('It goes on.', resume)}>
+        <button type="button" onClick={() => void change('It goes on.', 'resume')}>
           Resume
         </button>
       ) : (
-        <button type="button" onClick={() => void change('It is paused.', pause)}>
+        <button type="button" onClick={() => void change('It is paused.', 'pause')}>
           Pause
         </button>
       )}

@@ -1,10 +1,8 @@
 /** Tenures over time, one row for each client. A gap is a time without a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { type Token, tokenAt } from '../../src/model/token.ts';
 import { formatDuration, formatTime, now } from '../clock.ts';
 import type { Ghost } from '../ghosts.ts';
-import { snapshot } from '../live-claims.ts';
 import { refusals } from '../refusals.ts';
 import { type Bar, bars, type Tenure } from '../tenures.ts';
 
@@ -78,7 +76,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
             .filter(({ bar }) => names.includes(bar.tenure.holder))
             .map((row) => (
               <svg
-                key={`${row.bar.tenure.revision} ${row.bar.tenure.key}`}
+                key={row.bar.tenure.token}
                 y={names.indexOf(row.bar.tenure.holder) * ROW_HEIGHT}
                 height={ROW_HEIGHT}
                 aria-hidden="true"
@@ -98,7 +96,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
             .toReversed()
             .flatMap(({ bar, ghosts }) => [
               ...ghosts.map((ghost) => <li key={ghost.key}>{describeGhost(ghost, bar)}</li>),
-              <li key={`${bar.tenure.revision} ${bar.tenure.key}`}>{describeTenure(bar)}</li>,
+              <li key={bar.tenure.token}>{describeTenure(bar)}</li>,
             ])}
         </ul>
       </details>
@@ -106,8 +104,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
   );
 }
 
-function ghostsOf(tenure: Tenure): Ghost[] {
-  const token = tenureToken(tenure);
+function ghostsOf({ token }: Tenure): Ghost[] {
   return refusals.value.ghosts.filter((ghost) => ghost.token === token);
 }
 
@@ -138,7 +135,7 @@ function Ticks(props: {
 
 function TenureBar({ bar, at }: Scale & { readonly bar: Bar }): JSX.Element {
   const { tenure, fromMs, toMs, estimated } = bar;
-  const token = String(tenureToken(tenure));
+  const token = String(tenure.token);
   const width = Math.max(0.3, at(toMs) - at(fromMs));
   const waited = at(fromMs) - at(Math.min(tenure.sinceMs ?? fromMs, fromMs));
   const state = `${tenure.ended ? 'past' : 'held'}${estimated ? ' estimated' : ''}`;
@@ -181,19 +178,15 @@ function describeGhost(
   return `refused: token ${token} < ${mark}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
 }
 
-function tenureToken({ revision }: Tenure): Token {
-  return tokenAt(snapshot.value.header, revision);
-}
-
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {
-  const { heldSinceMs, endedMs, endRevision, ended } = tenure;
+  const { heldSinceMs, endedMs, ended } = tenure;
   const beginning =
     heldSinceMs === undefined ? 'beginning unknown' : `from ${formatTime(heldSinceMs)}`;
   const known = heldSinceMs === undefined ? '' : `, ${formatDuration(toMs - fromMs)}`;
   const end = !ended
     ? ` until now${known}`
     : endedMs === undefined
-      ? `; ended at revision ${endRevision}, time unknown`
+      ? '; ended at an unknown time'
       : ` to ${formatTime(endedMs)}${known}`;
-  return `token ${tenureToken(tenure)}: ${tenure.holder}, ${beginning}${end}`;
+  return `token ${tenure.token}: ${tenure.holder}, ${beginning}${end}`;
 }

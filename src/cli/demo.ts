@@ -50,7 +50,7 @@ async function runDemo(listen: string | undefined): Promise<number> {
     startWorker(name, server.url.replace('http', 'etcd'), printer),
   );
   const stopping = new AbortController();
-  console.error(`console: ${server.url}/console/#/line/printer%2F\n`);
+  console.error(`console: ${server.url}/console/#/queue/printer\n`);
   const hf = await connect(etcdEngine(engine));
   const pausing = pauseHolders(hf, workers, stopping.signal);
   await waitForStopSignal();

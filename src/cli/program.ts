@@ -16,6 +16,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
   'Locks by hand:': {
     ls: () => import('./locks/ls.ts'),
     who: () => import('./locks/who.ts'),
+    console: () => import('./console.ts'),
     take: () => import('./locks/take.ts'),
     renew: () => import('./locks/renew.ts'),
     release: () => import('./locks/release.ts'),

@@ -11,6 +11,7 @@ import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
 import { withLimits } from './limits.ts';
 import { reservedKey } from './names.ts';
+import type { RefusalRecord } from './refusal-record.ts';
 import { ANSWER_MS_MAX } from './session/requests.ts';
 import type { UnrenewedSession } from './session/sessions.ts';
 
@@ -22,17 +23,6 @@ export interface Refusal {
   /** Absent if the client presented no valid token. Such refusals are not recorded. */
   readonly token?: Token | undefined;
   readonly mark?: Token | undefined;
-}
-
-/** The stored record. Its times are from the wall clock of the guard. */
-export interface RefusalRecord {
-  readonly guard: string;
-  readonly resource: string;
-  readonly holder?: string | undefined;
-  readonly mark?: Token | undefined;
-  readonly times: number;
-  readonly firstMs: number;
-  readonly lastMs: number;
 }
 
 const RECORD_LIFE_MS = 86_400_000;

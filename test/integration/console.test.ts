@@ -4,14 +4,25 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+} from 'vitest';
 import { buildConsole } from '../../scripts/console.mjs';
 import { locate } from '../../scripts/packages.mjs';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
+import { etcdEngine } from '../../src/engine/etcd/engine.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../support/network-lock.ts';
 import { installed } from '../support/servers/daemon.ts';
+import { holdfast, waitForOutput } from '../support/servers/holdfast.ts';
 import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
@@ -43,7 +54,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   beforeEach(async () => {
     fixture = await ServerFixture.open();
-    hf = await connect(fixture.engine, { holder: 'api-7' });
+    hf = await connect(etcdEngine(fixture.engine), { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;
   });
@@ -65,14 +76,16 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       if (line.type() === 'error') errors.push(line.text());
     });
     page.on('pageerror', (error) => errors.push(error.message));
-    await page.goto(`${fixture.server.url}/${hash === '' ? '' : `console/${hash}`}`);
+    await page.goto(new URL(hash || '/', `${fixture.server.url}/console/`).href);
     return page;
   }
 
   test('shows first steps without locks, and a lock as soon as there is one', async () => {
     const page = await open();
     await page.getByText('No lock is held yet').waitFor();
-    await page.getByText(`etcdctl --endpoints=${fixture.server.url} lock orders/42`).waitFor();
+    await page
+      .getByText(`holdfast run --url etcd://127.0.0.1:${fixture.server.port} orders/42`)
+      .waitFor();
     const grant = await hf.lock('orders/42').acquire();
     const row = page.locator('a.row', { hasText: 'orders/42' });
     await row.getByText('api-7').waitFor();
@@ -84,7 +97,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('a late write of a former holder shows on the bar of its lock, and in the list', async () => {
     const late = await hf.lock('printer').acquire();
-    const page = await open('#/line/printer%2F');
+    const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     await late.release();
     const next = await hf.lock('printer').acquire();
@@ -98,6 +111,35 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await title.textContent()).toMatch(new RegExp(told));
     await page.getByRole('link', { name: 'Ghosts' }).click();
     await page.getByText(`${late.token} < ${next.token}`).waitFor();
+  });
+
+  test('holdfast console shows the locks, ghosts and schedules of a directory, and nothing of etcd', async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'holdfast-console-'));
+    onTestFinished(() => rmSync(directory, { recursive: true }));
+    await using app = await connect(directory, { holder: 'api-9' });
+    const late = await app.lock('printer').acquire();
+    app.schedule('billing', '0 2 1 * *', () => {});
+    const run = holdfast(['console', directory, '--port', '0', '--allow-actions']);
+    onTestFinished(() => void run.child.kill('SIGKILL'));
+    const page = await open((await waitForOutput(run, /http:\S+/))[0]);
+    const row = page.locator('a.row', { hasText: 'printer' });
+    await row.locator('.ttl.well').waitFor();
+    expect(await page.locator('body').textContent()).not.toMatch(/keys|revision|etcd/i);
+    await row.click();
+    await page.locator('.tenure.held').waitFor();
+    await late.release();
+    const next = await app.lock('printer').acquire();
+    await page.locator('.tenure.past').waitFor();
+    app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
+    await page.locator('.ghost title').waitFor({ state: 'attached' });
+    await page.screenshot({ path: '/tmp/apps/q.png' });
+    await page.getByRole('link', { name: 'Schedules' }).click();
+    await page.locator('a.row', { hasText: 'billing' }).click();
+    await page.getByRole('button', { name: 'Run now' }).click();
+    await page.locator('.row', { hasText: 'done' }).waitFor();
+    await page.close();
+    run.child.kill('SIGTERM');
+    expect(await run.ended).toBe(0);
   });
 
   test('names with HTML are shown as text', async () => {
@@ -127,17 +169,23 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('a.row', { hasText: 'seats/4711' }).waitFor();
   });
 
-  test('says when there are more keys than it searches, and then guesses no holder', async () => {
+  test('says when there are more locks than it lists, and then guesses no holder', async () => {
+    const { id: lease } = await fixture.engine.grantLease({ ttlMs: 600_000 });
     const puts = (from: number) =>
-      Array.from({ length: 100 }, (_, i) => utf8(`a/${String(from + i).padStart(6, '0')}`));
-    for (let from = 0; from < 20_100; from += 100) {
-      const success = puts(from).map((key) => ({ type: 'put' as const, key, value: utf8('') }));
+      Array.from({ length: 100 }, (_, i) => utf8(`a/${from + i}/${lease.toString(16)}`));
+    for (let from = 0; from < 10_100; from += 100) {
+      const success = puts(from).map((key) => ({
+        type: 'put' as const,
+        key,
+        value: utf8(''),
+        lease,
+      }));
       await fixture.engine.txn({ success });
     }
     await hf.lock('z').acquire();
-    const other = await connect(fixture.engine, { holder: 'api-8' });
-    const page = await open('#/line/z%2F');
-    await page.getByText('Only the first 20,000 keys are searched').waitFor();
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const page = await open('#/queue/z');
+    await page.getByText('Only the first 10,000 locks are shown').waitFor();
     const waiting = other.lock('z').acquire();
     await page.locator('.tenure.held').waitFor();
     expect(await page.locator('.claim').count()).toBe(0);
@@ -152,11 +200,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('a holder whose claim is older than the compacted history is still shown', async () => {
     await hf.lock('printer').acquire();
-    const { revision } = await hf.engine.status().then(({ header }) => header);
+    const { revision } = await fixture.engine.status().then(({ header }) => header);
     await hf.cell('x').compareAndSet(0, 'x');
-    await hf.engine.compact(revision + 1);
-    const other = await connect(fixture.engine, { holder: 'api-8' });
-    const page = await open('#/line/printer%2F');
+    await fixture.engine.compact(revision + 1);
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     const waiting = other.lock('printer').acquire();
     await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
@@ -262,7 +310,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('a user without write permission sees a schedule without buttons', async () => {
-    const shop = await connect(fixture.engine, { namespace: 'a/', holder: 'api-8' });
+    const shop = await connect(etcdEngine(fixture.engine), { namespace: 'a/', holder: 'api-8' });
     await shop.schedule('billing', '0 2 1 * *', () => {}).run();
     await fixture.withAccessControl();
     const root = await fixture.as('root');
@@ -421,7 +469,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       tls: { cert: readFileSync(cert), key: readFileSync(key) },
     });
     rmSync(directory, { recursive: true });
-    const other = await connect(fixture.engine, { holder: 'api-8' });
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
     await page.getByText('No lock is held yet').waitFor();
     await other.lock('orders/42').acquire();
@@ -443,7 +491,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   test('shows a lost connection and reconnects by itself', async () => {
     const { port } = fixture.server;
     await hf.lock('printer').acquire();
-    const page = await open('#/line/printer%2F');
+    const page = await open('#/queue/printer');
     await page.locator('.connection.live').waitFor();
     await fixture.server.close();
     await page.locator('.connection.failed').waitFor();
@@ -453,7 +501,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     fixture = await ServerFixture.open({ listen: { port } });
     await page.locator('.connection.live').waitFor();
     await page.locator('.claim').waitFor({ state: 'detached' });
-    const other = await connect(fixture.engine, { holder: 'api-8' });
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
     await other.lock('printer').acquire();
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();

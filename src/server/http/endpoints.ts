@@ -11,10 +11,11 @@ import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
 import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
 import type { Backend } from '../backend.ts';
-import { consolePages } from '../console.ts';
 import type { ServerMetrics } from '../metrics/server-metrics.ts';
 import { sealKeysPage } from '../sealing/page.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
+import { callerKv } from './caller-kv.ts';
+import { isConsolePath, redirectToConsole, serveConsole } from './console.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
 import type { Gateway } from './gateway.ts';
 
@@ -106,20 +107,22 @@ export class Endpoints {
     this.#pages = new Map<string, MakePage>([
       ...this.#probes,
       [SEAL_KEYS_PATH, () => sealKeysPage(options.backend.sealKeys)],
-      ...consolePages,
+      ['/', redirectToConsole],
     ]);
   }
 
   async handle(exchange: Exchange): Promise<void> {
     // Not normalized: all paths of this server are in their normal form.
     const [path = '', query = ''] = exchange.target.split('?', 2);
-    const { gateway, isHostTrusted } = this.#options;
+    const { backend, gateway, isHostTrusted } = this.#options;
     const rpc = gateway.find(path);
     const number = rpc ? 0 : await this.#waitForTurn(exchange);
     if (exchange.isOver) return;
     if (!this.#isSameOrigin(exchange)) return refuseOrigin(exchange);
     if (!isHostTrusted && !this.#isOwnName(exchange)) return refuseHost(exchange);
     if (rpc) return gateway.serve(rpc, exchange);
+    if (isConsolePath(path))
+      return serveConsole(exchange, callerKv(gateway, exchange, backend.engine.capabilities));
     await this.#show(this.#pages, exchange, { path, query, number });
   }
 

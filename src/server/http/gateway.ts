@@ -8,7 +8,7 @@
 import { STATUS_CODES } from 'node:http';
 import { linkAbort } from '../../base/abort.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 import type { Expiring } from '../../wire/grpc/deadlines.ts';
 import { parseTimeout } from '../../wire/grpc/timeout.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
@@ -99,6 +99,19 @@ export class Gateway {
       this.#fail(exchange, error);
     } finally {
       deadline?.cancel();
+    }
+  }
+
+  /** Calls a unary method for the sender of another request, with the credentials of that request. */
+  async invoke(method: Method, request: unknown, exchange: Exchange): Promise<object> {
+    await this.#turn(exchange);
+    if (exchange.isOver) throw abortError(exchange.signal, 'rejected');
+    const call = await this.#call(method, exchange, exchange);
+    const handler = this.#options.handlers.get(method.path) as UnaryHandler;
+    try {
+      return await handler.run(request as never, call);
+    } finally {
+      call.countAnswerBytes(0);
     }
   }
 

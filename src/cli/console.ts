@@ -1,0 +1,40 @@
+/** `holdfast console`: serves the web console for any engine, to this machine only. */
+import { describeTarget } from '../engine/open.ts';
+import { consoleHandler } from '../http/console.ts';
+import { loopbackServer } from '../http/loopback-server.ts';
+import { pathOf } from '../storage/directory-url.ts';
+import { openToRead, urlOf } from './client-options.ts';
+import { Command } from './command.ts';
+import { listenAt } from './metrics-server.ts';
+import { URL_OPTION, wholeNumber } from './options.ts';
+import { waitForStopSignal } from './signals.ts';
+import { isDirectory } from './stores.ts';
+
+export const command = new Command('console')
+  .description(`show locks, schedules and refused writes in a browser
+
+  holdfast console ./locks
+  holdfast console postgres://app@db/shop --allow-actions
+
+It has no login, and so listens only on 127.0.0.1. Every user of this machine can open it. From another machine, use a
+tunnel such as ssh -L.`)
+  .argument('[url]', URL_OPTION[1])
+  .option('--port <n>', '0 for any free port', wholeNumber(0, 65_535), 8430 as number)
+  .option('--allow-actions', 'let it run, pause, resume and back-fill schedules')
+  .handle(async ({ port, allowActions = false, ...values }) => {
+    await using hf = await openToRead(values);
+    const url = urlOf(values);
+    // A query may contain a password, too.
+    const shown = isDirectory(url) ? pathOf(url) : describeTarget(url).replace(/\?.*/s, '');
+    const about = { isServer: false, url: shown };
+    const server = loopbackServer(
+      consoleHandler({ path: '/', engine: hf.engine, about, mayChange: () => allowActions }),
+    );
+    const address = await listenAt(server, `127.0.0.1:${port}`);
+    const stopped = waitForStopSignal();
+    console.error(`console: http://${address}/`);
+    await stopped;
+    server.close();
+    server.closeAllConnections();
+    return 0;
+  });

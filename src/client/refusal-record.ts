@@ -1,0 +1,13 @@
+/** What the client stores about a refusal, and the console reads. */
+import type { Token } from '../model/token.ts';
+
+/** Its times are from the wall clock of the guard. */
+export interface RefusalRecord {
+  readonly guard: string;
+  readonly resource: string;
+  readonly holder?: string | undefined;
+  readonly mark?: Token | undefined;
+  readonly times: number;
+  readonly firstMs: number;
+  readonly lastMs: number;
+}

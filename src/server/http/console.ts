@@ -1,0 +1,68 @@
+/** Serves the console with the permissions of the user who sends the request. */
+import { EMPTY, utf8 } from '../../base/bytes.ts';
+import { etcdEngine } from '../../engine/etcd/engine.ts';
+import { consoleHandler } from '../../http/console.ts';
+import { CONSOLE_HEADER } from '../../http/console-protocol.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type Exchange, type Page, page, respond } from './exchange.ts';
+
+const PATH = '/console/';
+const METHODS = ['GET', 'HEAD', 'POST'];
+
+export function isConsolePath(path: string): boolean {
+  return /^\/console(\/[\w-]+)*(\/|\.\w+)?$/.test(path);
+}
+
+export function redirectToConsole(): Page {
+  return {
+    status: 302,
+    fields: { location: PATH, 'content-type': 'text/plain' },
+    body: `this page is at ${PATH}\n`,
+  };
+}
+
+/** `kv` is the store as this user sees it. */
+export async function serveConsole(exchange: Exchange, kv: Kv): Promise<void> {
+  if (!METHODS.includes(exchange.method))
+    return respond(exchange, page(405, 'text/plain', 'Method Not Allowed\n'));
+  await using engine = etcdEngine(kv);
+  const handle = consoleHandler({
+    path: PATH,
+    engine,
+    about: { isServer: true },
+    mayChange: (key) => mayWrite(kv, key),
+  });
+  const response = await handle(toRequest(exchange));
+  const body = await response.text();
+  respond(exchange, {
+    status: response.status,
+    fields: Object.fromEntries(response.headers),
+    body,
+  });
+}
+
+function toRequest(exchange: Exchange): Request {
+  const { method, target, signal } = exchange;
+  const headers = new Headers();
+  for (const name of [CONSOLE_HEADER, 'sec-fetch-site']) {
+    const value = exchange.header(name);
+    if (value !== undefined) headers.set(name, value);
+  }
+  return new Request(`http://server${target}`, { method, headers, signal });
+}
+
+/** Sends a write that the server authorizes, and whose comparison is never true. */
+async function mayWrite(kv: Kv, name: string): Promise<boolean> {
+  const key = utf8(name);
+  try {
+    await kv.txn({
+      compare: [{ key, target: 'version', result: '<', value: 0 }],
+      success: [{ type: 'put', key, value: EMPTY }],
+    });
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'permission-denied')) return false;
+    throw error;
+  }
+}
