@@ -10,13 +10,11 @@ import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-
 import { MAIN } from '../../test/support/servers/holdfast.ts';
 import { eventually } from '../../test/support/waiting.ts';
 import { text, utf8 } from '../base/bytes.ts';
 import { connect as connectTo } from '../client/client.ts';
-import { openEngine } from '../engine/open.ts';
-import { advanceTokens } from '../kv/advance.ts';
+import { openKv } from '../kv/open.ts';
 import { VERSION } from '../model/version.ts';
 import { AuthService } from '../wire/messages/methods.ts';
 import { GrpcClient } from '../wire/net/client/grpc-client.ts';
@@ -190,14 +188,12 @@ test('a tenant can be counted, exported, imported under another name, and delete
   vi.stubEnv('HOLDFAST_PASSWORD', password);
   expect(await start('copy', nameOf('acme'), data()).done).toMatchObject(copied);
   // The server's tokens must be above those of the copy.
-  const operator = await openEngine(`etcd://root:${password}@127.0.0.1:${port}`, patience);
-  await advanceTokens(operator, Date.now(), 0);
-  await operator.close();
+  expect((await start('advance', '--url', `etcd://root@127.0.0.1:${port}`).done).code).toBe(0);
   expect(await start('copy', data(), nameOf('copy')).done).toMatchObject(copied);
   vi.unstubAllEnvs();
   const values: string[] = [];
   for (const tenant of ['acme', 'copy']) {
-    const engine = await openEngine(urlOf(tenant), patience);
+    const engine = await openKv(urlOf(tenant), patience);
     const range = { key: everything.key, end: everything.rangeEnd };
     if (tenant === 'acme') await engine.txn({ success: [{ type: 'delete', ...range }] });
     const { kvs } = await engine.range(range);

@@ -68,10 +68,15 @@ async function continueTokens(to: Engine, { lastToken, authority }: Status): Pro
   const continues = (target: Status): boolean =>
     target.lastToken >= lastToken && (!authority || target.authority === authority);
   const target = await to.status();
-  // The users of a tenant may not begin a history. An administrator can do it before the copy.
   if (continues(target)) return;
-  if (continues(await to.beginHistory({ after: target.history, above: lastToken, authority })))
-    return;
+  const request = { after: target.history, above: lastToken, authority };
+  const begun = await to.beginHistory(request).catch(async (error) => {
+    // A tenant may take the name, but not raise the tokens. An administrator can do that before the copy.
+    const present = HoldfastError.is(error, 'permission-denied') && (await to.status());
+    if (present && continues(present)) return present;
+    throw error;
+  });
+  if (continues(begun)) return;
   throw new HoldfastError(
     'conflict',
     'another process has raised the tokens of the target: try again',

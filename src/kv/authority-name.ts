@@ -7,14 +7,10 @@
  */
 import { text, toHex, utf8 } from '../base/bytes.ts';
 import type { Random } from '../base/random.ts';
-import { invalidArgument } from '../model/errors.ts';
-import type { Token } from '../model/token.ts';
-import { advanceTokens } from './advance.ts';
 import type { Kv } from './contract.ts';
 import { AUTHORITY_KEY } from './model/own-keys.ts';
 import type { RangeOperation } from './model/transaction.ts';
 
-const NAME = /^[\w.:-]{1,64}$/;
 const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
 
 /** Creates the name if the store has none. */
@@ -38,26 +34,6 @@ export async function readOrCreateAuthorityName({
   const [first] = results;
   const stored = !succeeded && first?.type === 'range' ? first.kvs[0] : undefined;
   return stored ? text(stored.value) : name;
-}
-
-/**
- * Lets a new store replace a lost one: it takes over the name, and its tokens continue above all earlier
- * ones. The old store must be gone, because two stores with one name would each grant the same lock.
- */
-export async function adoptAuthority(
-  engine: Kv,
-  name: string,
-  wallMs: number,
-  above: Token,
-): Promise<Token> {
-  if (!NAME.test(name)) {
-    throw invalidArgument(
-      `${JSON.stringify(name)} is not the name of an authority: take it from the guard's error message`,
-    );
-  }
-  const reached = await advanceTokens(engine, wallMs, above);
-  await writeAuthorityName(engine, name);
-  return reached;
 }
 
 export async function writeAuthorityName(engine: Kv, name: string): Promise<void> {

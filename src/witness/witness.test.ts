@@ -9,10 +9,13 @@ import { listening } from '../../test/support/listening.ts';
 import { ManualClock } from '../base/clock.ts';
 import { generateEd25519 } from '../base/node/ed25519.ts';
 import { restore } from '../cli/store/formats.ts';
+import { copy } from '../engine/copy.ts';
+import { DirectoryEngine } from '../engine/directory/engine.ts';
 import { openMemoryEngine } from '../engine/memory.ts';
 import { openEngine } from '../engine/open.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../guard/seals/seal.ts';
 import type { SealClaims } from '../model/seal.ts';
+import { SIGNER_KEY } from '../model/signer-key.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
 import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from './note.ts';
 import { answer } from './requests.ts';
@@ -76,13 +79,27 @@ test('a witness that has forgotten a lock signs nothing up to its token', async 
   expect(items).toHaveLength(1 + 1 + 2 * 3);
 });
 
+test('a running witness stops signing when its store begins a new history', async () => {
+  await using engine = openMemoryEngine();
+  await using witness = await Witness.open(engine, options);
+  await witness.signToken(seal(5));
+  await engine.beginHistory({ after: (await engine.status()).history, above: 0 });
+  for (const token of [5, 6])
+    await expect(witness.signToken(seal(token))).rejects.toThrow('copied or restored');
+});
+
 test('a copied or restored witness no longer signs', async () => {
   const path = join(directory, 'first');
-  const first = await openEngine(path);
+  const first = await DirectoryEngine.open(path, {});
   const witness = await Witness.open(first, options);
   await witness.signToken(seal(5));
   const backup: Uint8Array[] = [];
-  for await (const chunk of first.operator.backup()) backup.push(chunk);
+  for await (const chunk of first.backup()) backup.push(chunk);
+  expect(Buffer.concat(backup).includes('witness/lock/')).toBe(true);
+  expect(Buffer.concat(backup).includes(SIGNER_KEY)).toBe(false);
+  await using moved = openMemoryEngine();
+  await copy(first, moved);
+  await expect(Witness.open(moved, options)).rejects.toThrow('copied or restored');
   await first.close();
   cpSync(path, join(directory, 'copy'), { recursive: true, verbatimSymlinks: true });
   await restore(backup, join(directory, 'restored'));
@@ -172,12 +189,14 @@ test('the status of a refusal tells a forged token from a stale one and from a m
 test('a witness gives no signature if it could not store its decision', async () => {
   await using engine = openMemoryEngine();
   const witness = await Witness.open(engine, options);
-  const txn = engine.txn.bind(engine);
-  const spy = vi.spyOn(engine, 'txn');
+  const apply = engine.apply.bind(engine);
+  const spy = vi.spyOn(engine, 'apply');
   const request = { method: 'POST', path: '/sign-token', body: seal(5) };
-  // Only writes have conditions. This one never holds, as if other requests were always faster.
-  const never = { key: Uint8Array.of(1), target: 'mod', result: '=', value: 1 } as const;
-  spy.mockImplementation((asked) => txn(asked.compare ? { ...asked, compare: [never] } : asked));
+  // This condition never holds, as if other requests were always faster.
+  const never = { expect: [{ key: 'none', version: 1 }] };
+  spy.mockImplementation((batch) =>
+    apply({ ...batch, operations: batch.operations.map((one) => ({ ...one, ...never })) }),
+  );
   expect(await answer(witness, [], request)).toEqual({
     status: 503,
     text: expect.stringContaining('try again'),

@@ -4,13 +4,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
+import { beginHistory } from '../../src/cli/store/begin-history.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import type { Grant } from '../../src/client/grant.ts';
+import { copy } from '../../src/engine/copy.ts';
+import { openMemoryEngine } from '../../src/engine/memory.ts';
 import { type FileGuard, guardFiles } from '../../src/guard/file/index.ts';
 import { guardJobs } from '../../src/guard/job.ts';
-import { adoptAuthority } from '../../src/kv/authority-name.ts';
-import { copy } from '../../src/kv/copy.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
 import { PASSWORDS, refusedCall, ServerFixture } from './security/server-fixture.ts';
 
@@ -69,7 +69,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
 
   it('a new store that took the place of the old one goes on above its tokens', async () => {
     const operator = await client(store());
-    await adoptAuthority(operator.engine, old.authorityName!, Date.now(), 0);
+    await beginHistory(store(), { authority: old.authorityName, above: 0 });
     await operator.close();
     const grant = await (await client(store())).lock('orders').acquire();
     expect(grant.token).toBeGreaterThan(old.token);
@@ -80,17 +80,12 @@ describe('locks that were deleted while the guarded data stayed', () => {
 });
 
 it('a copy of the store is the same authority, with higher tokens', async () => {
-  const [source, target] = [await openMemoryKv(), await openMemoryKv()];
+  const [source, target] = [openMemoryEngine(), openMemoryEngine()];
   closing.push(() => Promise.all([source.close(), target.close()]));
   await using guard = await guardJobs(root, { lock: 'x' });
-  // The target already has its own authority name.
-  for (const engine of [target, source]) {
-    const hf = await connect(engine);
-    if (engine === source)
-      await guard.enter(await hf.lock('x').acquire(), (jobs) => jobs.start('job'));
-    else await hf.session();
-    await hf.close();
-  }
+  const hf = await connect(source);
+  await guard.enter(await hf.lock('x').acquire(), (jobs) => jobs.start('job'));
+  await hf.close();
   await copy(source, target);
   const grant = await (await client(target)).lock('x').acquire();
   expect(await guard.enter(grant, (jobs) => jobs.start('job'))).toEqual({
@@ -113,7 +108,7 @@ describe('a server with users', () => {
     const nameFor = async (user: string, password: string): Promise<string | undefined> => {
       const login = `${encodeURIComponent(user)}:${password}`;
       const hf = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
-      return await hf.engine.authorityName?.();
+      return (await hf.engine.status()).authority;
     };
     const own = await nameFor('root', PASSWORDS.root);
     expect(own).toMatch(/^[0-9a-f]{16}$/);

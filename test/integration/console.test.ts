@@ -132,7 +132,6 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('.tenure.past').waitFor();
     app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
     await page.locator('.ghost title').waitFor({ state: 'attached' });
-    await page.screenshot({ path: '/tmp/apps/q.png' });
     await page.getByRole('link', { name: 'Schedules' }).click();
     await page.locator('a.row', { hasText: 'billing' }).click();
     await page.getByRole('button', { name: 'Run now' }).click();

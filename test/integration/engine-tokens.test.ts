@@ -8,10 +8,12 @@ import { command as ls } from '../../src/cli/locks/ls.ts';
 import { command as token } from '../../src/cli/locks/token.ts';
 import { command as advance } from '../../src/cli/store/advance.ts';
 import { connect } from '../../src/client/client.ts';
+import type { Engine } from '../../src/engine/contract.ts';
+import { copy } from '../../src/engine/copy.ts';
 import { openEngine } from '../../src/engine/open.ts';
 import type { Kv } from '../../src/kv/contract.ts';
-import { copy } from '../../src/kv/copy.ts';
 import { ERA_KEY } from '../../src/kv/model/own-keys.ts';
+import { openKv } from '../../src/kv/open.ts';
 import { revisionByClock } from '../../src/model/new-history.ts';
 import type { Token } from '../../src/model/token.ts';
 import { serve } from '../../src/server/serve.ts';
@@ -20,27 +22,27 @@ import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
-const STORES = {
-  memory: () => open('memory:'),
-  directory() {
+const URLS = {
+  memory: async () => 'memory:',
+  async directory() {
     const path = mkdtempSync(join(tmpdir(), 'holdfast-tokens-'));
     onTestFinished(() => rmSync(path, { recursive: true, force: true }));
-    return open(path);
+    return path;
   },
   async postgres() {
     const server = await startPostgres();
     onTestFinished(() => server.stop());
-    return await open(server.url);
+    return server.url;
   },
   async etcd() {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
-    return await open(`etcd://127.0.0.1:${server.port}`);
+    return `etcd://127.0.0.1:${server.port}`;
   },
-  gateway: async (): Promise<Kv> => open(await serveOn(await STORES.etcd())),
+  gateway: async (): Promise<string> => serveOn(await openKv(await URLS.etcd())),
 };
 
-async function open(url: string): Promise<Kv> {
+async function open(url: string): Promise<Engine> {
   const engine = await openEngine(url);
   onTestFinished(() => engine.close());
   return engine;
@@ -48,12 +50,12 @@ async function open(url: string): Promise<Kv> {
 
 async function serveOn(engine: Kv): Promise<string> {
   const server = await serve({ engine, listen: { port: 0 } });
-  onTestFinished(() => server.close());
+  onTestFinished(() => server.close().then(() => engine.close()));
   return `etcd://127.0.0.1:${server.port}`;
 }
 
 /** One token of each recipe that computes its own. */
-async function tokensOf(engine: Kv): Promise<Token[]> {
+async function tokensOf(engine: Engine): Promise<Token[]> {
   await using hf = await connect(engine);
   const grants = [
     await hf.unique('once').claim('me'),
@@ -69,17 +71,22 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
     'a new store begins at the clock: %s',
     async (kind) => {
       const byClock = revisionByClock(Date.now());
-      expect(Math.min(...(await tokensOf(await STORES[kind]())))).toBeGreaterThan(byClock);
+      expect(Math.min(...(await tokensOf(await open(await URLS[kind]()))))).toBeGreaterThan(
+        byClock,
+      );
     },
   );
 
   test('tokens rise across a copy between any two engines, also ahead of the clock', async () => {
-    const engines: Kv[] = [];
-    for (const create of Object.values(STORES)) engines.push(await create());
+    const engines: Engine[] = [];
+    for (const create of Object.values(URLS)) engines.push(await open(await create()));
     let highest = 2 ** 47;
     for (const from of engines) {
       for (const to of engines.filter((other) => other !== from)) {
-        await from.raiseEra(0, { above: highest + 1_000_000 });
+        await from.beginHistory({
+          after: (await from.status()).history,
+          above: highest + 1_000_000,
+        });
         const before = await tokensOf(from);
         await copy(from, to, { intoNonEmpty: true });
         const after = await tokensOf(to);
@@ -92,7 +99,7 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
   test.each(['directory', 'etcd'] as const)(
     'the lock of an etcd client has one token everywhere: a server on %s',
     async (kind) => {
-      const store = await STORES[kind]();
+      const store = await openKv(await URLS[kind]());
       const url = await serveOn(store);
       const { above } = JSON.parse((await runCommand(advance, ['--url', url, '--json'])).out);
       const post = async (path: string, body: object) => {

@@ -1,12 +1,9 @@
 /** A store that has reached its quota can be emptied by the ordinary calls and commands. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
-import type { TxnRequest } from '../../src/kv/model/transaction.ts';
-import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
 import { freshDirectory, installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 
@@ -31,8 +28,8 @@ async function fill(
   await hf.barrier('b').hold();
   await hf.lock('stuck').cooldown('1h');
   const taken = await (await hf.lock('taken').acquire()).detach({ ttl: '1h' });
-  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(400_000) } as const;
-  const write = () => hf.engine.txn({ success: [put] }).catch((error) => error);
+  const write = () =>
+    hf.transact((at) => at.put('large', 'x'.repeat(400_000))).catch((error) => error);
   await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);
   await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
   return { url, hf, taken };
@@ -92,16 +89,13 @@ describe('a full store is emptied', () => {
 
 test('a late copy of a delete on a full store leaves a newer claim', async () => {
   const { hf } = await fill();
-  const sent: TxnRequest[] = [];
-  const recording = new KvWrapper(hf.engine);
-  recording.txn = async (request) => {
-    sent.push(request);
-    return await hf.engine.txn(request);
-  };
-  await using late = await connect(recording);
+  const apply = vi.spyOn(hf.engine, 'apply');
+  await using late = await connect(hf.engine);
   await late.unique('name').release('ada');
+  const sent = apply.mock.calls.map(([batch]) => batch);
+  expect(sent).not.toEqual([]);
   await hf.transact((at) => at.delete('large'));
   await hf.unique('name').claim('ada');
-  for (const request of sent) await hf.engine.txn(request);
+  for (const batch of sent) await hf.engine.apply(batch);
   expect(await hf.unique('name').owner()).toMatchObject({ by: 'ada' });
 });

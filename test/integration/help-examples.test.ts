@@ -16,7 +16,7 @@ import { eventually } from '../support/waiting.ts';
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
 /** They run until they are stopped, or need what only their own tests have. */
-const TESTED_ELSEWHERE = ['migrate', 'serve', 'demo', 'guard', 'witness', 'watch'];
+const TESTED_ELSEWHERE = ['migrate', 'serve', 'demo', 'console', 'guard', 'witness', 'watch'];
 /** They start processes. */
 const IN_A_SHELL = ['run', 'lead'];
 
@@ -150,6 +150,7 @@ test('each command that prints data can print JSON', () => {
     'migrate',
     'serve',
     'demo',
+    'console',
     'guard',
     'witness',
     'completion',

@@ -7,9 +7,9 @@ import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { utf8 } from '../../src/base/bytes.ts';
-import { openEngine } from '../../src/engine/open.ts';
 import { copy } from '../../src/kv/copy.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { openKv } from '../../src/kv/open.ts';
 import { AuthService } from '../../src/wire/messages/methods.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
@@ -44,7 +44,7 @@ test('a backup that cannot be read back does not replace the last one', async ()
 test('a copy through a server that hides users or tenants is refused, but a tenant can be exported', async () => {
   await using fixture = await ServerFixture.openWithAccessControl();
   const copyAs = async (login: string): Promise<number> => {
-    await using source = await openEngine(`etcd://${login}127.0.0.1:${fixture.server.port}`);
+    await using source = await openKv(`etcd://${login}127.0.0.1:${fixture.server.port}`);
     await using target = await openMemoryKv();
     await source.txn({ success: [{ type: 'put', key: utf8('a') }] });
     return (await copy(source, target)).keys;

@@ -9,7 +9,7 @@ import { deferred } from '../../src/base/deferred.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import type { Grant } from '../../src/client/grant.ts';
 import { guardFiles } from '../../src/guard/file/index.ts';
-import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
+import { faultyEngine } from '../../src/testing/index.ts';
 import { freshDirectory, installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
@@ -22,7 +22,7 @@ let other: Client;
 beforeEach(async () => {
   clock = new ManualClock();
   other = await connect('memory:', { log: () => {} });
-  hf = await connect(new KvWrapper(other.engine), { clock, log: () => {} });
+  hf = await connect(faultyEngine(other.engine), { clock, log: () => {} });
   onTestFinished(() => hf.close().then(() => other.close()));
 });
 
@@ -41,7 +41,7 @@ test.each([
     const deposit = hf.lock('account').run(async (within) => {
       const read = Number(await files.enter(within, (dir) => dir.read('balance')));
       clock.skip(60_000);
-      await other.engine.revokeLease(within.session.id);
+      await other.engine.end(within.session.id);
       await save(other, 150);
       await save(hf, read + 1, isWithin ? { within } : {});
     });
@@ -161,5 +161,5 @@ test('an inner lock keeps its session from being closed as idle until it is rele
   for (let i = 2; i < 12; i++) await hf.lock('x').run(() => {}, { ttl: `${i}m` });
   expect(await other.lock('inner').tryAcquire()).toBeUndefined();
   await inner.release();
-  expect(hf.stats().holdings).toBe(0);
+  expect(hf.stats().grants).toBe(0);
 });

@@ -18,12 +18,15 @@ import { type Client, type ClientOptions, connect } from '../../src/client/clien
 import { guardFiles } from '../../src/guard/file/index.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import type { LeaseRenewal } from '../../src/kv/model/lease.ts';
-import type { LeaseId } from '../../src/kv/model/transaction.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
 import { defaultQuotaBytes } from '../../src/storage/quota.ts';
-import { KvWrapper } from '../suites/kv/kv-wrapper.ts';
+import {
+  delay,
+  dropRequest,
+  faultyEngine,
+  onMethod,
+  openMemoryEngine,
+} from '../../src/testing/index.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 import { startProxy } from '../support/servers/proxy.ts';
@@ -122,8 +125,8 @@ describe('an outage that is shorter than the TTL', () => {
       .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 20_000 })
       .toBe(2);
     grant.ensureHeld();
-    const { succeeded } = await hf.engine.txn({ compare: [grant.ownership()] });
-    expect([succeeded, order]).toEqual([true, []]);
+    await hf.transact((at) => at.require(grant));
+    expect(order).toEqual([]);
     await grant.release();
     await Promise.all([waiting, late]);
     expect(order).toEqual(['second', 'third']);
@@ -170,17 +173,6 @@ test('a program without a log is warned when another store answers', async () =>
   await expect.poll(warnings, { timeout: 30_000 }).toContain('another cluster answers');
 });
 
-/** An engine that refuses renewals, or does not answer them, during an outage. */
-class OutageEngine extends KvWrapper {
-  outage: 'none' | 'refusing' | 'silent' = 'none';
-
-  override async keepAlive(id: LeaseId): Promise<LeaseRenewal> {
-    if (this.outage === 'silent') return await new Promise(() => {});
-    if (this.outage === 'refusing') throw new HoldfastError('unavailable', 'away');
-    return await this.inner.keepAlive(id);
-  }
-}
-
 test.each(['refusing', 'silent'] as const)(
   'an outage of half the TTL costs no lock, whenever it begins (%s)',
   async (outage) => {
@@ -198,16 +190,18 @@ test.each(['refusing', 'silent'] as const)(
       isCommand = false,
     ): Promise<boolean> => {
       const random = seededRandom(startMs);
-      const engine = new OutageEngine(await openMemoryKv({ clock, random }));
+      const engine = faultyEngine(openMemoryEngine({ clock, random }), { clock });
       const hf = await connect(engine, { clock, random, drift: isCommand ? 0.1 : undefined });
       const grant = await hf.lock('a').acquire();
       if (isCommand) grant.session.renewOften();
       let leastMs = Number.POSITIVE_INFINITY;
       grant.session.onRenewal(({ leftMs }) => (leastMs = Math.min(leastMs, leftMs)));
       await advance(startMs);
-      engine.outage = outage;
+      const fault = engine.inject(
+        onMethod('renew', outage === 'silent' ? delay(1e9) : dropRequest()),
+      );
       await advance(outageMs);
-      engine.outage = 'none';
+      fault.uninstall();
       await advance(10_000);
       const { held } = grant;
       await hf.close();
@@ -318,8 +312,8 @@ const BLOCK = 'x'.repeat(50_000);
 test('sizes and counts have the limits that the page names', async () => {
   const hf = await connect(directory);
   onTestFinished(() => hf.close());
-  expect((await hf.session()).ttlMs).toBe(10_000);
   const long = await hf.lock('x'.repeat(512)).acquire();
+  expect(long.session.ttlMs).toBe(10_000);
   const names = (count: number) => Array.from({ length: count }, (_, i) => `${i}`);
   await hf.locks(names(32)).run(() => {});
   await using guarded = await guardFiles(join(directory, 'g'), { lock: long.name });
@@ -329,9 +323,9 @@ test('sizes and counts have the limits that the page names', async () => {
       () => hf.lock('x'.repeat(513)).acquire(),
       () => hf.locks(names(33)).acquire(),
     ],
-    'request-too-large': [() => hf.transact((at) => at.put('a', 'x'.repeat(1.5 * 2 ** 20)))],
-    'too-many-operations': [
-      () => hf.transact((at) => names(129).forEach((name) => void at.put(name, ''))),
+    'request-too-large': [
+      () => hf.transact((at) => at.put('a', 'x'.repeat(2 ** 20))),
+      () => hf.transact((at) => names(101).forEach((name) => void at.put(name, ''))),
     ],
   };
   for (const [code, calls] of Object.entries(refused)) {
@@ -351,7 +345,7 @@ test('the memory of a store is half of what the machine or the container has, an
 });
 
 test.skipIf(!installed(...postgresCommands))(
-  'a client has at most 6 connections to PostgreSQL, whatever it does',
+  'a client has at most 2 connections to PostgreSQL, whatever it does',
   async () => {
     const server = await startPostgres();
     onTestFinished(() => server.stop());
@@ -369,8 +363,8 @@ test.skipIf(!installed(...postgresCommands))(
     };
     const locks = Array.from({ length: 40 }, (_, i) => hf.lock(`${i % 20}`).run(count));
     await Promise.all(locks);
-    expect(most).toBeGreaterThan(1);
-    expect(most).toBeLessThanOrEqual(6);
+    expect(most).toBeGreaterThan(0);
+    expect(most).toBeLessThanOrEqual(2);
   },
 );
 
@@ -387,11 +381,11 @@ test('a full store grants no lock, and takes none from its holder', async () => 
   // Three times the TTL, with time for a renewal after each step.
   for (let ms = 0; ms < 3_000; ms += 50) {
     clock.advance(50);
-    await hf.engine.range({ key: grant.key });
+    await hf.lock('a').inspect();
   }
   grant.ensureHeld();
   await grant.release();
-  expect((await hf.engine.range({ key: grant.key })).count).toBe(0);
+  expect((await hf.lock('a').inspect()).holders).toEqual([]);
 });
 
 /** `[name]: path "text to find there"`, at the end of the page. */

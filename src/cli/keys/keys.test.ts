@@ -37,7 +37,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-async function holdfast(args: readonly string[], input = ''): Promise<Ran> {
+async function holdfast(args: readonly string[], input: string | Buffer = ''): Promise<Ran> {
   const env = { ...process.env, HOLDFAST_URL: directory };
   const child = spawn(process.execPath, [MAIN, ...args], { env });
   child.stdin.end(input);
@@ -74,9 +74,9 @@ test('a value is printed as it was written, also from standard input', async () 
   await holdfast(['put', 'config/empty', '']);
   const lines = (await said('get', 'config/', '--prefix', '--json')).trimEnd().split('\n');
   expect(lines.map((line) => JSON.parse(line))).toEqual([
-    { key: 'config/empty', value: '', revision: expect.any(Number) },
-    { key: 'config/key', value: 'two\nlines\n', revision: expect.any(Number) },
-    { key: 'config/theme', value: 'dark', revision: expect.any(Number) },
+    { key: 'config/empty', value: '', version: expect.any(Number) },
+    { key: 'config/key', value: 'two\nlines\n', version: expect.any(Number) },
+    { key: 'config/theme', value: 'dark', version: expect.any(Number) },
   ]);
 });
 
@@ -87,19 +87,18 @@ test('a missing key has its own exit code', async () => {
   expect(await holdfast(['get', ''])).toMatchObject({ code: 64 });
 });
 
-test('a prefix is deleted in one revision, and a watch prints each change', async () => {
+test('a prefix is deleted at once, and a watch prints each change', async () => {
   const env = { ...process.env, HOLDFAST_URL: directory };
-  const { header } = await owner.engine.status();
-  const from = String(header.revision + 1);
-  const watcher = spawn(process.execPath, [MAIN, 'watch', 'w/', '--prefix', '--from', from], {
+  const watcher = spawn(process.execPath, [MAIN, 'watch', 'w/', '--prefix'], {
     env,
   });
   let changes = '';
   watcher.stdout.on('data', (part) => (changes += part));
   try {
     for (const name of ['w/a', 'w/b']) await holdfast(['put', name, '1']);
+    await eventually(() => changes.includes('w/b'), 'both puts', 50_000);
     const { out } = await holdfast(['del', 'w/', '--prefix', '--json']);
-    expect(JSON.parse(String(out))).toEqual({ deleted: 2, revision: header.revision + 3 });
+    expect(JSON.parse(String(out))).toEqual({ deleted: 2 });
     const expected = 'put\tw/a\t1\nput\tw/b\t1\ndelete\tw/a\ndelete\tw/b\n';
     await eventually(() => changes === expected, 'all changes', 50_000);
   } finally {
@@ -126,11 +125,13 @@ test('a cooldown begins once, until it is broken', async () => {
   expect(await holdfast(['cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
 });
 
-test('put reports its revision, and del the number of deleted keys', async () => {
-  const { run, engine } = await serveMemory();
+test('put reports its version, and del the number of deleted keys', async () => {
+  const { run } = await serveMemory();
   for (const key of ['a', 'ab']) await run(put, key, '1');
   const { out } = await run(put, 'ac', '2', '--json');
-  expect(JSON.parse(out)).toEqual({ revision: (await engine.status()).header.revision });
+  expect(JSON.parse(out)).toEqual({
+    version: JSON.parse((await run(get, 'ac', '--json')).out).version,
+  });
   expect(await run(del, 'a')).toEqual({ code: 0, out: '', said: 'holdfast: deleted 1 key\n' });
   expect(await run(get, 'a', '--prefix')).toEqual(printed('ab\t1\nac\t2\n'));
   expect((await run(del, 'a', '--prefix')).said).toBe('holdfast: deleted 2 keys\n');
@@ -145,31 +146,25 @@ test('get prints each of more than a thousand keys once', async () => {
   }
   const lines = names.map((name) => `${name}\tv\n`);
   expect(await run(get, 'k/', '--prefix')).toEqual(printed(lines.join('')));
+  expect(await run(del, 'k/', '--prefix', '--json')).toEqual(printed('{"deleted":1001}\n'));
 });
 
-test('JSON has the lease, keeps a byte order mark, and shows binary data in hexadecimal', async () => {
-  const { run, engine } = await serveMemory();
-  const { id } = await engine.grantLease({ ttlMs: 600_000 });
-  const {
-    header: { revision },
-  } = await engine.txn({
-    success: [
-      { type: 'put', key: utf8('a'), value: Uint8Array.of(0xff, 0), lease: id },
-      { type: 'put', key: Uint8Array.of(0x61, 0xff), value: utf8('\ufeffx') },
-    ],
+test('put keeps a byte order mark, and refuses binary data', async () => {
+  await holdfast(['put', 'marked'], '\ufeffx');
+  expect(await said('get', 'marked')).toBe('\ufeffx');
+  expect(await holdfast(['put', 'binary'], Buffer.of(0xff))).toMatchObject({
+    code: EXIT.usage,
+    said: expect.stringContaining('base64'),
   });
-  const lines = (await run(get, 'a', '--prefix', '--json')).out.trimEnd().split('\n');
-  expect(lines.map((line) => JSON.parse(line))).toEqual([
-    { key: 'a', valueHex: 'ff00', revision, lease: String(id) },
-    { keyHex: '61ff', value: '\ufeffx', revision },
-  ]);
 });
 
 test('watch --json prints a deletion without a value', async () => {
-  const { run } = await serveMemory();
-  const { revision } = JSON.parse((await run(put, 'a', '1', '--json')).out);
-  await run(del, 'a');
-  const watching = run(watch, 'a', '--json', '--from', String(revision));
+  const { run, connectAs } = await serveMemory();
+  const { version } = JSON.parse((await run(put, 'a', '1', '--json')).out);
+  await run(put, 'ab', 'another key');
+  const watching = run(watch, 'a', '--json');
+  await eventually(() => vi.mocked(console.log).mock.calls.length === 1, 'the value', 50_000);
+  await (await connectAs('ann')).transact((at) => at.delete('a'));
   await eventually(() => vi.mocked(console.log).mock.calls.length === 2, 'both changes', 50_000);
   process.listeners('SIGTERM').at(-1)!('SIGTERM');
   const { code, out } = await watching;
@@ -179,11 +174,7 @@ test('watch --json prints a deletion without a value', async () => {
       .trimEnd()
       .split('\n')
       .map((line) => JSON.parse(line)),
-  ]).toEqual([
-    0,
-    { type: 'put', key: 'a', value: '1', revision },
-    { type: 'delete', key: 'a', revision: revision + 1 },
-  ]);
+  ]).toEqual([0, { type: 'put', key: 'a', value: '1', version }, { type: 'delete', key: 'a' }]);
 });
 
 test.each([
@@ -191,7 +182,6 @@ test.each([
   ["missing required argument 'key'", put, []],
   ['too many arguments', del, ['a', 'b']],
   ['the key is empty', del, ['', '--prefix']],
-  ["'1x' is invalid. It takes a whole number", watch, ['a', '--from=1x']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, [...args, '--url', directory])).toEqual(
     failed(EXIT.usage, text),

@@ -49,7 +49,7 @@ test('ls and who show the holder and the waiters of a lock', async () => {
     .acquire()
     .catch(() => {});
   const isWaiting = async (): Promise<boolean> =>
-    (await readLocksNamed(server.engine, 'deploy'))[0]?.waiters.length === 1;
+    (await readLocksNamed(ann, 'deploy'))[0]?.waiters.length === 1;
   await eventually(isWaiting, 'the waiter', 50_000);
   expect(cells((await server.run(ls)).out)).toEqual([
     ['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'],
@@ -79,6 +79,7 @@ test('ls selects by prefix and sorts by name, and who needs the whole name', asy
   const ann = await server.connectAs('ann');
   for (const name of ['orders/2', 'other', 'orders/1']) await ann.lock(name).acquire();
   await ann.group('workers').join();
+  expect(await json(ls, 'work')).toMatchObject([{ name: 'workers', kind: 'group' }]);
   expect(await json(ls, 'orders/')).toMatchObject([{ name: 'orders/1' }, { name: 'orders/2' }]);
   expect(await server.run(ls, 'nothing')).toEqual(printed());
   expect(await server.run(who, 'orders')).toEqual(failed(EXIT.free, '"orders" is free'));
@@ -155,23 +156,22 @@ test.each([
 });
 
 test.each([
-  ['without such an option', [], ['--shared']],
-  ['with --shared or --exclusive', ['--shared'], ['--permits=2']],
-  ['with --permits', ['--permits=2'], []],
-])('a name that is in use %s is refused for another kind of lock', async (how, first, second) => {
+  [[], ['--shared']],
+  [['--shared'], ['--permits=2']],
+  [['--permits=2'], []],
+])('a holder with %j excludes one with %j', async (first, second) => {
   await taken('a', ...first);
-  expect(await server.run(take, 'a', ...second)).toEqual(failed(EXIT.usage, `in use ${how}:`));
-  expect(await json(who, 'a')).toHaveLength(1);
+  expect((await server.run(take, 'a', ...second, '--try')).code).toBe(EXIT.notAcquired);
 });
 
 test('a command is refused only if it would wait for the lock that it runs under', async () => {
   const ann = await server.connectAs('ann');
   const grant = await ann.readWriteLock('a').acquire('read');
   vi.stubEnv('HOLDFAST_GRANT', String(grant));
-  for (const values of [{ exclusive: true }, { permits: 1 }]) {
+  for (const values of [{ exclusive: true }, { permits: 1 }, { permits: 2 }]) {
     await expect(refuseOwnLock(ann, 'a', values)).rejects.toMatchObject({ code: 'deadlock' });
   }
-  for (const values of [{ shared: true }, { try: true }, { permits: 2 }]) {
+  for (const values of [{ shared: true }, { try: true }]) {
     await expect(refuseOwnLock(ann, 'a', values)).resolves.toBeUndefined();
   }
   await ann.lock('b').acquire();

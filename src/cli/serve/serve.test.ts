@@ -10,7 +10,7 @@ import { WatchRecorder } from '../../../test/suites/kv/watch-recorder.ts';
 import { freePort, installed } from '../../../test/support/servers/daemon.ts';
 import * as processes from '../../../test/support/servers/holdfast.ts';
 import { text, utf8 } from '../../base/bytes.ts';
-import { openEngine } from '../../engine/open.ts';
+import { openKv } from '../../kv/open.ts';
 import { KVService, MaintenanceService, WatchService } from '../../wire/messages/methods.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 
@@ -84,18 +84,12 @@ describe('holdfast serve', () => {
     expect(second.stderr()).toContain(`in use by process ${child.pid}`);
   });
 
-  test('starts while an embedded engine owns its directory, and takes over when that closes', async () => {
-    const first = await serving();
-    const guest = await openEngine(`file:${directory}/data`);
-    first.child.kill('SIGTERM');
-    expect(await first.ended).toBe(0);
-    await guest.range({ key: utf8('a') });
-    const second = await serving();
-    expect(second.stderr()).toContain(`process ${process.pid} `);
-    await guest.close();
-    const client = new GrpcClient({ port: second.port });
-    await client.unary(KVService.Put, { key: utf8('a'), value: utf8('b') });
-    client.destroy();
+  test('refuses PostgreSQL with advice', async () => {
+    const run = holdfast('serve', '--engine', 'postgres://db/shop');
+    expect([await run.ended, run.stderr()]).toEqual([
+      64,
+      expect.stringContaining('holdfast console'),
+    ]);
   });
 
   test('drains at SIGTERM: watches end with a reason, data is kept, and the exit code is 0', async () => {
@@ -148,7 +142,7 @@ describe('holdfast serve', () => {
     const port = await freePort();
     const again = (): Promise<processes.Serving> => serving('--listen', String(port));
     let run = await again();
-    const client = await openEngine(`etcd://127.0.0.1:${port}`);
+    const client = await openKv(`etcd://127.0.0.1:${port}`);
     const follower = new WatchRecorder(
       client.watch({ key: utf8('k') }),
       { key: utf8('k') },

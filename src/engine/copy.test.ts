@@ -1,0 +1,68 @@
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { ManualClock } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
+import { type Client, type ClientOptions, connect } from '../client/client.ts';
+import { copy } from './copy.ts';
+
+async function open(options?: ClientOptions): Promise<Client> {
+  const hf = await connect('memory:', { log: () => {}, ...options });
+  onTestFinished(() => hf.close());
+  return hf;
+}
+
+async function keysOf({ engine }: Client): Promise<string[]> {
+  return (await engine.records({ prefix: '', limit: 1_000 })).items.map(({ key }) => key);
+}
+
+test('all records are copied, also more than one write can take', async () => {
+  const [from, to] = [await open(), await open()];
+  for (let i = 0; i < 250; i++)
+    await from.cell(`k${i}`).compareAndSet(0, 'x'.repeat(i < 3 ? 600_000 : 1));
+  expect(await copy(from.engine, to.engine)).toEqual({ records: 250, holders: 0 });
+  expect(await keysOf(to)).toEqual(await keysOf(from));
+  await expect(copy(from.engine, to.engine)).rejects.toThrow('--into-non-empty');
+});
+
+test('a lock stays taken for the rest of its time, and the next token is higher', async () => {
+  const clock = new ManualClock();
+  const [from, to] = [await open({ clock }), await open({ clock })];
+  await from.lock('a').cooldown('1h');
+  clock.advance(1_800_000);
+  const { lastToken, authority } = await from.engine.status();
+  await copy(from.engine, to.engine);
+  clock.advance(1_799_000);
+  expect(await to.lock('a').tryAcquire()).toBeUndefined();
+  clock.advance(2_000);
+  const grant = await to.lock('a').acquire();
+  expect([grant.token > lastToken, grant.authorityName]).toEqual([true, authority]);
+});
+
+test('records that end with a session are left out', async () => {
+  const [from, to] = [await open(), await open()];
+  const [started, done] = [deferred<void>(), deferred<void>()];
+  from.reportRefusal({ guard: 'file', resource: 'a', token: 1 });
+  await (await from.group('g').join()).release();
+  const running = from
+    .schedule('a/b', '0 0 1 1 *', () => {
+      started.resolve();
+      return done.promise;
+    })
+    .run();
+  await started.promise;
+  await expect.poll(() => keysOf(from)).toHaveLength(4);
+  await copy(from.engine, to.engine);
+  expect(await keysOf(to)).toEqual(['.holdfast/schedule/a%2Fb']);
+  done.resolve();
+  await running;
+});
+
+test.each<[string, (hf: Client) => Promise<unknown>]>([
+  ['a lock is granted', (hf) => hf.lock('a').run(() => {})],
+  ['a record is written', (hf) => hf.cell('k').update(() => 'new')],
+  ['a record is deleted', (hf) => hf.transact((at) => at.delete('k'))],
+])('the copy fails if %s meanwhile', async (_, change) => {
+  const [from, to] = [await open(), await open()];
+  await from.cell('k').update(() => 'old');
+  vi.spyOn(to.engine, 'renew').mockImplementationOnce(async () => void (await change(from)));
+  await expect(copy(from.engine, to.engine)).rejects.toMatchObject({ code: 'conflict' });
+});
