@@ -36,9 +36,11 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'wire/net': [...COMMON, 'wire'],
   'engine/contract.ts': ['base', 'model'],
   engine: [...COMMON, 'mvcc', 'engine/contract.ts'],
-  'engine/memory': [...ENGINE, 'engine/table'],
-  'engine/table': ['base', 'mvcc'],
-  'engine/file': [...ENGINE, 'engine/table'],
+  'engine/memory': [...ENGINE, 'storage'],
+  storage: COMMON,
+  'kv/file': [...COMMON, 'kv', 'storage'],
+  'engine/local': ['base', 'model', 'engine/contract.ts', 'engine'],
+  'engine/directory': [...COMMON, 'engine/contract.ts', 'engine/local', 'storage'],
   'engine/etcd': [...ENGINE, 'wire', 'wire/net'],
   'engine/postgres': ENGINE,
   offline: COMMON,
@@ -47,9 +49,6 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   schedule: [...COMMON, 'engine/contract.ts', 'recipes'],
   witness: [...COMMON, 'engine/contract.ts', 'guard'],
   server: [...COMMON, 'engine/contract.ts', 'recipes', 'wire', 'wire/net'],
-  // Shares one directory between processes: the engine of its owner, a server for the others, and
-  // their clients.
-  'multi-process': [...ENGINE, 'engine/file', 'engine/etcd', 'server', 'wire/net'],
   testing: [...COMMON, 'engine/contract.ts'],
   'testing/recipes': [
     ...COMMON,
@@ -68,14 +67,14 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
     'client.ts',
     'testing',
   ],
-  'open-engine.ts': [...ENGINE, 'engine/memory', 'engine/etcd', 'engine/postgres', 'multi-process'],
+  'open-engine.ts': [...ENGINE, 'engine/memory', 'engine/etcd', 'engine/postgres', 'engine/directory'],
   'client.ts': [
     ...ENGINE,
     'engine/etcd',
     'engine/postgres',
     'recipes',
     'schedule',
-    'multi-process',
+    'engine/directory',
     'open-engine.ts',
   ],
   'index.ts': [

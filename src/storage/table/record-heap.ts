@@ -86,7 +86,7 @@ export interface IndexBlock {
 /**
  * The size of a record in units. Above 1 KiB it is rounded up by at most a sixteenth, so that there are few
  * different sizes. Checkpoints use the same layout: a change here needs a new version in
- * `engine/file/checkpoint/format.ts`.
+ * `storage/file/checkpoint/format.ts`.
  */
 function unitsFor(keyBytes: number, valueBytes: number): number {
   const units = Math.ceil((HEAD_BYTES + keyBytes + valueBytes) / UNIT_BYTES);

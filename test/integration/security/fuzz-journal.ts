@@ -186,15 +186,15 @@ export async function plantInReader(scratch: string, name: string): Promise<Reco
   const home = join(scratch, `reader-${name.replaceAll(' ', '-')}`);
   await mkdir(home, { recursive: true });
   await writeFile(join(home, 'package.json'), '{"type":"module"}');
-  for (const one of ['base', 'model', 'engine/file']) {
+  for (const one of ['base', 'model', 'storage/file']) {
     await cp(resolve('src', one), join(home, one), { recursive: true });
   }
-  const path = join(home, 'engine/file/journal', file);
+  const path = join(home, 'storage/file/journal', file);
   const source = await readFile(path, 'utf8');
   const at = source.indexOf(from);
   if (at < 0) throw new Error(`the fault is outdated; the source does not contain: ${from}`);
   await writeFile(path, source.slice(0, at) + to + source.slice(at + from.length));
   return (await import(
-    pathToFileURL(join(home, 'engine/file/journal/recovery.ts')).href
+    pathToFileURL(join(home, 'storage/file/journal/recovery.ts')).href
   )) as Recovery;
 }
