@@ -1,14 +1,6 @@
-/**
- * Lets `node-cron` run each tick of a task once for all processes: `cron.setRunCoordinator(nodeCron(hf))`.
- *
- * A task with `distributed: true` runs under the lock with its name, and the moment of its last run is stored. So a
- * process whose clock is behind does not run a tick again, and a tick that is due while the task still runs anywhere
- * is skipped. `hf.schedule` does more: it also runs the tick of a process that was lost.
- */
-import { text } from '../base/bytes.ts';
 import type { Client } from '../client/client.ts';
 import type { Grant } from '../client/grant.ts';
-import { reservedKey } from '../engine/etcd/keys.ts';
+import { reservedKey } from '../client/names.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 /** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. */
@@ -71,13 +63,12 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
   let isFirst = false;
   try {
     isFirst = await client.transact(async (transaction) => {
-      const lastRunKey = reservedKey('', 'node-cron', task);
+      const lastRunKey = reservedKey('node-cron', task);
       transaction.require(grant);
       const last = await transaction.get(lastRunKey);
       // ISO timestamps sort chronologically as strings.
-      if (last && text(last.value) >= moment) {
-        const { namespace } = grant.session.authority;
-        checkClocks(text(last.value), moment, text(reservedKey(namespace, 'node-cron', task)));
+      if (last && last.value >= moment) {
+        checkClocks(last.value, moment, client.context.namespace + lastRunKey);
         return false;
       }
       transaction.put(lastRunKey, moment);

@@ -6,12 +6,6 @@ import type { Kv } from './contract.ts';
 import type { Header } from './model/transaction.ts';
 
 /** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
-export async function advanceTokens(engine: Kv, wallMs: number, above: Token): Promise<Token> {
-  const { header } = await engine.status();
-  return await advanceFrom(engine, header, { wallMs, above });
-}
-
-/** Like `advanceTokens`, for a caller that has read the present era. */
 export async function advanceFrom(
   engine: Kv,
   header: Header,

@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
 import { connect } from '../../src/client/client.ts';
-import { openEngine } from '../../src/engine/open.ts';
+import { openKv } from '../../src/kv/open.ts';
 import { serve } from '../../src/server/serve.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
@@ -20,11 +20,11 @@ import { postgresCommands, startPostgres } from '../support/servers/postgres.ts'
 const CLIENT = JSON.stringify(bundled('src/client/client.ts'));
 
 /** Runs a program with a client `hf`. Returns its exit code, or `null` if it had to be killed. */
-async function run(url: string, work: string, engine = {}): Promise<number | null> {
+async function run(url: string, work: string): Promise<number | null> {
   const program = `
     const { once } = await import('node:events');
     const { connect } = await import(${CLIENT});
-    const options = { ttl: '5m', engine: ${JSON.stringify(engine)} };
+    const options = { ttl: '5m' };
     const hf = await connect(${JSON.stringify(url)}, options);
     ${work}
   `;
@@ -105,7 +105,7 @@ interface Started {
 }
 
 async function startHoldfast(): Promise<Started> {
-  const server = await serve({ engine: await openEngine('memory:'), listen: { port: 0 } });
+  const server = await serve({ engine: await openKv('memory:'), listen: { port: 0 } });
   return { url: `etcd://127.0.0.1:${server.port}`, stop: () => server.close() };
 }
 
@@ -116,20 +116,19 @@ async function startEtcdMember(): Promise<Started> {
 
 /** On these engines, connections and timers exist also while the client is idle. */
 describe.each([
-  { name: 'a Holdfast server', commands: [], start: startHoldfast, engine: {} },
-  { name: 'etcd', commands: ['etcd'], start: startEtcdMember, engine: {} },
+  { name: 'a Holdfast server', commands: [], start: startHoldfast },
+  { name: 'etcd', commands: ['etcd'], start: startEtcdMember },
   {
     name: 'PostgreSQL',
     commands: postgresCommands,
     start: startPostgres,
-    engine: { direct: true },
   },
-])('on $name', ({ commands, start, engine }) => {
+])('on $name', ({ commands, start }) => {
   it.skipIf(!installed(...commands))('only waiting keeps a program running', async () => {
     const server = await start();
     try {
-      const ends = run(server.url, `hf.view('settings/'); ${HANDOVER}`, engine);
-      const waits = WAITS.map(([, wait]) => run(server.url, EXIT_LATER + wait, engine));
+      const ends = run(server.url, `hf.view('settings/'); ${HANDOVER}`);
+      const waits = WAITS.map(([, wait]) => run(server.url, EXIT_LATER + wait));
       expect(await Promise.all([ends, ...waits])).toEqual([0, 7, 7, 7]);
     } finally {
       await server.stop();

@@ -8,6 +8,7 @@ import { Registry } from 'prom-client';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
+import { etcdEngine } from '../../src/engine/etcd/engine.ts';
 import { holdfastMetrics } from '../../src/integrations/metrics.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
@@ -119,7 +120,7 @@ beforeAll(async () => {
   serverSeries = rendered(await (await fetch(`${server.url}/metrics`)).text());
   const registry = new Registry();
   const metrics = holdfastMetrics(registry);
-  hf = await connect(engine, { observer: metrics.observer });
+  hf = await connect(etcdEngine(engine), { observer: metrics.observer });
   await hf.schedule('billing', '0 2 1 1 *', () => {}).run();
   const hasRun = async () =>
     (await registry.metrics()).includes('\nholdfast_schedule_last_success');

@@ -1,7 +1,7 @@
 /** Runs the server that is attacked, in its own process. Its first message is the port. */
 import { execFileSync } from 'node:child_process';
-import { openEngine } from '../../../src/engine/open.ts';
 import { openFileKv } from '../../../src/kv/file/kv.ts';
+import { openKv } from '../../../src/kv/open.ts';
 import { type ServeOptions, serve } from '../../../src/server/serve.ts';
 
 export interface ServerSettings
@@ -17,7 +17,7 @@ const DESCRIPTORS = 512;
 const { store, quotaBytes, ...options } = JSON.parse(process.argv[2]!) as ServerSettings;
 execFileSync('prlimit', [`--pid=${process.pid}`, `--nofile=${DESCRIPTORS}:${DESCRIPTORS}`]);
 const engine = await (store.startsWith('etcd:')
-  ? openEngine(store)
+  ? openKv(store)
   : openFileKv(store, { quotaBytes }));
 const server = await serve({ engine, listen: { port: 0 }, ...options });
 process.on('disconnect', () => process.exit());
