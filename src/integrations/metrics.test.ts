@@ -66,8 +66,6 @@ test('a client counts acquires, waiters and holds, without the names of locks', 
 test('a lost grant is counted', async () => {
   const { session } = await hf.lock('a').acquire();
   await engine.end(session.id);
-  await hf.engine.range({ key: new Uint8Array([1]) });
-  await session.call(() => engine.keepAlive(session.id)).catch(() => {});
   await eventually(async () => (await value('holdfast_lost_total')) === 1, 'the loss to be seen');
   expect(await value('holdfast_hold_seconds_count')).toBe(1);
 });
@@ -115,7 +113,7 @@ test('ticks that were taken over from lost processes are counted', async () => {
   const takeovers = 'holdfast_schedule_takeovers_total{schedule="billing"}';
   expect(await value(takeovers)).toBe(0);
   // With a new session, the lost process could take its own tick again.
-  faulty.inject(onMethod('grantLease', failWith('unavailable')));
+  faulty.inject(onMethod('open', failWith('unavailable')));
   await engine.end(grant.session.id);
   await running;
   expect(await value(takeovers)).toBe(1);
@@ -126,12 +124,11 @@ test('a scheduler that cannot reach the authority is reported, also if no tick i
   hf.schedule('billing', '0 2 1 1 *', () => {});
   const isUp = async () => (await value('holdfast_scheduler_up')) === 1;
   await eventually(isUp, 'the first schedule');
-  const session = await hf.session();
+  const { session } = await hf.lock('a').acquire();
   const refusing = vi
-    .spyOn(engine, 'grantLease')
+    .spyOn(engine, 'open')
     .mockRejectedValue(new HoldfastError('unavailable', 'of the test'));
   await engine.end(session.id);
-  await session.call(() => engine.keepAlive(session.id)).catch(() => {});
   await eventually(async () => !(await isUp()), 'the loss');
   refusing.mockRestore();
   await eventually(isUp, 'another session');
@@ -169,15 +166,15 @@ test('an observer receives each acquire and each hold, and its errors are ignore
 });
 
 test('stats count the live sessions and the keys held on them', async () => {
-  expect(hf.stats()).toEqual({ sessions: 0, holdings: 0 });
+  expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
   const grant = await hf.lock('a').acquire();
   const both = await hf.locks(['b', 'c']).acquire();
-  expect(hf.stats()).toEqual({ sessions: 1, holdings: 3 });
+  expect(hf.stats()).toEqual({ sessions: 1, grants: 3 });
   await grant.release();
   await both.release();
-  expect(hf.stats()).toEqual({ sessions: 1, holdings: 0 });
+  expect(hf.stats()).toEqual({ sessions: 1, grants: 0 });
   await hf.close();
-  expect(hf.stats()).toEqual({ sessions: 0, holdings: 0 });
+  expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
 });
 
 test('a renewal counts as late if less than a third of the TTL was left', async () => {
@@ -189,7 +186,7 @@ test('a renewal counts as late if less than a third of the TTL was left', async 
   const grant = await client.lock('x').acquire();
   await advance(10_000);
   expect(await value('holdfast_renew_late_total')).toBe(0);
-  const outage = faulty.inject(onMethod('keepAlive', failWith('unavailable')));
+  const outage = faulty.inject(onMethod('renew', failWith('unavailable')));
   await advance(20_000);
   outage.uninstall();
   await advance(8_000);

@@ -1,13 +1,11 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import cron from 'node-cron';
 import { afterEach, expect, test } from 'vitest';
-import { KvWrapper } from '../../test/suites/kv/kv-wrapper.ts';
 import { eventually } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { type Client, connect } from '../client/client.ts';
 import { openMemoryEngine } from '../engine/memory.ts';
-import type { LeaseGrant, LeaseGrantRequest } from '../kv/model/lease.ts';
 import { nodeCron } from './node-cron.ts';
 
 const clients: Client[] = [];
@@ -47,13 +45,10 @@ test('each tick of a task runs once for all processes, under a rising token', as
 test('a tick runs although the authority does not answer the first try', async () => {
   const clock = new ManualClock();
   const answering = deferred<void>();
-  class Blocked extends KvWrapper {
-    override async grantLease(request: LeaseGrantRequest): Promise<LeaseGrant> {
-      await answering.promise;
-      return await super.grantLease(request);
-    }
-  }
-  const client = await connect(new Blocked(openMemoryEngine()), { clock, log: () => {} });
+  const engine = openMemoryEngine();
+  const open = engine.open.bind(engine);
+  engine.open = (request) => answering.promise.then(() => open(request));
+  const client = await connect(engine, { clock, log: () => {} });
   clients.push(client);
   const asking = nodeCron(client).shouldRun('bills:2027-01-01T00:00:00.000Z', 0);
   await pause(10);
@@ -104,6 +99,6 @@ test('a run of a clock that was ahead is reported, and its moment can be deleted
   const error = await next().catch(String);
   expect(error).toMatch(/does not run until 2028-01-01.* holdfast del '/);
   const [, key = ''] = /holdfast del '(.*)'/.exec(String(error)) ?? [];
-  await b.engine.txn({ success: [{ type: 'delete', key: Buffer.from(key) }] });
+  await b.transact((at) => at.delete(key));
   expect(await next()).toBe(true);
 });

@@ -13,6 +13,7 @@ import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory.ts';
 import { guardFiles } from '../guard/file/index.ts';
 import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { type RunningServer, serve } from '../server/serve.ts';
 import { KVService, WatchService } from '../wire/messages/methods.ts';
@@ -38,7 +39,11 @@ afterEach(async () => {
 });
 
 async function serving(traced: boolean): Promise<RunningServer> {
-  const server = await serve({ engine, listen: { port: 0 }, ...(traced ? { tracer } : {}) });
+  const server = await serve({
+    engine: await openMemoryKv(),
+    listen: { port: 0 },
+    ...(traced ? { tracer } : {}),
+  });
   closing.push(() => server.close());
   return server;
 }
@@ -168,7 +173,7 @@ describe('a server', () => {
   test('goes on from the context in the metadata of our engine', async () => {
     const server = await serving(true);
     const hf = await clientOn(`etcd://127.0.0.1:${server.port}`);
-    await hf.session();
+    await hf.lock('opens the session').run(() => {});
     spans.clear();
     const grant = await hf.lock('a').acquire();
     const acquire = only('holdfast.acquire');
@@ -195,8 +200,8 @@ describe('a server', () => {
     const server = await serving(true);
     const hf = await connect(`etcd://127.0.0.1:${server.port}`);
     const outer = tracer.start('outer');
-    await tracer.within(outer, () => hf.engine.range({ key: utf8('a') }));
-    expect(spans.named('etcdserverpb.KV/Range').at(-1)?.parentSpanContext).toBeUndefined();
+    await tracer.within(outer, () => hf.cell('a').get());
+    expect(spans.named('etcdserverpb.KV/Txn').at(-1)!.parentSpanContext).toBeUndefined();
     outer.end();
     await hf.close();
   });

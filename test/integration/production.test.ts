@@ -4,7 +4,7 @@
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
 import { join, posix } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -390,8 +390,6 @@ test('a full store grants no lock, and takes none from its holder', async () => 
 
 /** `[name]: path "text to find there"`, at the end of the page. */
 const DEFINITION = /^\[([\w-]+)\]: (\S+) "(.+)"$/gm;
-/** Cases of the recipe suite, which a test file runs but does not contain. */
-const CASES = 'test/suites/recipes';
 
 function faultsOf(text: string): string[] {
   const known = new Set<string>();
@@ -411,11 +409,7 @@ function hasText(path: string, title: string): boolean {
   if (!existsSync(path)) return false;
   if (path.startsWith('test/experiments/'))
     return title === `npm run prove -- ${posix.basename(path, '.ts')}`;
-  const cases =
-    path === 'test/integration/recipes.test.ts'
-      ? readdirSync(CASES).map((f) => `${CASES}/${f}`)
-      : [];
-  return [path, ...cases].some((file) => readFileSync(file, 'utf8').includes(title));
+  return readFileSync(path, 'utf8').includes(title);
 }
 
 test('every test and experiment that the page names exists', () => {
@@ -426,12 +420,12 @@ test('control: missing and renamed tests, and undefined and unused names, are re
   const text = `It holds [a] [b] [c].
 
 [a]: ../test/gone.test.ts "x"
-[b]: ../test/watchdog.test.ts "a title of nothing"
+[b]: ../test/integration/watchdog.test.ts "a title of nothing"
 [d]: ../test/experiments/outage.ts "npm run prove -- outage"
 `;
   expect(faultsOf(text)).toEqual([
     'a: ../test/gone.test.ts "x"',
-    'b: ../test/watchdog.test.ts "a title of nothing"',
+    'b: ../test/integration/watchdog.test.ts "a title of nothing"',
     'c is not defined',
     'd is not used',
   ]);

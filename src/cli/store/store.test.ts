@@ -74,6 +74,8 @@ test('verify of a file asks for a policy', async () => {
 test.each([
   ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--above=1.5']],
   ["missing required argument 'authority'", adopt, ['./no-store']],
+  ['is not the name of an authority', adopt, ['./no-store', 'two words']],
+  ['is not the name of an authority', adopt, ['./no-store', 'x'.repeat(65)]],
   ['too many arguments', adopt, ['./no-store', NAME, 'more']],
   ["missing required argument 'to'", copy, ['./no-store']],
   ['too many arguments', copy, ['./no-store', './no-other', 'more']],
