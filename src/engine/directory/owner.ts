@@ -142,17 +142,20 @@ class OwnerEngine extends LocalEngine {
     // The snapshot keeps deleted rows in memory, also while its reader is stopped.
     const bytesMax = this.#files.size().inUseBytes + this.#quotaBytes;
     let isReleased = false;
-    const timer = setInterval(() => {
-      isReleased ||= this.#files.size().inUseBytes > bytesMax;
+    let cancel = (): void => {};
+    const checkMemory = (): void => {
+      isReleased = this.#files.size().inUseBytes > bytesMax;
       if (isReleased) snapshot.release();
-    }, SWEEP_EVERY_MS).unref();
+      else cancel = backgroundClock.wakeAt(backgroundClock.now() + SWEEP_EVERY_MS, checkMemory);
+    };
+    checkMemory();
     try {
       for (const chunk of encodeBackup(readBackupRows(snapshot))) {
         yield Buffer.from(chunk).toString('base64');
         if (isReleased) throw backupTooSlow();
       }
     } finally {
-      clearInterval(timer);
+      cancel();
       snapshot.release();
     }
   }
