@@ -13,7 +13,7 @@ import * as nestjs from './nestjs.ts';
 const [, EXAMPLE = ''] =
   /```ts\n([^`]*'holdfast\/nestjs'.*?)```/s.exec(readFileSync('docs/schedules.md', 'utf8')) ?? [];
 
-let engine: Awaited<ReturnType<typeof openMemoryKv>>;
+let engine: Awaited<ReturnType<typeof openMemoryEngine>>;
 let apps: common.INestApplicationContext[];
 /** What `sendReport` was called with. */
 let sent: unknown[];

@@ -10,7 +10,8 @@ import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { readFile } from '../read-file.ts';
 import { saveFile } from '../save-file.ts';
-import { openPatiently, serverUrl } from '../stores.ts';
+import { openServerStore } from '../store/open-store.ts';
+import { serverUrl } from '../stores.ts';
 
 export const command = new Command('seal-keys')
   .description(`show, save or rotate the keys of sealed tokens
@@ -38,7 +39,7 @@ rotation.handle(rotate);
 async function rotate(values: typeof rotation.values): Promise<number> {
   const { discard = false, json } = values;
   const server = serverUrl(values.server);
-  await using engine = await openPatiently(server);
+  await using engine = await openServerStore(server);
   if (!engine.sealer) {
     throw new HoldfastError('unsupported', `${server} has no such keys: name a Holdfast server`);
   }

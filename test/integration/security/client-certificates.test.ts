@@ -2,7 +2,7 @@
 import { copyFileSync, rmSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { readServerClock } from '../../../src/cli/doctor/clock.ts';
+import { readServerClock } from '../../../src/cli/doctor/server.ts';
 import { connect } from '../../../src/client/client.ts';
 import { openEngine } from '../../../src/engine/open.ts';
 import { fetchSealKeys } from '../../../src/guard/seals/fetched-seal-keys.ts';
