@@ -49,10 +49,11 @@ test('each act of an operator has a line with the user, and reads have none', as
 test('a forced release is logged with its reason, and a pretended one is not', async () => {
   const url = `etcd://root:${PASSWORDS.root}@127.0.0.1:${fixture.server.port}`;
   await using hf = await connect(url, { holder: 'the operator' });
-  for (const reason of ['stuck since noon', 'x'.repeat(100_000)]) {
-    await hf.lock('orders/42').acquire();
-    await hf.lock('orders/42').forceRelease({ reason });
-  }
+  await hf.lock('orders/42').acquire();
+  await hf.lock('orders/42').forceRelease({ reason: 'stuck since noon' });
+  // `forceRelease` would shorten this note.
+  const { session, claim } = await hf.lock('orders/42').acquire();
+  await session.send({ type: 'break', hold: claim.holds[0]!, note: 'x'.repeat(100_000) });
   const success = [
     { requestDeleteRange: { key: utf8('nothing') } },
     { requestPut: { key: utf8('.holdfast/session/1/broken/1'), value: utf8('{"note":"x"}') } },

@@ -189,7 +189,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       if (++runs === 1) await operator.raiseEra(1);
       transaction.put('k', `run ${runs}`);
     });
-    expect((await hf.cell('k').get())?.value).toEqual(utf8('run 2'));
+    expect((await hf.cell('k').get())?.value).toEqual('run 2');
   });
 
   it('an idle client notices a second restore of the same backup', async () => {
