@@ -1,6 +1,6 @@
 /** `holdfast sql`: prints the SQL objects that Holdfast needs in PostgreSQL. */
 import { SEARCH_PATH } from '../../base/search-path.ts';
-import { creationSql, grantsSql } from '../../engine/postgres/schema.ts';
+import { creationSql, FORMAT, grantsSql } from '../../engine/postgres/schema.ts';
 import { literal } from '../../guard/postgres/literal.ts';
 import { installSql, type Roles } from '../../guard/postgres/sql/schema.ts';
 import { Command } from '../command.ts';
@@ -42,6 +42,9 @@ begin
   select tableowner into owner from pg_tables where schemaname = 'holdfast' and tablename = 'meta';
   foreach app in array array_remove(${literal(apps)}, owner) loop
     perform set_config('role', owner, true);
+    if (select to_jsonb(m) ->> 'format' from holdfast.meta m limit 1) is distinct from '${FORMAT}' then
+      raise 'the schema holdfast does not have format ${FORMAT}: use the version of holdfast that made it, or drop it';
+    end if;
     execute format('${grantsSql('holdfast', '%1$I')}', app);
   end loop;
   perform set_config('role', usual_role, true), set_config('search_path', usual_path, true);

@@ -10,6 +10,7 @@ const ANSWER_MS_MAX = 5_000;
 /** A query whose caller has given up gets this long, because a new connection is expensive. */
 const GRACE_MS = 100;
 const IDLE_MS = 10_000;
+const URGENT = { group: 'urgent', member: {} };
 
 export interface QueryOptions {
   readonly values?: readonly string[];
@@ -71,7 +72,7 @@ export class Connection {
       const forget = signal && onAbort(signal, giveUp);
       const run = () => this.#run(own, sql, options);
       this.#turns
-        .run(run, signal, isUrgent ? 'urgent' : 'usual')
+        .run(run, signal, isUrgent ? URGENT : undefined)
         .finally(forget)
         .then(resolve, reject);
     });

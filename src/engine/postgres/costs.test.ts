@@ -77,12 +77,13 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     await client.lock('a').run(() => client.view('a').ready());
     const { pool } = countingPool(servers.pooled.url);
     const connection = await pool.connect();
+    // The isolation level is listed once it was set, although each transaction resets it.
     const { rows } =
       await connection.query(`select pg_listening_channels() union select name from pg_prepared_statements
-      union select name from pg_settings where source = 'session' and name <> 'application_name'`);
+      union select name from pg_settings where source = 'session' and name not in ('application_name', 'transaction_isolation')`);
     connection.release();
     await pool.end();
-    expect(rows).toEqual([]);
+    expect(rows.flatMap(Object.values)).toEqual([]);
   });
 
   test.runIf(process.env.HOLDFAST_TEST_LONG)(

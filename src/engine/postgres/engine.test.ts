@@ -155,7 +155,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
       await eventually(() => kills >= 8 || additions > before, 'an addition');
       return kills >= 8;
     }, 'the kills');
-    while (kills < 8) expect(await counter.add()).toBe(++additions);
+    while (kills < 8) expect(await counter.add()).toBe(BigInt(++additions));
     await killing;
   });
 

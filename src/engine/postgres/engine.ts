@@ -49,16 +49,11 @@ export class PostgresEngine implements Engine {
   }
 
   async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
-    const { answer } = await this.#call(
-      'open',
-      { ...request, channel: this.#database.channel },
-      signal,
-    );
     // The client repeats a request after a quarter of the TTL. The first copy must have stopped waiting by then.
-    this.#own.set(answer.id, {
-      answered: 0,
-      lockMs: Math.ceil(Math.min(LOCK_MS_MAX, request.ttlMs / 5)),
-    });
+    const own = { answered: 0, lockMs: Math.ceil(Math.min(LOCK_MS_MAX, request.ttlMs / 5)) };
+    const { channel } = this.#database;
+    const { answer } = await this.#call('open', { ...request, ...own, channel }, signal);
+    this.#own.set(answer.id, own);
     if (this.#own.size > OWN_SESSIONS_MAX) this.#own.delete(this.#own.keys().next().value!);
     return answer;
   }

@@ -46,7 +46,7 @@ export async function* followNotices(
     subscription.wakeWithin(START_MS);
     while (await subscription.wait(signal)) {
       for (const event of subscription.take()) {
-        const isWhole = event === 'stale' || (event === 'due' && !hasStarted);
+        const isWhole: boolean = event === 'stale' || (event === 'due' && !hasStarted);
         if (event === 'due' && !isWhole && !claims.isWaiting) continue;
         const isRead = typeof event === 'string';
         const changes = isRead

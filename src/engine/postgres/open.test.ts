@@ -1,5 +1,6 @@
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { listLoadedModules } from '../../../test/support/loaded-modules.ts';
 import { hasPostgres, startClient, usePostgres } from '../../../test/support/postgres-engine.ts';
 import { PLANT_OPERATORS, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { open } from './open.ts';
@@ -69,6 +70,12 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     await pool.query('select');
     await pool.end();
   });
+
+  test('a client loads nothing from kv/, wire/ or server/', async () => {
+    const loaded = await listLoadedModules(servers.direct.url);
+    expect(loaded).toContain('engine/postgres/engine.ts');
+    expect(loaded.filter((name) => /^(kv|wire|server)\//.test(name))).toEqual([]);
+  }, 60_000);
 
   test('the default isolation level does not matter', async () => {
     await sql(

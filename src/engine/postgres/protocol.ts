@@ -20,9 +20,9 @@ import type {
 
 /** For each type, the request and its answer. */
 export interface Calls {
-  open: [SessionRequest & { channel: string | undefined }, OpenedSession];
+  open: [SessionRequest & OwnSession & { channel: string | undefined }, OpenedSession];
   renew: [{ session: SessionId } & Partial<OwnSession>, { notices: Notice[] }];
-  end: [{ session: SessionId }, true];
+  end: [{ session: SessionId } & Partial<OwnSession>, true];
   apply: [
     Batch & Footprint & Partial<OwnSession> & { mayRefuse?: boolean },
     { results: Result[]; notices: ClaimState[] },

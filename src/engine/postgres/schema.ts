@@ -6,7 +6,7 @@ import { sqlState } from './faults.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
 /** The version of tables and functions. Earlier versions were never released. */
-const FORMAT = 5;
+export const FORMAT = 5;
 const CREATION_MS_MAX = 60_000;
 const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower}';
 

@@ -1,0 +1,30 @@
+import { execFile } from 'node:child_process';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { SOURCE_FLAGS } from '../../scripts/source.mjs';
+import { temporaryDirectory } from './directory.ts';
+
+const SOURCES = new URL('../../src/', import.meta.url).href;
+
+/** The modules that a program loads in which two clients take a lock. Ours are relative to `src/`. */
+export async function listLoadedModules(target: string): Promise<string[]> {
+  const coverage = temporaryDirectory();
+  const program = `
+    const { connect } = await import('${SOURCES}index.ts');
+    const clients = [await connect('${target}'), await connect('${target}')];
+    for (const hf of clients) await hf.lock('a').run(() => {});
+    for (const hf of clients) await hf.close();`;
+  // The coverage report lists every module that has run.
+  const env = { ...process.env, NODE_V8_COVERAGE: coverage };
+  await promisify(execFile)(
+    process.execPath,
+    [...SOURCE_FLAGS, '--input-type=module', '-e', program],
+    { env },
+  );
+  return readdirSync(coverage)
+    .flatMap(
+      (name) => JSON.parse(readFileSync(join(coverage, name), 'utf8')).result as { url: string }[],
+    )
+    .map(({ url }) => url.replace(SOURCES, ''));
+}
