@@ -64,10 +64,10 @@ function puts({ operations }: Pick<Batch, 'operations'>, part: string): boolean 
 
 /** The engine refuses these writes of the first process, until the result is called. */
 function refusePuts(part: string, code: 'no-space' | 'permission-denied'): () => void {
-  const { network } = world.processes[0]!;
-  const apply = network.apply.bind(network);
+  const { engine } = world.processes[0]!.client;
+  const apply = engine.apply.bind(network);
   const nothing: Operation = { type: 'write', expect: [], holds: [], changes: [] };
-  network.apply = async (batch) => {
+  engine.apply = async (batch) => {
     const operations = batch.operations.map((one) =>
       puts({ operations: [one] }, part) ? nothing : one,
     );
@@ -77,7 +77,7 @@ function refusePuts(part: string, code: 'no-space' | 'permission-denied'): () =>
     );
   };
   return () => {
-    network.apply = apply;
+    engine.apply = apply;
   };
 }
 
@@ -151,8 +151,9 @@ test('run fails when the engine has lost its tick', async () => {
   await finish(schedule.stop());
   const key = stateKey('', 's');
   const { value } = (await finish(a.cell(key).get()))!;
-  const { network, clock } = world.processes[1]!;
-  const running = new Client(network, { clock, ttl: TTL_MS }).schedules
+  const { clock } = world.processes[1]!;
+  const { engine } = world.processes[1]!.client;
+  const running = new Client(engine, { clock, ttl: TTL_MS }).schedules
     .run('s')
     .catch((error) => error);
   await until(-5);
@@ -173,8 +174,9 @@ test('run fails when the engine has lost its tick before the call reads it', asy
       return result;
     }
   }
-  const { network, clock } = world.processes[1]!;
-  const client = new Client(new Forgetful(network), { clock, ttl: TTL_MS });
+  const { clock } = world.processes[1]!;
+  const { engine } = world.processes[1]!.client;
+  const client = new Client(new Forgetful(engine), { clock, ttl: TTL_MS });
   const running = client.schedules.run('s', { wait: '1m' }).catch((error) => error);
   expect(await finish(running)).toMatchObject({ code: 'job-failed' });
 });
@@ -267,9 +269,10 @@ test('a long result stays JSON, and a stopped schedule runs nothing', async () =
 
 test('an observer gets the ticks that were missed', async () => {
   const results: string[] = [];
-  const { network, clock } = world.processes[0]!;
+  const { clock } = world.processes[0]!;
+  const { engine } = world.processes[0]!.client;
   const observer = { onTickEnd: ({ result }: TickEnd) => results.push(result) };
-  const observed = new Client(network, { clock, ttl: TTL_MS, observer });
+  const observed = new Client(engine, { clock, ttl: TTL_MS, observer });
   observed.schedule('s', CRON, () => {});
   await until(5);
   clock.pause();
@@ -677,8 +680,9 @@ test('during an outage, stop also ends while a tick is being started', async () 
   const schedule = a.schedule('s', CRON, jobOf(0));
   await until(-1);
   const { network } = world.processes[0]!;
-  const apply = network.apply.bind(network);
-  network.apply = (request, ...rest) => {
+  const { engine } = world.processes[0]!.client;
+  const apply = engine.apply.bind(network);
+  engine.apply = (request, ...rest) => {
     if (puts(request, 'schedule/s/')) network.partitioned = true;
     return apply(request, ...rest);
   };
@@ -693,10 +697,11 @@ test('during an outage, stop also ends while a tick is being started', async () 
 test('a tick whose lock is broken while it is being started runs again', async () => {
   a.schedule('s', CRON, jobOf(0));
   await until(-1);
-  const { network } = world.processes[0]!;
-  const apply = network.apply.bind(network);
+
+  const { engine } = world.processes[0]!.client;
+  const apply = engine.apply.bind(network);
   let isBroken = false;
-  network.apply = async (request, ...rest) => {
+  engine.apply = async (request, ...rest) => {
     const answer = await apply(request, ...rest);
     if (isBroken || !puts(request, 'schedule/s/')) return answer;
     isBroken = true;
@@ -809,8 +814,9 @@ test('processes with different rules for overlaps do not run a tick at the same 
 });
 
 test('an older expression does not return while the process that started last lives', async () => {
-  const { network, clock } = world.processes[0]!;
-  const first = new Client(network, { clock, ttl: TTL_MS, holder: 'first' });
+  const { clock } = world.processes[0]!;
+  const { engine } = world.processes[0]!.client;
+  const first = new Client(engine, { clock, ttl: TTL_MS, holder: 'first' });
   for (const [client, cron] of [
     [a, '0 2 * * *'],
     [first, '0 5 * * *'],
@@ -930,11 +936,12 @@ test('a failure counts once, also if the store was full for its record', async (
 });
 
 test('an hourly schedule goes on if a read of the history is never answered', async () => {
-  const { network, clock } = world.processes[0]!;
-  const client = new Client(network, { clock, ttl: '1h' });
-  const records = network.records.bind(network);
+  const { clock } = world.processes[0]!;
+  const { engine } = world.processes[0]!.client;
+  const client = new Client(engine, { clock, ttl: '1h' });
+  const records = engine.records.bind(network);
   let isLost = false;
-  network.records = (request, ...rest) => {
+  engine.records = (request, ...rest) => {
     if (isLost || !JSON.stringify(request).includes('/tick/s/')) return records(request, ...rest);
     isLost = true;
     return new Promise(() => {});
