@@ -165,11 +165,11 @@ test('an observer receives each acquire and each hold, and its errors are ignore
   await own.close();
 });
 
-test('stats count the live sessions and the keys held on them', async () => {
+test('stats count the live sessions and the grants held on them', async () => {
   expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
   const grant = await hf.lock('a').acquire();
   const both = await hf.locks(['b', 'c']).acquire();
-  expect(hf.stats()).toEqual({ sessions: 1, grants: 3 });
+  expect(hf.stats()).toEqual({ sessions: 1, grants: 2 });
   await grant.release();
   await both.release();
   expect(hf.stats()).toEqual({ sessions: 1, grants: 0 });

@@ -18,6 +18,8 @@ let client: Client;
 beforeEach(async () => {
   root = mkdtempSync(join(tmpdir(), 'holdfast-grant-'));
   client = await connect('memory:');
+  // `markOf` cannot tell the first token from no mark.
+  await client.lock('first').run(() => {});
 });
 afterEach(async () => {
   await client.close();

@@ -180,8 +180,8 @@ describe('holdfast run', () => {
     const who = await holdfast('who', 'a', '--json');
     expect(JSON.parse(who.out)).toMatchObject([{ name: 'a', holders: [{}], waiters: [] }]);
     expect((await holdfast('ls')).out).toMatch(/^a +lock +\d+/m);
-    const shared = await holdfast('run', '--shared', 'a', '--', 'touch', 'second');
-    expect(shared).toMatchObject({ code: 64, said: expect.stringContaining('the same kind') });
+    const shared = await holdfast('run', '--try', '--shared', 'a', '--', 'touch', 'second');
+    expect(shared).toMatchObject({ code: 75, said: expect.stringContaining('held by') });
     await holdfast('run', 'b', '--', 'touch', 'go');
     expect((await first.ran).code).toBe(0);
     expect(existsSync(path('second'))).toBe(false);

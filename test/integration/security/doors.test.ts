@@ -227,7 +227,7 @@ describe('the names of methods and routes', () => {
     const routes = [
       ...['/health', '/healthz', '/livez', '/readyz', '/version', '/metrics'],
       '/.well-known/holdfast-keys',
-      // The files of the console are public; its data comes through the gateway.
+      // The files of the console are public; console-access.test.ts checks its data.
       ...['/', '/console/', '/console/console.js'],
     ];
     for (const route of routes) {
